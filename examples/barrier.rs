@@ -1,4 +1,5 @@
-//! Shows a barrier: three workers begin a phase together, one of them leads it, and none goes on before all have finished.
+//! A barrier: three workers begin a phase together, one of them leads it, and no worker continues before all have
+//! finished.
 //!
 //! ```text
 //! cargo run -p tenure --example barrier
@@ -17,7 +18,7 @@ async fn worker(name: u32, client: Client, finished: Arc<AtomicU32>) -> Result<b
     let leads = pass.is_leader();
     tokio::time::sleep(Duration::from_millis(10) * (4 - name)).await;
     finished.fetch_add(1, Ordering::SeqCst);
-    // A second barrier at the end: it opens when all three have left.
+    // This is a second barrier, which opens when all three workers have left.
     pass.leave().await?;
     println!("worker {name} goes on: {} have finished", finished.load(Ordering::SeqCst));
     assert_eq!(finished.load(Ordering::SeqCst), 3);

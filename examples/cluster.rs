@@ -1,5 +1,5 @@
-//! Shows a cluster of identical processes: this program starts itself three times, gives the cluster work from outside,
-//! kills one of the nodes in the middle, and gets every result all the same.
+//! A cluster of identical processes. This program starts itself three times and submits tasks from outside. It kills
+//! one of the nodes in the middle, and still gets every result.
 //!
 //! ```text
 //! cargo run -p tenure --example cluster
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tenure::prelude::*;
 
-/// A task that takes a moment.
+/// A task that takes a short time.
 #[task]
 async fn square(number: u64) -> Result<(u64, u32), TaskError> {
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 }
 
-/// What every one of the three processes does.
+/// Runs one node. Each of the three processes does this.
 async fn be_a_node(listen: &str, join: &[String]) -> Result<(), Box<dyn std::error::Error>> {
     let node = Node::builder("squares").ephemeral().listen(listen).join(join).slots(2).task::<square>().start().await?;
     Err(node.fatal().await.into())
@@ -55,18 +55,18 @@ async fn ask_a_cluster() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// A child that does not outlive its owner.
+/// A child process that is killed when this value is dropped.
 struct Killed(Child);
 
 impl Drop for Killed {
     fn drop(&mut self) {
-        // It can only have ended already.
+        // This fails only if the process has ended already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Addresses that nobody uses. A real cluster has fixed ones.
+/// Returns free addresses. A real cluster has fixed ones.
 fn free_addresses(count: usize) -> std::io::Result<Vec<String>> {
     let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()

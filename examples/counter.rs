@@ -1,4 +1,4 @@
-//! Shows a counter: blocks of ids that nobody else gets, and an addition that is sent twice and counts once.
+//! A counter: each client gets its own block of ids, and an addition that is sent twice counts once.
 //!
 //! ```text
 //! cargo run -p tenure --example counter
@@ -29,7 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     ends.sort_unstable();
     assert_eq!(ends, [100, 200, 300, 400]);
 
-    // Whoever does not know whether the first try arrived sends it again under the same key.
+    // If the result of the first attempt is unknown, a client can safely send it again with the same key.
     let first = ids.add(100).once("request-9").await?;
     let again = ids.add(100).once("request-9").await?;
     println!("sent twice, counted once: {first} and {again}");

@@ -1,4 +1,5 @@
-//! Shows an election: two candidates, an observer who is told of each leader, and work that stops before anybody else can lead.
+//! An election: two candidates, an observer that sees each leader, and work that stops before another candidate can
+//! lead.
 //!
 //! ```text
 //! cargo run -p tenure --example election
@@ -11,7 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use tenure::prelude::*;
 
-/// Leads until it has done its part, and steps down.
+/// Leads until its report is written, and then resigns.
 async fn candidate(name: &'static str, client: Client) -> Result<(), Error> {
     let leadership = client.election("reporter").campaign(name).await?;
     let report = async {
@@ -35,7 +36,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut leaders = pin!(node.client().election("reporter").observe());
     assert_eq!(leaders.next().await.transpose()?, Some(None), "nobody leads at first");
 
-    // Whoever led for a moment only may be passed over; nobody is told in the wrong order.
+    // The observer may miss a leader that led only for a moment, but it never sees leaders in the wrong order.
     let mut fences = Vec::new();
     let observer = async {
         while let Some(leader) = leaders.next().await.transpose()? {

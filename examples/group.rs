@@ -1,4 +1,5 @@
-//! Shows a group: who is here, each with something that it says of itself; whoever dies is not in it any more.
+//! A group: a list of the present members, each with a value. A member that dies leaves the group when its session
+//! ends.
 //!
 //! ```text
 //! cargo run -p tenure --example group
@@ -23,7 +24,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("{} is here since {}: {}", member.session, member.since, String::from_utf8_lossy(&member.value));
     }
 
-    // Somebody's session ends, as it does when its process dies: everybody who watches hears of it.
+    // One session ends, as if its process had died. All watching clients are notified.
     let mut lists = pin!(ann.group("renderers").watch());
     assert_eq!(lists.next().await.transpose()?.map_or(0, |list| list.len()), 2);
     ann.end_session(session.id()).await?;

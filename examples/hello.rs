@@ -1,4 +1,4 @@
-//! Shows the smallest whole program: one node, one kind of task, one result.
+//! The smallest complete program: one node, one kind of task, one result.
 //!
 //! ```text
 //! cargo run -p tenure --example hello
@@ -6,7 +6,7 @@
 
 use tenure::prelude::*;
 
-/// The work. Every node of a real cluster would register it.
+/// The task. In a real cluster, every node registers it.
 #[task]
 async fn greet(cx: &TaskCx, name: String) -> Result<String, TaskError> {
     if name.is_empty() {
@@ -17,7 +17,7 @@ async fn greet(cx: &TaskCx, name: String) -> Result<String, TaskError> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // `ephemeral` keeps the example from leaving a folder behind; with `data_dir` nothing acknowledged is lost.
+    // With `ephemeral`, the example leaves no folder behind. With `data_dir`, no acknowledged write is lost.
     let node = Node::builder("hello").ephemeral().task::<greet>().start().await?;
     node.ready().await;
 
@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("{} recorded", handle.id());
     println!("{}", handle.result().await?);
 
-    // The same key again names the same task: it does not run twice.
+    // A second submission with the same key returns the same task, which does not run again.
     let again = client.submit::<greet>("Ada".to_owned()).key("greet-ada").await?;
     assert_eq!((again.id(), again.is_fresh()), (handle.id(), false));
 

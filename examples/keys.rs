@@ -1,4 +1,4 @@
-//! Shows keys and their revisions: several writers add to one number, and no addition is lost.
+//! Keys and revisions: several writers increment one number, and no increment is lost.
 //!
 //! ```text
 //! cargo run -p tenure --example keys
@@ -6,17 +6,17 @@
 
 use tenure::prelude::*;
 
-/// Adds one to the number under `key`: reads it, and writes only if nobody was faster.
+/// Increments the number under `key`. Writes only if the key has not changed since the read.
 async fn add_one(kv: &Kv, key: &str) -> Result<(), Error> {
     loop {
         let (number, revision) = match kv.get(key).await? {
             Some(value) => (std::str::from_utf8(&value.value).unwrap_or("0").parse().unwrap_or(0), value.modified),
-            // Revision zero stands for "there is no such key".
+            // Revision zero means that the key must not exist.
             None => (0, Revision(0)),
         };
         match kv.cas(key, revision, (number + 1u64).to_string()).await {
             Ok(_) => return Ok(()),
-            Err(Error::Conflict { .. }) => {} // somebody was faster: read again
+            Err(Error::Conflict { .. }) => {} // another writer was faster: read again
             Err(error) => return Err(error),
         }
     }

@@ -1,5 +1,5 @@
-//! Shows a lock: three workers change one number in turn, each under a fence greater than the one before, and whoever was replaced changes
-//! nothing any more.
+//! A lock: three workers change one number in turn, each with a greater fence. A worker that has lost the lock cannot
+//! change the number any more.
 //!
 //! ```text
 //! cargo run -p tenure --example lock
@@ -13,7 +13,7 @@ use tenure::prelude::*;
 async fn work(name: &'static str, client: Client) -> Result<Fence, Error> {
     let guard = client.lock("inventory").wait(Duration::from_secs(10)).await?;
     let kv = client.kv();
-    // The work is dropped if the lock is about to be lost. The transaction asks once more, where it counts.
+    // If the lock is about to be lost, the work is dropped. The transaction also checks the lock when it is applied.
     let work = async {
         let stock =
             kv.get("stock").await?.map_or(0, |stock| String::from_utf8_lossy(&stock.value).parse().unwrap_or(0));
@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     assert_eq!(client.kv().get("stock").await?.expect("it was counted").value, "3");
 
-    // Readers hold it together; a writer is told at once that it is not free.
+    // Several readers can hold the lock together. A writer then gets an error at once.
     let (one, two) = (client.lock("inventory").shared().await?, client.lock("inventory").shared().await?);
     match client.lock("inventory").await {
         Err(Error::Held { .. }) => println!("two readers are in, so no writer is"),
@@ -48,7 +48,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     drop((one, two));
 
-    // Whoever lost the lock and does not know it yet is refused by whatever looks at the fence.
+    // A former holder may not know yet that it has lost the lock. A write that checks the fence is then refused.
     let slow = client.lock("inventory").wait_long().await?;
     let late = held(&slow);
     slow.release().await?;

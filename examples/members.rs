@@ -1,4 +1,5 @@
-//! Shows who is here: a second node comes and says goodbye. The first one sees it, and a client outside of both hears when it takes part.
+//! Members: a second node joins and leaves. The first node sees this by gossip, and a client outside the cluster sees
+//! the node's session.
 //!
 //! ```text
 //! cargo run -p tenure --example members
@@ -28,7 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let second = Node::builder("members").ephemeral().label("name", "second").join(list).start().await?;
     while let Some(event) = members.next().await {
         match event {
-            // Its name and its place may travel behind it.
+            // The name may arrive later than the node itself.
             MemberEvent::Up(member) | MemberEvent::Changed(member) if member.name == "second" => {
                 println!("{} came", member.name);
                 break;
@@ -46,7 +47,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     second.shutdown(Duration::from_secs(5)).await;
     while let Some(event) = members.next().await {
         if let MemberEvent::Left(member) = event {
-            println!("{} said goodbye", member.name);
+            println!("{} left the cluster", member.name);
             break;
         }
     }

@@ -1,4 +1,4 @@
-//! Shows keys that go with a session, a transaction, and a watch that sees all of it.
+//! Metadata: a key that ends with its session, a transaction, and a watch that reports all changes.
 //!
 //! ```text
 //! cargo run -p tenure --example metadata
@@ -18,7 +18,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let stock = kv.put("shop/apples", "42").await?;
     let mut watch = kv.watch("shop/").with_snapshot().await?;
 
-    // Sold once: the second buyer has read the same revision, and comes too late.
+    // Only the first buyer succeeds. The second one expects the same revision, but the key has changed.
     for buyer in ["ada", "bob"] {
         let sale = kv
             .txn()
@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         assert_eq!(sale.held, buyer == "ada");
     }
 
-    // A cashier is there as long as its session.
+    // The key exists as long as the cashier's session.
     let session = node.client().session(Duration::from_secs(6)).label("cashier").await?;
     kv.put("shop/cashier", "open").ephemeral(&session).if_absent().await?;
     session.close().await?;

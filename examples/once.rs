@@ -1,4 +1,5 @@
-//! Shows something that is done once in the whole cluster: three processes try, the first one fails, one succeeds, and all get its outcome.
+//! One-time work for the whole cluster: three processes try it. The first run fails, the second succeeds, and the other
+//! process gets its result.
 //!
 //! ```text
 //! cargo run -p tenure --example once

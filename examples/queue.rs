@@ -1,4 +1,5 @@
-//! Shows a queue: items by priority, each taken by one worker, and back in its place if that worker does not finish.
+//! A queue: items are ordered by priority, and each is taken by one worker. If the worker does not finish, the item
+//! returns to its place.
 //!
 //! ```text
 //! cargo run -p tenure --example queue
@@ -19,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     queue.push("backup.png").priority(-1).await?;
     queue.push("front-page.png").priority(10).await?;
 
-    // A worker takes the first item and dies: its session ends, and the item is the first one again.
+    // A worker takes the first item and dies. Its session ends, and the item is the first one again.
     let session = node.client().session(Duration::from_secs(6)).await?;
     let taken = node.client().queue("thumbs").pop().session(&session).await?;
     println!("a worker takes {} and dies", String::from_utf8_lossy(taken.value()));

@@ -1,4 +1,4 @@
-//! Shows a semaphore: six jobs, of which at most two run at a time in the whole cluster.
+//! A semaphore: six jobs, of which at most two run at the same time in the whole cluster.
 //!
 //! ```text
 //! cargo run -p tenure --example semaphore

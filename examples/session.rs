@@ -1,4 +1,4 @@
-//! Shows a session: what it owns goes with it, and its owner hears of that.
+//! A session: its keys and rights end with it, and its owner is notified.
 //!
 //! ```text
 //! cargo run -p tenure --example session
@@ -17,12 +17,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let session = client.session(Duration::from_secs(6)).label("indexer").await?;
     println!("{} lives for {:.1} s more, and is renewed by itself", session.id(), session.expires_in().as_secs_f64());
 
-    // Somebody ends it: `tenure session kill` does the same.
+    // Ends the session from outside, like `tenure session kill`.
     client.end_session(session.id()).await?;
     println!("the session is over for its owner: {}", session.lost().await);
     assert!(session.expires_in().is_zero());
 
-    // Closed in time, it costs nobody a wait.
+    // If a session is closed, nobody has to wait until it expires.
     let session = client.session(Duration::from_secs(60)).await?;
     session.close().await?;
 

@@ -1,4 +1,4 @@
-//! Shows a watch: what is there, then every change in order, without a gap; and why a key is gone.
+//! A watch: first the current keys, then every change in order and without gaps, with the reason for each removal.
 //!
 //! ```text
 //! cargo run -p tenure --example watch
@@ -35,7 +35,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             WatchEvent::Put { key, value } => told.push(format!("{key} = {}", String::from_utf8_lossy(&value.value))),
             WatchEvent::Delete { key, why, .. } => told.push(format!("{key} is gone: {why:?}")),
             WatchEvent::Resync { .. } => println!("a snapshot follows: forget what you know"),
-            _ => {} // nothing happened for a while
+            _ => {} // no change for some time
         }
     }
     told.iter().for_each(|line| println!("{line}"));

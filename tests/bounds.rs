@@ -1,15 +1,21 @@
-//! How much memory a node holds for others: bounded, whoever is frozen and however much is asked of it at once.
+//! Tests that the memory of a node stays limited, even if a peer is frozen or many requests come at once. A limit of
+//! open files leaves room for other requests beside streams.
 //!
-//! What a node is asked to keep (keys, results) is its state and has limits of its own; the loads here keep that small, so that what
-//! grows is queues, and the backlog of tasks.
+//! Data that a node must keep (keys, results) has limits of its own. The loads here write little of it, so that growth
+//! can only come from queues and from unfinished tasks.
 
+use std::fs::{self, Permissions};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use tenure::http::types::TaskState;
 use tenure::{Client, Error};
 
-use crate::support::TestCluster;
+use crate::support::{BINARY, TestCluster};
 
 #[test]
 fn a_frozen_peer_costs_the_others_no_memory() {
@@ -17,7 +23,7 @@ fn a_frozen_peer_costs_the_others_no_memory() {
     let client = cluster.library();
     let (master, _) = cluster.master_after(0);
     let frozen = (master + 1) % 3;
-    // What allocators and caches take once is taken before.
+    // Allocators and caches take their share now, before the measurement.
     cluster.wait(load(&client, WARM_UP));
     let before = Memory::of_others(&cluster, frozen);
     cluster.processes.pause(frozen);
@@ -35,35 +41,84 @@ fn a_frozen_peer_costs_the_others_no_memory() {
 fn a_million_submits_at_once_are_refused_or_done_and_cost_no_memory() {
     let cluster = TestCluster::with(|settings| settings.slots = 64);
     let clients: Vec<Client> = (0..CLIENTS).map(|_| cluster.library()).collect();
+    cluster.until("the quota is set", || cluster.wait(clients[0].set_quota(QUOTA)).is_ok());
     cluster.wait(load(&clients[0], WARM_UP));
     let before = Memory::of_others(&cluster, usize::MAX);
-    let offers = clients.iter().map(|client| submit_all_at_once(client, OFFERED / CLIENTS));
+    let hasty: Vec<Client> = clients.iter().map(|client| client.clone().timeout(HASTE)).collect();
+    let offers = hasty.iter().map(|client| submit_all_at_once(client, OFFERED / CLIENTS));
     let counts = cluster.wait(futures_util::future::join_all(offers));
     let after = Memory::of_others(&cluster, usize::MAX);
-    let (recorded, busy) = counts.iter().fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
-    eprintln!("{OFFERED} offered: {recorded} recorded, {busy} refused as busy; {}", after.growth(&before));
-    assert_eq!(recorded + busy, OFFERED);
+    let [recorded, busy, doubtful] = [0, 1, 2].map(|kind| counts.iter().map(|count| count[kind]).sum::<usize>());
+    let growth = after.growth(&before);
+    eprintln!("{OFFERED} offered: {recorded} recorded, {busy} refused as busy, {doubtful} in doubt; {growth}");
+    assert_eq!(recorded + busy + doubtful, OFFERED);
+    // A process that sends a million requests gets some answers too late.
+    assert!(doubtful < OFFERED / 100, "{doubtful} in doubt");
     assert!(recorded > 1000 && busy > 1000, "{recorded} recorded, {busy} busy");
-    after.check(&before);
-    cluster.until("every task that was recorded has ended", || {
-        let counts = cluster.status(0).map(|status| status["tasks"].clone()).unwrap_or_default();
-        counts["pending"] == 0 && counts["assigned"] == 0
-    });
+    after.check_with(&before, QUOTA / 1024);
+    cluster.until("every task that was recorded has ended", || cluster.is_idle());
 }
 
-/// Begins all of them before it waits for any.
-async fn submit_all_at_once(client: &Client, count: usize) -> (usize, usize) {
-    let (mut recorded, mut busy) = (0, 0);
+#[test]
+fn a_node_that_may_open_few_files_serves_requests_beside_streams() {
+    let tools = tempfile::tempdir().expect("a temporary folder");
+    let program = tools.path().join("few-files");
+    fs::write(&program, format!("#!/bin/sh\nulimit -n {FILES}\nexec {BINARY} \"$@\"\n")).expect("it can be written");
+    fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("it is ours");
+    let cluster = TestCluster::with(|settings| {
+        settings.nodes = 1;
+        settings.program = program;
+    });
+
+    let mut streams = Vec::new();
+    let refusal = loop {
+        match stream(&cluster) {
+            Ok(stream) => streams.push(stream),
+            Err(refusal) => break refusal,
+        }
+        assert!(streams.len() < FILES, "there is no limit");
+    };
+    assert!(streams.len() > FILES / 4, "only {} streams", streams.len());
+    let limit = format!("at most {} streams", streams.len());
+    for part in [&*limit, &format!("{FILES} files"), "ulimit -n", "LimitNOFILE="] {
+        assert!(refusal.contains(part), "{part} is not in {refusal}");
+    }
+    cluster.put("beside", "them").expect("a write is served");
+    assert_eq!(cluster.get("beside").as_deref(), Some("them"));
+    let task = cluster.submit_script("true");
+    assert_eq!(cluster.ended(&task).state, TaskState::Done, "there are files for a command, too");
+}
+
+/// Opens a stream at the first node. If the node refuses it, returns the answer.
+fn stream(cluster: &TestCluster) -> Result<TcpStream, String> {
+    let http = cluster.processes.http(0);
+    let mut stream = TcpStream::connect(http).expect("the node listens");
+    write!(stream, "GET /v1/kv?watch HTTP/1.1\r\nhost: {http}\r\nconnection: close\r\n\r\n").expect("it is sent");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("it answers");
+    if status.ends_with(b"200") {
+        return Ok(stream);
+    }
+    let mut refusal = String::new();
+    stream.read_to_string(&mut refusal).expect("it is text");
+    Err(refusal)
+}
+
+/// Starts all requests before it waits for any. Returns the number of tasks that were recorded, refused as busy, and of
+/// unknown outcome at their timeout.
+async fn submit_all_at_once(client: &Client, count: usize) -> [usize; 3] {
+    let mut counts = [0; 3];
     let mut judge = |result: Result<(), Error>| match result {
-        Ok(()) => recorded += 1,
-        Err(Error::Busy) => busy += 1,
+        Ok(()) => counts[0] += 1,
+        Err(Error::Busy) => counts[1] += 1,
+        Err(Error::NoQuorum { maybe_applied: true, .. }) => counts[2] += 1,
         Err(error) => panic!("{error:?}"),
     };
     let mut under_way = FuturesUnordered::new();
     for number in 0..count {
         let submit = client.submit_raw("tenure.noop", "").keep(Duration::from_millis(1));
         under_way.push(async move { submit.await.map(drop) });
-        // The first look at each is what offers it.
+        // The first poll sends the request.
         if let std::task::Poll::Ready(Some(result)) = futures_util::poll!(under_way.next()) {
             judge(result);
         }
@@ -74,10 +129,11 @@ async fn submit_all_at_once(client: &Client, count: usize) -> (usize, usize) {
     while let Some(result) = under_way.next().await {
         judge(result);
     }
-    (recorded, busy)
+    counts
 }
 
-/// Many writers of a few keys at once: how many writes were answered, and how many refused because too much was under way.
+/// Writes a few keys with many writers at once. Returns the number of writes that were answered, and of those that were
+/// refused because too many were pending.
 async fn load(client: &Client, length: Duration) -> (usize, usize) {
     let begin = Instant::now();
     let writers = (0..WRITERS).map(|writer| async move {
@@ -88,7 +144,7 @@ async fn load(client: &Client, length: Duration) -> (usize, usize) {
                 Err(Error::Busy) => counts.1 += 1,
                 Err(error) => panic!("{error:?}"),
             }
-            // The log keeps what was written for a while: that is memory, too, and no queue.
+            // The log keeps written values for a while. That also uses memory, but is no queue.
             tokio::time::sleep(PAUSE).await;
         }
         counts
@@ -97,7 +153,7 @@ async fn load(client: &Client, length: Duration) -> (usize, usize) {
     counts.iter().fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
 }
 
-/// What processes hold resident, in KiB.
+/// The resident memory of some processes, in KiB.
 struct Memory(Vec<u64>);
 
 impl Memory {
@@ -115,7 +171,12 @@ impl Memory {
     }
 
     fn check(&self, before: &Self) {
-        let is_small = |(after, before): (&u64, &u64)| after.saturating_sub(*before) <= GROWTH_MAX;
+        self.check_with(before, 0);
+    }
+
+    /// Checks the growth of processes that may keep so much data, in KiB.
+    fn check_with(&self, before: &Self, data: u64) {
+        let is_small = |(after, before): (&u64, &u64)| after.saturating_sub(*before) <= GROWTH_MAX + data;
         assert!(self.0.iter().zip(&before.0).all(is_small), "{}", self.growth(before));
     }
 }
@@ -126,25 +187,34 @@ fn resident(pid: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse().expect("it is a number")
 }
 
-/// How long a peer is frozen: a minute before a release (`TENURE_FREEZE_S=60`), less on every change.
+/// Returns how long a peer is frozen: a minute before a release (`TENURE_FREEZE_S=60`), and less for each change.
 fn freeze() -> Duration {
     let seconds = std::env::var("TENURE_FREEZE_S").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(seconds.unwrap_or(8))
 }
 
+/// Maximum number of open files of a node in one test.
+const FILES: usize = 256;
+
 const OFFERED: usize = 1_000_000;
+
+/// Timeout of a submission. It is short, so that a fast cluster does not record all of them.
+const HASTE: Duration = Duration::from_secs(10);
 
 const WARM_UP: Duration = Duration::from_secs(2);
 
-/// More than one session takes at once.
+/// More than one session accepts at once.
 const WRITERS: usize = 1024;
 
 const PAUSE: Duration = Duration::from_millis(250);
 
 const VALUE: &[u8] = &[b'v'; 256];
 
-/// Each has a session of its own, and so may have 512 requests under way.
+/// Each client has a session of its own, and so may have 512 pending requests.
 const CLIENTS: usize = 16;
 
-/// In KiB: what all queues of a node together may hold, the backlog of tasks included.
+/// The smallest quota, so that a fast cluster does not record all tasks that are offered at once.
+const QUOTA: u64 = 64 * 1024 * 1024;
+
+/// The limit for all queues of a node together, without the data that it must keep, in KiB.
 const GROWTH_MAX: u64 = 64 * 1024;

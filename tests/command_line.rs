@@ -1,4 +1,4 @@
-//! What people and scripts see: outputs, errors and exit codes.
+//! Tests of the command line: outputs, errors and exit codes.
 
 use std::fs::File;
 use std::future::IntoFuture as _;
@@ -8,17 +8,18 @@ use std::process::{Output, Stdio};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use tenure::http::types::{Document, Status, Task, TaskState};
 
 use crate::support::{BINARY, Running, TestCluster, Turn, command, tenure};
 
-/// Runs a verb against a cluster.
+/// Runs a command against a cluster.
 pub fn ask(cluster: &TestCluster, args: &[&str]) -> Output {
     let context = tempfile::tempdir().expect("a temporary folder");
     let nodes = cluster.processes.https().join(",");
     tenure(&[&["--node", &nodes], args].concat(), context.path())
 }
 
-/// Runs a verb without any cluster.
+/// Runs a command without a cluster.
 fn alone(args: &[&str]) -> Output {
     let context = tempfile::tempdir().expect("a temporary folder");
     tenure(args, context.path())
@@ -32,7 +33,7 @@ pub fn err(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).trim_end().to_owned()
 }
 
-/// The exit code, with everything that was printed if it is not the expected one.
+/// Checks the exit code. If it is wrong, shows everything that was printed.
 #[track_caller]
 fn expect(output: &Output, code: i32) {
     assert_eq!(output.status.code(), Some(code), "stdout: {}\nstderr: {}", out(output), err(output));
@@ -41,7 +42,7 @@ fn expect(output: &Output, code: i32) {
 #[test]
 fn without_a_cluster_the_error_names_the_address_and_what_to_do() {
     let _turn = Turn::take();
-    // Bound, so that nobody else comes to listen there, and no listener.
+    // The port is bound but does not listen, so that no other process can take it.
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
     let address = socket.local_addr().expect("it is bound").to_string();
@@ -74,7 +75,7 @@ fn a_fenced_file_refuses_a_holder_who_was_replaced() {
     assert_eq!(write("7", "late"), Some(6));
     let refused = alone(&["fence", "check", file, "--fence", "7"]);
     expect(&refused, 6);
-    assert!(err(&refused).contains("fence 7 was replaced: 12 was here"), "{}", err(&refused));
+    assert!(err(&refused).contains("fence 7 was replaced by fence 12"), "{}", err(&refused));
     assert_eq!(std::fs::read_to_string(file).expect("it is there"), "first");
     assert_eq!(out(&alone(&["fence", "show", file])), "12");
     expect(&alone(&["fence", "check", file, "--fence", "seven"]), 2);
@@ -85,12 +86,12 @@ fn words_that_make_no_sense_are_usage_errors() {
     for args in [&["frobnicate"][..], &["task", "get", "42"], &["map"], &["dev", "-n", "0"], &["bench", "nothing"]] {
         expect(&alone(args), 2);
     }
-    // Nothing is claimed for longer than can be counted.
+    // Durations that are too long to be represented are refused.
     for args in [&["lock", "a", "--wait=1e19", "--", "true"][..], &["barrier", "b", "2", "--timeout=1e19"]] {
         expect(&alone(args), 2);
     }
     for (args, said) in [
-        (&["--node", "localhost:99999", "status"][..], "`99999` is no port"),
+        (&["--node", "localhost:99999", "status"][..], "`99999` is not a port"),
         (&["--node", "localhost", "status"], "`localhost` of --node cannot be used: it has no port"),
         (
             &["node", "--ephemeral", "--join", "127.0.0.1:7400,nonsense"],
@@ -115,16 +116,16 @@ fn a_session_at_the_terminal() {
 
     let status = ask(&cluster, &["-o", "json", "status"]);
     expect(&status, 0);
-    let status: Value = serde_json::from_slice(&status.stdout).expect("one document");
-    assert_eq!((&status["schema"], &status["cluster"]), (&"tenure/v1".into(), &"test".into()));
-    assert_eq!(status["voters"].as_array().map(Vec::len), Some(3));
+    let status: Document<Status> = serde_json::from_slice(&status.stdout).expect("one document");
+    assert_eq!((&status.json["schema"], status.cluster.as_str()), (&"tenure/v1".into(), "test"));
+    assert_eq!(status.voters.len(), 3);
     let members = ask(&cluster, &["members"]);
     expect(&members, 0);
     for label in ["n1", "n2", "n3", "master"] {
         assert!(out(&members).contains(label), "{label} is not in {}", out(&members));
     }
 
-    // Keys: a revision grows, and a write on an old one is a conflict.
+    // Keys: the revision grows, and a write with an old revision is a conflict.
     let first = ask(&cluster, &["kv", "put", "colour", "red"]);
     expect(&first, 0);
     expect(&ask(&cluster, &["kv", "cas", "colour", &out(&first), "blue"]), 0);
@@ -135,7 +136,7 @@ fn a_session_at_the_terminal() {
     expect(&ask(&cluster, &["kv", "rm", "colour"]), 0);
     expect(&ask(&cluster, &["kv", "get", "colour"]), 5);
 
-    // Sessions: those that only number requests are told from those that own something.
+    // Sessions: the list shows which ones only number requests and which ones own something.
     let nodes = cluster.processes.https().join(",");
     let listed = ask(&cluster, &["lock", "a", "--", BINARY, "--node", &nodes, "session", "ls"]);
     expect(&listed, 0);
@@ -145,7 +146,7 @@ fn a_session_at_the_terminal() {
     assert!(line("owner", "/v1/locks/a"), "{}", out(&listed));
     assert!(out(&listed).lines().any(|line| line.split_whitespace().nth(1) == Some("requests")), "{}", out(&listed));
 
-    // Tasks: ids paste back, a failure is exit code 1, an unknown one 5.
+    // Tasks: a printed id can be used as an argument. A failed task gives exit code 1, an unknown one 5.
     let id = ask(&cluster, &["submit", "tenure.echo", "{\"n\":1}", "--key", "same"]);
     expect(&id, 0);
     assert_eq!(out(&ask(&cluster, &["submit", "tenure.echo", "{\"n\":2}", "--key", "same"])), out(&id), "a once key");
@@ -166,10 +167,10 @@ fn a_session_at_the_terminal() {
     expect(&ask(&cluster, &["--timeout", "100ms", "task", "wait", &out(&sleeping)]), 124);
     expect(&ask(&cluster, &["task", "cancel", &out(&sleeping)]), 0);
     let cancelled = ask(&cluster, &["-o", "json", "task", "get", &out(&sleeping)]);
-    let cancelled: Value = serde_json::from_slice(&cancelled.stdout).expect("one document");
-    assert_eq!(cancelled["state"], "cancelled");
+    let cancelled: Task = serde_json::from_slice(&cancelled.stdout).expect("one document");
+    assert_eq!(cancelled.state, TaskState::Cancelled);
 
-    // Mistakes: nothing is recorded, and the error says what is possible.
+    // Mistakes: nothing is recorded, and the error names the valid values.
     let unknown = ask(&cluster, &["submit", "no.such.kind", "1"]);
     expect(&unknown, 2);
     assert!(err(&unknown).contains("tenure.echo"), "it names what there is: {}", err(&unknown));
@@ -183,14 +184,87 @@ fn a_session_at_the_terminal() {
 }
 
 #[test]
+fn bytes_arrive_as_they_were_given() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = folder.path().join("value");
+    let odd = b" \xff\0 1.0\r\n";
+    std::fs::write(&file, odd).expect("the folder is there");
+    let file = file.to_str().expect("a plain path");
+    let at = format!("@{file}");
+
+    // After `--`, every word is taken literally. Negative numbers need no `--`.
+    for (given, value) in [(&["--", "-"][..], "-"), (&["-5"], "-5"), (&["-1.5e3"], "-1.5e3"), (&["@x"], "@x")] {
+        expect(&ask(&cluster, &[&["kv", "put", "a"], given].concat()), 0);
+        assert_eq!(ask(&cluster, &["kv", "get", "a"]).stdout, value.as_bytes());
+    }
+    expect(&ask(&cluster, &["kv", "put", "a", "--file", file]), 0);
+    assert_eq!(ask(&cluster, &["kv", "get", "a"]).stdout, odd);
+    for (given, payload) in [
+        (&["--", &at][..], at.as_bytes()),
+        (&[&at], odd),
+        (&["--file", file], odd),
+        (&["-7"], b"-7"),
+        (&["null"], b"null"),
+    ] {
+        let echo = ask(&cluster, &[&["submit", "--wait", "tenure.echo"], given].concat());
+        expect(&echo, 0);
+        assert_eq!(echo.stdout, payload, "nothing is added");
+    }
+
+    // An item of a queue, and a once key with characters outside of ASCII.
+    expect(&ask(&cluster, &["queue", "push", "q", "--file", file]), 0);
+    let nodes = cluster.processes.https().join(",");
+    let pop = ["--node", &nodes, "queue", "pop", "q", "--", "sh", "-c", "cat \"$TENURE_ITEM_FILE\""];
+    assert_eq!(tenure(&pop, folder.path()).stdout, odd);
+    let submit = |payload| ask(&cluster, &["submit", "--key", "Zürich 7", "tenure.echo", payload]);
+    let (first, same, other) = (submit("1"), submit("1"), submit("2"));
+    expect(&first, 0);
+    assert_eq!((&same.stdout, err(&same)), (&first.stdout, String::new()));
+    assert!(other.stdout == first.stdout && err(&other).contains("first payload counts"), "{}", err(&other));
+
+    // An unknown task does not end the wait for another one, and a hint repeats the given options.
+    let waited = ask(&cluster, &["task", "wait", "t999999", &out(&first)]);
+    expect(&waited, 5);
+    assert_eq!(waited.stdout, b"1\n");
+    let listed = ask(&cluster, &["task", "ls", "--state", "done, lost", "--kind", "tenure.echo", "--limit", "1"]);
+    assert!(err(&listed).ends_with(" --state done,lost --kind tenure.echo --limit 1"), "{}", err(&listed));
+
+    // The port for links between nodes tells that it is not an HTTP port.
+    let link = cluster.processes.link(0).to_string();
+    let wrong = alone(&["--node", &link, "status"]);
+    expect(&wrong, 2);
+    assert!(err(&wrong).contains("not an HTTP port"), "{}", err(&wrong));
+}
+
+#[test]
+fn a_node_ends_well_when_its_terminal_is_closed() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let pid = cluster.processes.pid(0).and_then(|pid| i32::try_from(pid).ok()).expect("it runs");
+    // The shell and the kernel may both send the signal.
+    for _ in 0..2 {
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), Signal::SIGHUP).expect("it runs");
+    }
+    let begin = std::time::Instant::now();
+    let ended = loop {
+        if let Some((status, log)) = cluster.processes.ended(0) {
+            break (status.to_string(), log);
+        }
+        assert!(begin.elapsed() < crate::support::PATIENCE, "it does not end");
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    };
+    assert!(ended.0.contains("exit status: 0"), "{ended:?}");
+}
+
+#[test]
 fn without_a_quorum_it_is_said_what_is_known_and_no_command_waits_beyond_its_time() {
     let mut cluster = TestCluster::start();
     for place in [1, 2] {
         cluster.processes.kill(place);
     }
     cluster.until("the quorum is missed", || {
-        let why = cluster.status(0).map(|status| status["waits_for"]["why"].clone()).unwrap_or_default();
-        why.as_str().is_some_and(|why| why.contains("no quorum: 1 of 3 voters answer (n1); need 2"))
+        let waits_for = cluster.status(0).and_then(|status| status.waits_for);
+        waits_for.is_some_and(|waits| waits.why.contains("no quorum: 1 of 3 voters answer (n1); need 2"))
     });
     let status = ask(&cluster, &["status"]);
     expect(&status, 4);
@@ -200,8 +274,8 @@ fn without_a_quorum_it_is_said_what_is_known_and_no_command_waits_beyond_its_tim
     }
     let status = ask(&cluster, &["status", "-o", "json"]);
     expect(&status, 4);
-    let document: Value = serde_json::from_slice(&status.stdout).expect("one document");
-    assert_eq!(document["waits_for"]["causes"].as_array().map(Vec::len), Some(2));
+    let status: Status = serde_json::from_slice(&status.stdout).expect("one document");
+    assert_eq!(status.waits_for.map(|waits| waits.causes.len()), Some(2));
 
     let lock = ask(&cluster, &["lock", "a", "--wait=100ms", "--timeout=5s", "--", "true"]);
     expect(&lock, 4);
@@ -218,7 +292,7 @@ fn a_command_has_as_long_to_end_as_its_session_allows() {
     assert_eq!(out(&output), "done");
     let refused = lock(&["--grace=10s"]);
     expect(&refused, 2);
-    for part in ["a session of 6s is too short for a command that has 10s to end", "--grace=1900ms", "--ttl=30.3s"] {
+    for part in ["a session of 6s is too short for a grace period of 10s", "--grace=1900ms", "--ttl=30.3s"] {
         assert!(err(&refused).contains(part), "{part} is not in {}", err(&refused));
     }
     expect(&lock(&["--ttl=200ms"]), 2);
@@ -236,7 +310,7 @@ fn an_item_reaches_its_command_whatever_is_in_it() {
     let nodes = cluster.processes.https().join(",");
     let pop = |script: &str| {
         let args = ["--node", &nodes, "queue", "pop", "q", "--", "sh", "-c", script];
-        // As if this were the command of another item.
+        // The variable is set as if this were the command of another item.
         command(&args, cluster.processes.folder()).env("TENURE_ITEM", "another").output().expect("the binary is there")
     };
     let word = "printf %s \"${TENURE_ITEM-none}\"; echo \"$TENURE_ITEM_FILE\" >&2";
@@ -257,7 +331,7 @@ fn an_item_reaches_its_command_whatever_is_in_it() {
     assert_eq!(cluster.wait(library.queue("q").waiting_items()), Ok(0));
 }
 
-/// `tenure members --watch` under way.
+/// A running `tenure members --watch`.
 struct Watch {
     running: Running,
     lines: PathBuf,
@@ -281,7 +355,7 @@ impl Watch {
         cluster.until(&format!("{said:?} is said"), is_said);
     }
 
-    /// Its exit code, and what it said at last.
+    /// Waits for its end, and returns the exit code and the errors.
     fn end(mut self) -> (Option<i32>, String) {
         (self.running.code(), std::fs::read_to_string(&self.errors).expect("it was made"))
     }
@@ -295,18 +369,18 @@ fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answer
     people.until(&cluster, &["n3", "alive"]);
     program.until(&cluster, &[r#""event":"snapshot""#, r#""label":"n3""#, r#""schema":"tenure/v1""#]);
 
-    // The first one is the one that is asked.
+    // The first node is the one that answers the watch.
     for (place, label) in [(2, "n3"), (0, "n1")] {
         cluster.processes.kill(place);
         people.until(&cluster, &[&format!("{label} does not answer")]);
         program.until(&cluster, &[r#""event":"down""#, &format!(r#""label":"{label}""#)]);
         cluster.processes.restart(place).expect("it starts again");
-        people.until(&cluster, &[&format!("{label} is back, in another run")]);
+        people.until(&cluster, &[&format!("{label} has restarted")]);
         program.until(&cluster, &[r#""event":"up""#, &format!(r#""label":"{label}""#)]);
     }
     cluster.ready();
     cluster.processes.ask_to_end(1);
-    people.until(&cluster, &["n2 said goodbye"]);
+    people.until(&cluster, &["n2 left the cluster"]);
     program.until(&cluster, &[r#""event":"left""#, r#""label":"n2""#]);
 
     people.running.signal(Signal::SIGINT);
@@ -322,7 +396,7 @@ fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answer
 fn a_body_that_is_not_json_is_refused_and_the_node_lives_on() {
     let cluster = TestCluster::start();
     let post = |body: &str| {
-        let request = tenure::cli::Request::post("/v1/tasks").bytes(body.to_owned());
+        let request = tenure::http::client::Request::post("/v1/tasks").bytes(body.to_owned());
         cluster.wait(cluster.http().send(request)).expect_err("it is wrong").code.as_str()
     };
     assert_eq!(post("{\"kind\": "), "malformed-json");
@@ -353,7 +427,7 @@ fn a_node_that_cannot_start_says_why() {
     expect(&output, 1);
     assert!(err(&output).contains("code: data-folder"), "{}", err(&output));
 
-    // The folder of a node that runs belongs to that node.
+    // The folder belongs to a running node.
     let busy = cluster.processes.folder().join("n1").display().to_string();
     let output = alone(&["node", "--cluster", "test", "--data", &busy, "--listen", any, "--http", any]);
     expect(&output, 1);

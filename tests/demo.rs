@@ -1,4 +1,4 @@
-//! The demo as a whole, and what it leaves behind: nothing.
+//! Tests of the whole demo. It must leave no processes and no files behind.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -71,7 +71,7 @@ fn no_process_and_no_folder_outlives_a_demo_that_is_interrupted() {
     assert!(!has_context(folder.path()));
 }
 
-/// A demo whose three nodes run.
+/// Starts a demo and waits until its three nodes are running.
 fn start(folder: &Path) -> Running {
     let tmp = folder.join("tmp");
     std::fs::create_dir_all(&tmp).expect("the folder is there");
@@ -86,7 +86,7 @@ fn start(folder: &Path) -> Running {
     demo
 }
 
-/// The processes that a demo has started, by their number and the time of their start.
+/// Returns the processes that a demo has started, each with its process id and start time.
 fn nodes_of(demo: &Running) -> Vec<(u32, String)> {
     let nodes: Vec<_> = std::fs::read_dir("/proc")
         .expect("Linux shows processes there")
@@ -100,12 +100,12 @@ fn nodes_of(demo: &Running) -> Vec<(u32, String)> {
     nodes
 }
 
-/// Whether this very process is there; a zombie is not.
+/// Returns true if exactly this process is running. A zombie is not.
 fn is_there((pid, started): &(u32, String)) -> bool {
     fields(*pid).is_some_and(|fields| fields[STARTED] == *started && fields[STATE] != "Z")
 }
 
-/// The fields of `/proc/PID/stat` after the program's name.
+/// Returns the fields of `/proc/PID/stat` after the program's name.
 fn fields(pid: u32) -> Option<Vec<String>> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = text.rsplit_once(')')?;

@@ -1,11 +1,13 @@
-//! A cluster that stays up, and the figures that `bench` prints.
+//! Tests of `tenure dev`, a cluster that keeps running, and of the figures that `bench` prints.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+use tenure::http::types::Status;
 
 use crate::support::{Running, Turn, command, tenure};
 
@@ -21,16 +23,21 @@ fn a_dev_cluster_is_found_without_flags_and_brings_killed_nodes_back() {
     let cluster: Value = serde_json::from_str(&line).expect("one document");
     let nodes = cluster["nodes"].as_array().expect("a list");
     assert_eq!(nodes.len(), 3);
-    let master = nodes.iter().find(|node| node["label"] == cluster["master_label"]);
-    assert!(master.is_some() && cluster["epoch"].as_u64() >= Some(1), "{cluster}");
+    let master = nodes.iter().find(|node| node["label"] == cluster["master_label"]).expect("it is one of them");
+    assert!(cluster["epoch"].as_u64() >= Some(1), "{cluster}");
 
     assert!(ask(&["kv", "put", "greeting", "hello"]).status.success(), "the context names the cluster");
-    let node = i32::try_from(nodes[0]["pid"].as_u64().expect("a number")).expect("process numbers are small");
+    let node = i32::try_from(master["pid"].as_u64().expect("a number")).expect("process numbers are small");
     kill(Pid::from_raw(node), Signal::SIGKILL).expect("it runs");
     let notes = BufReader::new(dev.0.stderr.take().expect("it is a pipe"));
     let mut notes = notes.lines().map(|line| line.expect("it is text"));
-    let back = notes.find(|line| line.contains("n1 started again")).expect("it comes back");
-    assert!(back.contains("pid"), "{back}");
+    let label = master["label"].as_str().expect("a name");
+    // The lines may come in any order.
+    let mut awaited = vec![format!("{label} started again, pid "), "is master, epoch ".to_owned()];
+    while !awaited.is_empty() {
+        let line = notes.next().expect("it goes on");
+        awaited.retain(|words| !line.contains(words.as_str()));
+    }
     assert_eq!(ask(&["kv", "get", "greeting"]).stdout, b"hello");
 
     dev.signal(Signal::SIGINT);
@@ -44,12 +51,38 @@ fn a_dev_cluster_of_one_node_works_too() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut dev = Running::dev(&["-n", "1"], folder.path());
     let output = tenure(&["submit", "tenure.echo", "7", "--wait"], folder.path());
-    assert_eq!(output.stdout, b"7\n");
+    assert_eq!(output.stdout, b"7", "nothing is added");
     let status = tenure(&["status"], folder.path());
     let hint = String::from_utf8_lossy(&status.stderr).into_owned();
     assert!(hint.contains("one voter") && hint.contains("--join 127.0.0.1:"), "{hint}");
     dev.signal(Signal::SIGTERM);
     assert_eq!(dev.code(), Some(143));
+}
+
+#[test]
+fn a_dev_cluster_can_have_many_nodes_and_names_its_limit() {
+    let _turn = Turn::take();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    for number in ["0", "51", "1000", "many"] {
+        let refused = tenure(&["dev", "-n", number], folder.path());
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(2), "{said}");
+        assert!(said.contains(&format!("'{number}'")) && said.contains("1 to 50 nodes"), "{said}");
+    }
+    let mut dev = command(&["dev", "-n", "20", "-o", "jsonl"], folder.path());
+    let dev = dev.stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+    let mut dev = Running(dev.expect("the binary is there"));
+    let mut line = String::new();
+    BufReader::new(dev.0.stdout.take().expect("it is a pipe")).read_line(&mut line).expect("it speaks");
+    let cluster: Value = serde_json::from_str(&line).expect("one document");
+    let nodes = cluster["nodes"].as_array().expect("a list");
+    let labels: Vec<String> = (1..=20).map(|number| format!("n{number}")).collect();
+    assert!(nodes.iter().map(|node| &node["label"]).eq(&labels), "{cluster}");
+    let addresses = nodes.iter().flat_map(|node| [&node["link"], &node["http"]]);
+    assert_eq!(addresses.map(Value::to_string).collect::<BTreeSet<_>>().len(), 40, "{cluster}");
+    assert_eq!(tenure(&["submit", "tenure.echo", "7", "--wait"], folder.path()).stdout, b"7");
+    dev.signal(Signal::SIGINT);
+    assert_eq!(dev.code(), Some(0));
 }
 
 #[test]
@@ -59,8 +92,8 @@ fn the_cluster_that_was_started_last_is_asked_and_the_one_before_when_that_has_e
     let asked = || {
         let status = tenure(&["status", "-o", "json"], folder.path());
         let told = String::from_utf8_lossy(&status.stderr);
-        let status: Value = serde_json::from_slice(&status.stdout).unwrap_or_else(|error| panic!("{error}: {told}"));
-        status["cluster"].as_str().expect("it has a name").to_owned()
+        let status: Status = serde_json::from_slice(&status.stdout).unwrap_or_else(|error| panic!("{error}: {told}"));
+        status.cluster
     };
     let mut first = Running::dev(&["-n", "1", "--cluster", "first"], folder.path());
     assert_eq!(asked(), "first");
@@ -70,7 +103,7 @@ fn the_cluster_that_was_started_last_is_asked_and_the_one_before_when_that_has_e
     let mut line = String::new();
     BufReader::new(second.0.stdout.take().expect("it is a pipe")).read_line(&mut line).expect("it speaks");
     assert_eq!(asked(), "second");
-    // It cannot remove what it has written.
+    // A killed process cannot remove its context file.
     second.signal(Signal::SIGKILL);
     second.code();
     assert_eq!(asked(), "first");
@@ -80,18 +113,7 @@ fn the_cluster_that_was_started_last_is_asked_and_the_one_before_when_that_has_e
 
 #[test]
 fn bench_prints_every_figure_with_its_target() {
-    let _turn = Turn::take();
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let args = ["bench", "all", "--rounds", "1", "--length", "200ms", "-o", "json"];
-    let bench = command(&args, folder.path()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-    let mut bench = Running(bench.expect("the binary is there"));
-    let mut text = String::new();
-    bench.0.stdout.take().expect("it is a pipe").read_to_string(&mut text).expect("it is text");
-    // 1: a target was missed, which says something about this machine and nothing about the program.
-    assert!(matches!(bench.code(), Some(0 | 1)), "{text}");
-    let document: Value = serde_json::from_str(&text).expect("one document");
-    let figures = document["figures"].as_array().expect("a list");
-    for name in [
+    let names = [
         "failover.master_killed.median",
         "failover.master_paused.max",
         "failover.graceful.median",
@@ -115,8 +137,34 @@ fn bench_prints_every_figure_with_its_target() {
         "node.rss_idle",
         "node.cpu_idle",
         "node.start_to_first_write.median",
-    ] {
-        let figure = figures.iter().find(|figure| figure["name"] == name).unwrap_or_else(|| panic!("{name}: {text}"));
+    ];
+    bench("all", &names);
+}
+
+#[test]
+fn bench_compares_clusters_with_and_without_a_secret() {
+    let kinds = ["open", "encrypted", "ratio"];
+    let names = ["kv.write_1.p50", "kv.write_128.per_s", "tasks.256.per_s"];
+    let names = names.map(|name| kinds.map(|kind| format!("secure.{name}.{kind}"))).concat();
+    bench("secure", &names.iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+/// Runs a benchmark briefly, and checks that it prints these figures.
+fn bench(name: &str, figures: &[&str]) {
+    let _turn = Turn::take();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let args = ["bench", name, "--rounds", "1", "--length", "200ms", "-o", "json"];
+    let mut bench = command(&args, folder.path());
+    let bench = bench.env_remove("TENURE_SECRET_FILE").stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+    let mut bench = Running(bench.expect("the binary is there"));
+    let mut text = String::new();
+    bench.0.stdout.take().expect("it is a pipe").read_to_string(&mut text).expect("it is text");
+    // Exit code 1 means that a target was missed. That depends on this machine, not on the program.
+    assert!(matches!(bench.code(), Some(0 | 1)), "{text}");
+    let document: Value = serde_json::from_str(&text).expect("one document");
+    let printed = document["figures"].as_array().expect("a list");
+    for name in figures {
+        let figure = printed.iter().find(|figure| figure["name"] == *name).unwrap_or_else(|| panic!("{name}: {text}"));
         assert!(figure["value"].as_f64().is_some_and(|value| value > 0.0), "{figure}");
         assert_eq!(figure["pass"].is_boolean(), figure["target"].is_number(), "{figure}");
     }

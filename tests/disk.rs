@@ -1,18 +1,20 @@
-//! Disks that rot and disks that are full, under real processes.
+//! Tests with damaged disks and full disks, and real processes.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use crate::support::{BINARY, TestCluster, Turn, tenure};
+use tenure::http::types::Part;
+
+use crate::support::{BINARY, TestCluster, Turn, skipped, tenure};
 
 #[test]
 fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
     let mut cluster = TestCluster::start();
     let (master, _) = cluster.master_after(0);
     let place = (master + 1) % 3;
-    let before = cluster.answer(place)["node"].clone();
+    let before = cluster.answer(place).node;
     for number in 0..20 {
         let key = format!("before-{number}");
         cluster.until("the write is acknowledged", || cluster.put(&key, ROTTING).is_ok());
@@ -28,7 +30,7 @@ fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
         log.contains("tenure.redb is corrupt: entry ") && log.contains(" has retired and never votes again; ")
     });
     cluster.until("it runs as another node", || {
-        cluster.status(place).is_some_and(|status| status["node"] != before && !status["node"].is_null())
+        cluster.status(place).is_some_and(|status| status.node != before && !status.node.is_empty())
     });
     assert!(folder.join("tenure.redb.damaged-0").exists(), "the damaged file is kept");
     cluster.until("writes go on", || cluster.put("after", "x").is_ok());
@@ -43,12 +45,10 @@ fn a_node_without_a_list_that_lost_its_log_founds_nothing_and_joins_the_others_a
     let (master, _) = cluster.master_after(0);
     let place = (master + 1) % 3;
     let folder = cluster.processes.folder().join(cluster.processes.label(place));
-    let id = |cluster: &TestCluster| {
-        cluster.status(place).map(|status| (status["cluster_id"].clone(), status["node"].clone()))
-    };
+    let id = |cluster: &TestCluster| cluster.status(place).map(|status| (status.cluster_id, status.node));
     for harm in ["gone", "rotten"] {
         cluster.until("it has noted where the others are", || folder.join("members").exists());
-        cluster.until("it votes", || cluster.status(place).is_some_and(|status| status["part"] == "voter"));
+        cluster.until("it votes", || cluster.status(place).is_some_and(|status| status.part == Part::Voter));
         for number in 0..20 {
             cluster.until("the write is acknowledged", || cluster.put(&format!("{harm}-{number}"), ROTTING).is_ok());
         }
@@ -81,8 +81,41 @@ fn a_lone_node_with_a_damaged_log_refuses_to_start_and_leaves_it_alone() {
     let words = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code().is_some_and(|code| code != 0), "{words}");
     assert!(words.contains("tenure.redb is corrupt: "), "{words}");
-    assert!(words.contains("a node that is alone cannot fetch again what its damaged log held"), "{words}");
+    assert!(words.contains("this node knows no other voter that holds the data"), "{words}");
     assert_eq!(fs::read_to_string(&file).expect("it is there"), "not a log");
+}
+
+#[test]
+fn a_node_whose_data_folder_is_removed_stops_and_says_what_to_do() {
+    let mut cluster = TestCluster::start();
+    let (master, epoch) = cluster.master_after(0);
+    let folder = cluster.processes.folder().join(cluster.processes.label(master));
+    let mut acknowledged = Vec::new();
+    let mut ended = None;
+    for number in 0.. {
+        if number == 20 {
+            fs::remove_dir_all(&folder).expect("it is there");
+        }
+        let key = format!("key-{number}");
+        if cluster.put(&key, "x").is_ok() {
+            acknowledged.push(key);
+        }
+        ended = ended.or_else(|| cluster.processes.ended(master));
+        if ended.is_some() && acknowledged.len() > 40 {
+            break;
+        }
+        assert!(number < 20_000, "the node goes on without its folder");
+    }
+    let (status, lines) = ended.expect("waited for it");
+    assert_eq!(status, "exit status: 1", "{lines:#?}");
+    let words = format!("the data folder {} was removed, moved or replaced while this node ran", folder.display());
+    assert!(lines.join("\n").contains(&words), "{lines:#?}");
+    cluster.master_after(epoch);
+    for key in &acknowledged {
+        assert_eq!(cluster.get(key).as_deref(), Some("x"));
+    }
+    cluster.processes.restart(master).expect("it starts again");
+    cluster.until("it has joined as a new node", || cluster.is_ready(master));
 }
 
 /// Needs a file system of its own, which only root can mount.
@@ -93,11 +126,11 @@ fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged()
             !std::env::var("TENURE_NETNS").is_ok_and(|word| word == "require"),
             "mounting a file system needs root"
         );
-        return println!("skipped: mounting a small file system needs root");
+        return skipped("mounting a small file system needs root");
     }
     let tools = tempfile::tempdir().expect("a temporary folder");
     let wrapper = tools.path().join("small-disk");
-    // The processes stay what they are: each step becomes the next one.
+    // Each step replaces the process of the one before, so the node keeps its process id.
     let script = format!(
         "#!/bin/sh\n\
          case \"$1 $5\" in \"node \"*/n2) mkdir -p \"$5\" && exec unshare -m sh -c \
@@ -124,7 +157,7 @@ fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged()
     let (status, lines) = ended.expect("100 MB do not fit into 4 MiB");
     assert_eq!(status, "exit status: 1", "{lines:#?}");
     let lines = lines.join("\n");
-    assert!(lines.contains("this node had to stop: disk full: cannot write "), "{lines}");
+    assert!(lines.contains("the node stopped because of an error: disk full: cannot write "), "{lines}");
     assert!(lines.contains("No space left on device"), "{lines}");
     cluster.until("the others go on", || cluster.put("after", "x").is_ok());
     assert!(acknowledged.len() > 10);
@@ -133,7 +166,7 @@ fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged()
     }
 }
 
-/// Lets a node end in order, and waits until it has.
+/// Stops a node gracefully, and waits until it has ended.
 fn end(cluster: &mut TestCluster, place: usize) {
     cluster.processes.ask_to_end(place);
     while cluster.processes.is_alive(place) {
@@ -141,7 +174,7 @@ fn end(cluster: &mut TestCluster, place: usize) {
     }
 }
 
-/// Flips a bit in every copy of what was written, whichever of them the log now uses.
+/// Flips a bit in every copy of the test value, because it is not known which one the log uses.
 fn rot(path: &std::path::Path) {
     let mut image = fs::read(path).expect("the node wrote it");
     let places: Vec<_> =

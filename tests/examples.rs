@@ -1,4 +1,4 @@
-//! Every program in `examples/` runs to its end by itself.
+//! Test that every program in `examples/` runs to its end.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::support::{BINARY, Turn};
 fn every_example_runs_to_its_end() {
     let _turn = Turn::take();
     let home = tempfile::tempdir().expect("a temporary folder");
-    // All at once: each of them mostly waits.
+    // All run at once, because each of them mostly waits.
     let programs: Vec<Program> = names().into_iter().map(|name| Program::start(name, home.path())).collect();
     for program in programs {
         let (name, status, told) = program.wait();
@@ -20,7 +20,7 @@ fn every_example_runs_to_its_end() {
     }
 }
 
-/// An example that runs; killed if it is dropped before.
+/// A running example. It is killed if it is dropped before its end.
 struct Program {
     name: String,
     child: Child,
@@ -43,7 +43,7 @@ impl Program {
         Self { name, child, told }
     }
 
-    /// How it ended, if it has in time, and what it said.
+    /// Waits for the end. Returns the exit status, or `None` after the timeout, and the output.
     fn wait(mut self) -> (String, Option<ExitStatus>, String) {
         let late = Instant::now() + PATIENCE;
         let mut status = None;
@@ -58,13 +58,14 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It can only have ended already.
+        // An error means that it has already ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The programs of the folder: one that nobody lists is not built, and found missing here.
+/// Returns the names of all programs in the folder. If one is not listed in the manifest, it was not built, and the
+/// test fails.
 fn names() -> Vec<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let files = std::fs::read_dir(folder).expect("there are examples").map(|file| file.expect("a file").path());
@@ -74,12 +75,12 @@ fn names() -> Vec<String> {
     names
 }
 
-/// Beside the binary itself.
+/// Returns the path of an example, which is next to the binary.
 fn binary(name: &str) -> PathBuf {
     Path::new(BINARY).with_file_name("examples").join(name)
 }
 
-/// Between two looks at a program.
+/// Pause between two checks of a program.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Far longer than any of them takes.

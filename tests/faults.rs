@@ -1,12 +1,14 @@
-//! Masters and workers that die, freeze and come back.
+//! Tests with masters and workers that die, freeze and come back.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use tenure::http::types::{Counter, Delivery, Member, Members, NewTask, Task, TaskEventKind, TaskState};
 
-use crate::support::TestCluster;
+use crate::support::{TestCluster, shell};
 
-/// A cluster that gives up no worker because its machine is busy: only for being killed. So attempts can be counted.
+/// Starts a cluster with long timeouts. A busy machine then loses no worker, only a kill does. So attempts can be
+/// counted.
 fn patient_cluster() -> TestCluster {
     TestCluster::with(|settings| settings.profile = "wan".into())
 }
@@ -22,7 +24,7 @@ fn a_killed_master_loses_no_acknowledged_write() {
             if number == 10 {
                 cluster.processes.kill(master);
             }
-            // A write that fails may or may not have been done; only acknowledged ones are promised.
+            // A failed write may or may not have been done. Only acknowledged writes are guaranteed.
             if cluster.put(&key, &key).is_ok() {
                 acknowledged.insert(key);
             }
@@ -31,8 +33,8 @@ fn a_killed_master_loses_no_acknowledged_write() {
         cluster.processes.restart(master).expect("it starts again");
         cluster.ready();
         (master, epoch) = next;
-        // A node that comes back may be elected meanwhile, for example because another one was slow.
-        if !cluster.status(master).is_some_and(|status| status["role"] == "leader") {
+        // The restarted node may have been elected meanwhile, for example because another one was slow.
+        if !cluster.is_leader(master) {
             (master, epoch) = cluster.master_after(0);
         }
     }
@@ -53,12 +55,12 @@ fn a_task_survives_its_worker_that_dies_before_the_effect() {
     cluster.processes.kill(worker);
     cluster.until("another worker begins", || started.lines().len() == 2);
     effects.open();
-    assert_eq!(cluster.ended(&task)["state"], "done");
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
     assert_eq!(effects.lines(), [format!("{task}#2")], "the effect came once, of the second attempt");
-    assert_eq!(cluster.count(&task, "done"), 1);
+    assert_eq!(cluster.count(&task, TaskEventKind::Done), 1);
 }
 
-/// The fail point between the work and the report: the first attempt kills the node that runs it.
+/// Kills the node between the work and the report, but only in the first attempt.
 const DIES: &str = "case $TENURE_ATTEMPT in *'#1') kill -9 $PPID; exec sleep 600;; esac";
 
 #[test]
@@ -66,7 +68,7 @@ fn a_worker_that_dies_between_work_and_report_did_it_twice_and_is_recorded_once(
     let mut cluster = patient_cluster();
     let work = cluster.ledger("work");
     let task = cluster.submit_script(&format!("{}; {DIES}", work.append("$TENURE_ONCE_KEY $TENURE_FENCE")));
-    assert_eq!(cluster.ended(&task)["state"], "done");
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
     let lines = work.lines();
     let (keys, fences): (BTreeSet<_>, Vec<u64>) = lines
         .iter()
@@ -76,26 +78,26 @@ fn a_worker_that_dies_between_work_and_report_did_it_twice_and_is_recorded_once(
     assert_eq!(lines.len(), 2, "at least once: it was done twice");
     assert_eq!(keys.len(), 1, "both attempts have one once key");
     assert!(fences[0] < fences[1], "a sink that compares fences refuses the older attempt from now on");
-    assert_eq!((cluster.count(&task, "done"), cluster.count(&task, "assigned")), (1, 2));
+    assert_eq!((cluster.count(&task, TaskEventKind::Done), cluster.count(&task, TaskEventKind::Assigned)), (1, 2));
     revive(&mut cluster);
 
-    // A sink that keeps the once key with its data.
+    // The target of the effect stores the once key together with its data.
     let (work, sink) = (cluster.ledger("work-once"), cluster.ledger("sink"));
     let script = format!("{}; {}; {DIES}", work.append("x"), sink.append_once("$TENURE_ONCE_KEY"));
     let task = cluster.submit_script(&script);
-    assert_eq!(cluster.ended(&task)["state"], "done");
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
     assert_eq!((work.lines().len(), sink.lines().len()), (2, 1), "done twice, one effect");
-    assert_eq!(cluster.count(&task, "done"), 1);
+    assert_eq!(cluster.count(&task, TaskEventKind::Done), 1);
     revive(&mut cluster);
 
-    // Effects that are part of the report.
+    // The effects are part of the report.
     let work = cluster.ledger("work-effects");
     let effects = r#"echo '{"add":"done"}' >> "$TENURE_EFFECTS"; echo "{\"put\":\"by\",\"value\":\"$TENURE_ATTEMPT\"}" >> "$TENURE_EFFECTS""#;
     let task = cluster.submit_script(&format!("{}; {effects}; {DIES}", work.append("x")));
-    assert_eq!(cluster.ended(&task)["state"], "done");
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
     assert_eq!(work.lines().len(), 2, "done twice");
-    let counter = cluster.wait(cluster.client.get("/v1/counters/done")).expect("it is there");
-    assert_eq!((counter["value"].as_i64(), cluster.get("by")), (Some(1), Some(format!("{task}#2"))), "one effect");
+    let counter: Counter = cluster.wait(cluster.client.get("/v1/counters/done")).expect("it is there");
+    assert_eq!((counter.value, cluster.get("by")), (1, Some(format!("{task}#2"))), "one effect");
 }
 
 #[test]
@@ -103,15 +105,14 @@ fn a_task_that_may_run_once_is_lost_with_its_worker_and_never_runs_again() {
     let mut cluster = patient_cluster();
     let work = cluster.ledger("work");
     let script = format!("{}; {DIES}", work.append("x"));
-    let task = cluster
-        .submit(json!({ "kind": "exec", "payload": { "command": ["sh", "-c", script] }, "delivery": "at-most-once" }));
+    let task = cluster.submit(NewTask { delivery: Some(Delivery::AtMostOnce), ..shell(&script) });
     revive(&mut cluster);
-    assert_eq!(cluster.ended(&task)["state"], "lost");
+    assert_eq!(cluster.ended(&task).state, TaskState::Lost);
     assert_eq!(work.lines().len(), 1);
-    assert_eq!((cluster.count(&task, "assigned"), cluster.count(&task, "done")), (1, 0));
+    assert_eq!((cluster.count(&task, TaskEventKind::Assigned), cluster.count(&task, TaskEventKind::Done)), (1, 0));
 }
 
-/// Waits until one node has died, and starts it again.
+/// Waits until a node has died, and starts it again.
 fn revive(cluster: &mut TestCluster) {
     let mut dead = None;
     let begin = std::time::Instant::now();
@@ -125,11 +126,70 @@ fn revive(cluster: &mut TestCluster) {
 }
 
 #[test]
+fn a_node_on_which_every_command_fails_fails_no_task() {
+    let cluster = TestCluster::start();
+    let sick = 2;
+    let http = cluster.processes.http(sick);
+    // A command gets the address of the node that runs it.
+    let script = format!("[ \"$TENURE_NODES\" != {http} ] || exec no-such-program; sleep 0.1");
+    let submit = || cluster.submit_script(&script);
+    let is_failing = || {
+        let answer: Members = cluster.wait(cluster.client.get("/v1/members")).expect("they are known");
+        let is_marked = |member: &Member| matches!(member.failing, Some(Some(_)));
+        let failing: Vec<Member> = answer.members.into_iter().filter(is_marked).collect();
+        assert!(failing.iter().all(|member| member.http == Some(Some(http.to_string()))), "{failing:?}");
+        !failing.is_empty()
+    };
+    let mut tasks: Vec<String> = (0..20).map(|_| submit()).collect();
+    cluster.until("the node is known to fail", || {
+        tasks.push(submit());
+        is_failing()
+    });
+    for task in &tasks {
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
+    }
+    let script = format!("[ \"$TENURE_NODES\" != {http} ] || exit 0; sleep 0.1");
+    cluster.until("the node is trusted again", || {
+        assert_eq!(cluster.ended(&cluster.submit_script(&script)).state, TaskState::Done);
+        !is_failing()
+    });
+}
+
+#[test]
+fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
+    let mut cluster = TestCluster::with(|settings| {
+        settings.profile = "wan".into();
+        settings.slots = 4;
+    });
+    let effects = cluster.ledger("effects");
+    let script = format!("{}; {}", effects.until_open(), effects.append("$TENURE_TASK"));
+    let mut innocent: Vec<String> = (0..6).map(|_| cluster.submit_script(&script)).collect();
+    let killer = cluster.submit_script("kill -9 $PPID; exec sleep 600");
+    innocent.extend((0..3).map(|_| cluster.submit_script(&script)));
+    // While two nodes are dead, no node answers.
+    let http = cluster.http().timeout(Duration::from_secs(1));
+    let begin = Instant::now();
+    while !cluster.wait(http.get::<Task>(format!("/v1/tasks/{killer}"))).is_ok_and(|task| task.is_final) {
+        assert!(begin.elapsed() < crate::support::PATIENCE, "the killer goes on");
+        for place in 0..cluster.processes.len() {
+            if !cluster.processes.is_alive(place) {
+                cluster.processes.restart(place).expect("it starts again");
+            }
+        }
+    }
+    assert_eq!(cluster.task(&killer).state, TaskState::Failed);
+    effects.open();
+    for task in &innocent {
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
+    }
+}
+
+#[test]
 fn a_master_that_dies_while_it_runs_a_task_costs_one_more_attempt() {
     let mut cluster = patient_cluster();
     let (started, effects) = (cluster.ledger("started"), cluster.ledger("effects"));
     let (master, epoch) = cluster.master_after(0);
-    // One slot per node: with three tasks one of them runs on the master.
+    // Each node has one slot, so with three tasks one of them runs on the master.
     let script = format!("{}; {}; {}", started.append("x"), effects.until_open(), effects.append("$TENURE_TASK"));
     let tasks: Vec<String> = (0..3).map(|_| cluster.submit_script(&script)).collect();
     cluster.until("all run", || started.lines().len() == 3);
@@ -137,8 +197,8 @@ fn a_master_that_dies_while_it_runs_a_task_costs_one_more_attempt() {
     cluster.master_after(epoch);
     effects.open();
     for task in &tasks {
-        assert_eq!(cluster.ended(task)["state"], "done");
-        assert_eq!(cluster.count(task, "done"), 1);
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
+        assert_eq!(cluster.count(task, TaskEventKind::Done), 1);
     }
     let done: BTreeSet<String> = effects.lines().into_iter().collect();
     assert_eq!(done, tasks.into_iter().collect());
@@ -149,38 +209,39 @@ fn a_master_that_dies_while_it_runs_a_task_costs_one_more_attempt() {
 fn a_master_paused_beyond_its_lease_is_replaced_and_its_late_result_refused() {
     let mut cluster = TestCluster::start();
     let (master, epoch) = cluster.master_after(0);
-    // More frames than nodes: the master draws some of them. A frame is drawn in one go, so a paused one comes late.
+    // There are more frames than nodes, so the master draws some of them. A frame is drawn in one step, so the result
+    // of a paused master comes late.
     let mut tasks = Vec::<String>::new();
-    let node = cluster.answer(master)["node"].clone();
+    let node = cluster.answer(master).node;
     let mut held = None;
     cluster.until("the master draws a frame", || {
-        let views: Vec<Value> = tasks.iter().map(|task| cluster.task(task)).collect();
-        if views.iter().all(|view| view["is_final"] == true) {
-            tasks.extend((5..13).map(|frame| cluster.submit(json!({ "kind": "tenure.render", "payload": frame }))));
+        let views: Vec<Task> = tasks.iter().map(|task| cluster.task(task)).collect();
+        if views.iter().all(|view| view.is_final) {
+            tasks.extend((5..13).map(|frame| cluster.submit(NewTask::new("tenure.render", &frame))));
         }
-        held = views.into_iter().find(|view| view["state"] == "assigned" && view["node"] == node);
+        held = views.into_iter().find(|view| view.state == TaskState::Assigned && view.node.as_ref() == Some(&node));
         held.is_some()
     });
-    let held = held.expect("waited for it")["id"].as_str().expect("a task has an id").to_owned();
+    let held = held.expect("waited for it").id;
     cluster.processes.pause(master);
     let (successor, next) = cluster.master_after(epoch);
     assert_ne!(successor, master);
     cluster.put_at(successor, "while-paused", "yes").expect("two of three are a quorum");
     for task in &tasks {
-        assert_eq!(cluster.ended(task)["state"], "done");
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
     }
     cluster.processes.resume(master);
     cluster.ready();
     let status = cluster.answer(master);
-    assert!(status["epoch"].as_u64() >= Some(next), "it has learnt of the new epoch: {status}");
+    assert!(status.epoch >= next, "it has learnt of the new epoch: {status:?}");
     assert_eq!(cluster.get("while-paused").as_deref(), Some("yes"));
     for task in &tasks {
-        assert_eq!(cluster.count(task, "done"), 1, "one result per task");
+        assert_eq!(cluster.count(task, TaskEventKind::Done), 1, "one result per task");
     }
-    // Unless it was recorded in the very moment of the pause, the frame was drawn twice and the first drawing refused.
-    if cluster.count(&held, "assigned") > 1 {
-        cluster.until("the late result is refused", || cluster.count(&held, "late-result-refused") >= 1);
-        assert_eq!(cluster.count(&held, "done"), 1);
+    // If the result was not recorded just before the pause, the frame was drawn twice, and the late result was refused.
+    if cluster.count(&held, TaskEventKind::Assigned) > 1 {
+        cluster.until("the late result is refused", || cluster.count(&held, TaskEventKind::LateResultRefused) >= 1);
+        assert_eq!(cluster.count(&held, TaskEventKind::Done), 1);
     }
 }
 
@@ -192,8 +253,8 @@ fn nothing_acknowledged_is_lost_when_all_are_killed_and_started_again() {
     for key in &keys {
         cluster.put(key, key).expect("a whole cluster acknowledges");
     }
-    let done = cluster.submit(json!({ "kind": "tenure.echo", "payload": "before" }));
-    assert_eq!(cluster.ended(&done)["state"], "done");
+    let done = cluster.submit(NewTask::new("tenure.echo", &"before"));
+    assert_eq!(cluster.ended(&done).state, TaskState::Done);
     let script = format!("{}; {}", effects.until_open(), effects.append("$TENURE_TASK"));
     let open: Vec<String> = (0..5).map(|_| cluster.submit_script(&script)).collect();
     cluster.processes.kill_all();
@@ -204,11 +265,11 @@ fn nothing_acknowledged_is_lost_when_all_are_killed_and_started_again() {
     for key in &keys {
         assert_eq!(cluster.get(key).as_ref(), Some(key));
     }
-    assert_eq!(cluster.task(&done)["output"], "\"before\"");
+    assert_eq!(cluster.task(&done).output.as_deref(), Some("\"before\""));
     effects.open();
     for task in &open {
-        assert_eq!(cluster.ended(task)["state"], "done");
-        assert_eq!(cluster.count(task, "done"), 1);
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
+        assert_eq!(cluster.count(task, TaskEventKind::Done), 1);
     }
     assert_eq!(effects.lines().len(), open.len(), "what was killed before its effect did it once, later");
 }
@@ -222,7 +283,7 @@ fn a_cluster_without_quorum_says_so_and_goes_on_when_it_is_back() {
     for place in &others {
         cluster.processes.kill(*place);
     }
-    let alone = tenure::cli::Cluster::new([cluster.processes.http(master).to_string()]);
+    let alone = tenure::http::client::Cluster::new([cluster.processes.http(master).to_string()]);
     let error = cluster.wait(alone.timeout(std::time::Duration::from_secs(3)).send(crate::support::put("alone", "1")));
     let error = error.expect_err("one of three is no quorum");
     assert_eq!(error.code.exit(), 4, "{error:?}");

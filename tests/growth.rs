@@ -1,15 +1,17 @@
-//! Clusters that grow, shrink, heal and hand over, while somebody writes.
+//! Tests of clusters that grow, shrink, replace nodes and transfer leadership during writes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use tenure::cli::{Cluster, Patient, Request};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tenure::http::client::{Cluster, Request};
+use tenure::http::types::{Part, RosterStatus, Seat, Task, TaskState, TransferTarget, Transferred};
 
 use crate::support::sockets::links;
 use crate::support::{TestCluster, Writer};
 
-/// A cluster of which the first `voters` vote.
+/// Starts a cluster in which the first `voters` nodes vote.
 fn cluster(nodes: usize, voters: u8, flags: &[&str]) -> TestCluster {
     TestCluster::with(|settings| {
         settings.nodes = nodes;
@@ -18,30 +20,32 @@ fn cluster(nodes: usize, voters: u8, flags: &[&str]) -> TestCluster {
     })
 }
 
-fn post(cluster: &TestCluster, path: &str, body: &Value) -> Value {
+fn post<T: DeserializeOwned>(cluster: &TestCluster, path: &str, body: &impl Serialize) -> T {
     let http = cluster.http().timeout(Duration::from_secs(20)).patient();
-    let answer = cluster.wait(http.send(Request::post(path).json(body).repeatable()));
-    answer.unwrap_or_else(|error| panic!("{path}: {error:?}")).json().expect("JSON")
+    cluster.wait(http.post(path, body)).unwrap_or_else(|error| panic!("{path}: {error:?}"))
 }
 
-fn roster(cluster: &TestCluster) -> Value {
+/// Asks for a change of the voters: `promote`, `demote` or `remove`.
+fn change(cluster: &TestCluster, node: &str, verb: &str) {
+    post::<RosterStatus>(cluster, &format!("/v1/nodes/{node}/{verb}"), &());
+}
+
+fn roster(cluster: &TestCluster) -> RosterStatus {
     let http = cluster.http().timeout(Duration::from_secs(20)).patient();
     cluster.wait(http.get("/v1/roster")).expect("somebody answers")
 }
 
-/// The names in one list of the roster, sorted.
-fn names(roster: &Value, list: &str) -> Vec<String> {
-    let rows = roster[list].as_array().expect("a list");
-    let mut names: Vec<String> = rows.iter().map(|row| row["label"].as_str().expect("a name").to_owned()).collect();
+/// Returns the names in one list of the roster, sorted.
+fn names(list: Vec<Seat>) -> Vec<String> {
+    let mut names: Vec<String> = list.into_iter().map(|seat| seat.label).collect();
     names.sort();
     names
 }
 
 fn until_voters(cluster: &TestCluster, wanted: &[&str]) {
-    let mut seen = Value::Null;
     cluster.until(&format!("{wanted:?} vote"), || {
-        seen = roster(cluster);
-        names(&seen, "voters") == wanted && names(&seen, "learners").is_empty()
+        let seen = roster(cluster);
+        names(seen.voters) == wanted && seen.learners.is_empty()
     });
 }
 
@@ -50,23 +54,23 @@ fn a_cluster_grows_from_one_to_three_to_five_and_back_and_loses_nothing() {
     let mut cluster = cluster(5, 1, &[]);
     let writer = Writer::start(&cluster);
     for node in ["n2", "n3"] {
-        post(&cluster, &format!("/v1/nodes/{node}/promote"), &json!(null));
+        change(&cluster, node, "promote");
     }
     until_voters(&cluster, &["n1", "n2", "n3"]);
     writer.goes_on(&cluster);
     for node in ["n4", "n5"] {
-        post(&cluster, &format!("/v1/nodes/{node}/promote"), &json!(null));
+        change(&cluster, node, "promote");
     }
     until_voters(&cluster, &["n1", "n2", "n3", "n4", "n5"]);
     writer.goes_on(&cluster);
-    // The first one, too, may go: whoever leads hands over before it loses its vote.
+    // The first node can be demoted as well. A leader transfers its leadership before it loses its vote.
     for node in ["n1", "n2"] {
-        post(&cluster, &format!("/v1/nodes/{node}/demote"), &json!(null));
+        change(&cluster, node, "demote");
     }
     until_voters(&cluster, &["n3", "n4", "n5"]);
     writer.goes_on(&cluster);
     cluster.ready();
-    // Those who went are members still, and everybody answers.
+    // The demoted nodes are still members, and every node answers.
     for place in 0..5 {
         cluster.put_at(place, &format!("through-{place}"), "yes").expect("any node takes a write");
     }
@@ -76,7 +80,7 @@ fn a_cluster_grows_from_one_to_three_to_five_and_back_and_loses_nothing() {
 #[test]
 fn plain_members_are_linked_to_voters_only() {
     let cluster = cluster(6, 3, &[]);
-    // While the cluster began, everybody dialled the whole join list.
+    // While the cluster was created, every node dialled the whole join list.
     let holders = |voters: &[usize]| -> Vec<BTreeSet<usize>> {
         let wanted =
             |node| (0..6).filter(move |&other| other != node && (voters.contains(&node) || voters.contains(&other)));
@@ -90,9 +94,9 @@ fn plain_members_are_linked_to_voters_only() {
         });
     };
     until_linked(&[0, 1, 2]);
-    // Whoever gets a vote is found by all others, and whoever loses it keeps what it needs.
-    post(&cluster, "/v1/nodes/n4/promote", &json!(null));
-    post(&cluster, "/v1/nodes/n1/demote", &json!(null));
+    // All other nodes find a new voter, and a demoted node keeps the links that it needs.
+    change(&cluster, "n4", "promote");
+    change(&cluster, "n1", "demote");
     until_voters(&cluster, &["n2", "n3", "n4"]);
     until_linked(&[1, 2, 3]);
     for place in 0..6 {
@@ -111,7 +115,7 @@ fn a_voter_that_is_killed_for_good_is_replaced() {
     let wanted: Vec<String> = (0..4).filter(|place| *place != victim).map(|place| format!("n{}", place + 1)).collect();
     until_voters(&cluster, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
     writer.goes_on(&cluster);
-    // It comes back over its data, finds its seat taken, and is a member like any other.
+    // It comes back with its data, finds its seat taken, and becomes a normal member.
     cluster.processes.restart(victim).expect("it starts again");
     cluster.ready();
     until_voters(&cluster, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
@@ -124,29 +128,50 @@ fn a_node_whose_disk_was_wiped_comes_back_as_another_one_and_votes_again() {
     let mut cluster = cluster(3, 3, &[]);
     let writer = Writer::start(&cluster);
     writer.goes_on(&cluster);
-    // The first address founds: with an empty disk it must find what it founded, not found once more.
+    // The first node of the join list creates the cluster. With an empty disk it must find that cluster and not create
+    // another one.
     let before = cluster.answer(0);
     cluster.processes.kill(0);
     std::fs::remove_dir_all(cluster.processes.folder().join("n1")).expect("its data is there");
     cluster.processes.restart(0).expect("it starts again");
     cluster.ready();
     let after = cluster.answer(0);
-    assert_eq!(after["cluster_id"], before["cluster_id"]);
-    assert_ne!(after["node"], before["node"], "a node that lost its disk is another one");
+    assert_eq!(after.cluster_id, before.cluster_id);
+    assert_ne!(after.node, before.node, "a node that lost its disk is another one");
     cluster.until("the new node votes in place of the old one", || {
-        let voters = roster(&cluster)["voters"].clone();
-        let voters: Vec<&Value> = voters.as_array().expect("a list").iter().map(|row| &row["node"]).collect();
-        voters.len() == 3 && voters.contains(&&after["node"]) && !voters.contains(&&before["node"])
+        let voters: Vec<String> = roster(&cluster).voters.into_iter().map(|seat| seat.node).collect();
+        voters.len() == 3 && voters.contains(&after.node) && !voters.contains(&before.node)
     });
     writer.goes_on(&cluster);
     writer.finish(&cluster);
 }
 
 #[test]
+fn three_machines_are_replaced_one_after_the_other_and_nothing_is_lost() {
+    let mut cluster = cluster(3, 3, &[]);
+    cluster.put("first", "1").expect("a whole cluster acknowledges");
+    // Enough data that its transfer takes a moment.
+    let page = "x".repeat(700_000);
+    for number in 0..10 {
+        cluster.put(&format!("page{number}"), &page).expect("a whole cluster acknowledges");
+    }
+    for place in 0..3 {
+        cluster.processes.kill(place);
+        let folder = cluster.processes.folder().join(format!("n{}", place + 1));
+        std::fs::remove_dir_all(folder).expect("its data is there");
+        cluster.processes.restart(place).expect("it starts again");
+        cluster.until("the new node is in its seat", || cluster.is_ready(place));
+        assert_eq!(cluster.answer(place).part, Part::Voter);
+    }
+    assert_eq!(cluster.get("first").as_deref(), Some("1"));
+    assert_eq!(cluster.get("page9").map(|value| value.len()), Some(page.len()));
+}
+
+#[test]
 fn a_removed_voter_makes_room_for_another_member_and_ends() {
     let cluster = cluster(4, 3, &[]);
     let writer = Writer::start(&cluster);
-    post(&cluster, "/v1/nodes/n2/remove", &json!(null));
+    change(&cluster, "n2", "remove");
     until_voters(&cluster, &["n1", "n3", "n4"]);
     writer.goes_on(&cluster);
     let log = cluster.processes.log(1);
@@ -168,9 +193,10 @@ fn mastership_is_handed_to_the_heir_that_was_named() {
         let (master, epoch) = cluster.master_after(0);
         let heir = (master + 1) % 3;
         let name = format!("n{}", heir + 1);
-        let answer = post(&cluster, "/v1/master/transfer", &json!({ "to": name }));
-        assert_eq!(answer["master_label"], name.as_str());
-        assert!(answer["epoch"].as_u64() > Some(epoch));
+        let target = TransferTarget { to: Some(name.clone()) };
+        let answer: Transferred = post(&cluster, "/v1/master/transfer", &target);
+        assert_eq!(answer.master_label, name);
+        assert!(answer.epoch > epoch);
         writer.goes_on(&cluster);
     }
     writer.finish(&cluster);
@@ -178,7 +204,7 @@ fn mastership_is_handed_to_the_heir_that_was_named() {
 
 #[test]
 fn a_master_that_is_told_to_stop_hands_over_first() {
-    // An heir that is slow for a moment has some time to take over.
+    // These long timeouts give a slow transfer target time to take over.
     let mut cluster = TestCluster::with(|settings| settings.profile = "wan".into());
     let writer = Writer::start(&cluster);
     writer.goes_on(&cluster);
@@ -188,7 +214,7 @@ fn a_master_that_is_told_to_stop_hands_over_first() {
     assert_ne!(successor, master);
     cluster.until("it ends", || cluster_ended(&cluster, master));
     let log = std::fs::read_to_string(cluster.processes.log(master)).expect("it wrote a log");
-    assert!(!log.contains("not handed over"), "{log}");
+    assert!(!log.contains("not transferred"), "{log}");
     writer.goes_on(&cluster);
     cluster.processes.restart(master).expect("it starts again");
     cluster.ready();
@@ -202,26 +228,29 @@ fn cluster_ended(cluster: &TestCluster, place: usize) -> bool {
 #[test]
 fn members_beyond_the_voters_run_tasks_and_serve_whoever_asks_them() {
     let cluster = cluster(5, 3, &[]);
-    let members: Vec<usize> = (0..5).filter(|place| cluster.answer(*place)["part"] == "member").collect();
+    let members: Vec<usize> = (0..5).filter(|place| cluster.answer(*place).part == Part::Member).collect();
     assert_eq!(members.len(), 2, "three of five vote");
-    // One slot per node: all of them have something to do.
+    // Each node has one slot, so all of them get a task.
     let ledger = cluster.ledger("ledger");
     let tasks: Vec<String> = (0..5).map(|_| cluster.submit_script(&ledger.until_open())).collect();
-    let nodes: Vec<Value> = members.iter().map(|place| cluster.answer(*place)["node"].clone()).collect();
+    let nodes: Vec<String> = members.iter().map(|place| cluster.answer(*place).node).collect();
     cluster.until("the members run some of them", || {
-        let views: Vec<Value> = tasks.iter().map(|task| cluster.task(task)).collect();
-        nodes.iter().all(|node| views.iter().any(|view| view["state"] == "assigned" && view["node"] == *node))
+        let views: Vec<Task> = tasks.iter().map(|task| cluster.task(task)).collect();
+        let runs_one = |node: &String| {
+            views.iter().any(|view| view.state == TaskState::Assigned && view.node.as_ref() == Some(node))
+        };
+        nodes.iter().all(runs_one)
     });
     ledger.open();
     for task in &tasks {
-        assert_eq!(cluster.ended(task)["state"], "done");
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
     }
     for place in members {
         let key = format!("through-{place}");
         cluster.put_at(place, &key, "yes").expect("any node takes a write");
-        let alone = Cluster::new([cluster.processes.http(place).to_string()]);
-        let value = cluster.wait(Patient::new(alone, Duration::from_secs(20)).get("/v1/roster"));
-        assert_eq!(names(&value.expect("any node answers"), "voters").len(), 3);
+        let alone = Cluster::new([cluster.processes.http(place).to_string()]).timeout(Duration::from_secs(20));
+        let roster: RosterStatus = cluster.wait(alone.patient().get("/v1/roster")).expect("any node answers");
+        assert_eq!(roster.voters.len(), 3);
     }
 }
 
@@ -229,12 +258,18 @@ fn members_beyond_the_voters_run_tasks_and_serve_whoever_asks_them() {
 fn a_whole_cluster_starts_again_with_nothing_but_its_data_folders() {
     let mut cluster = cluster(3, 3, &[]);
     cluster.put("before", "1").expect("a whole cluster acknowledges");
-    let book = |place: usize| cluster.processes.folder().join(format!("n{}", place + 1)).join("members");
+    let member_file = |place: usize| cluster.processes.folder().join(format!("n{}", place + 1)).join("members");
     cluster.until("every node has written down where the others are", || {
-        (0..3).all(|place| std::fs::read_to_string(book(place)).is_ok_and(|text| text.lines().count() == 2))
+        (0..3).all(|place| std::fs::read_to_string(member_file(place)).is_ok_and(|text| text.lines().count() == 2))
     });
     cluster.processes.kill_all();
-    for place in 0..3 {
+    // A node that finds no others at their old addresses tells what helps if they have moved.
+    cluster.processes.restart_alone(0).expect("it starts again");
+    let log = |cluster: &TestCluster| std::fs::read_to_string(cluster.processes.log(0)).unwrap_or_default();
+    cluster.until("the log names `--join`", || log(&cluster).contains("start this node again with `--join`"));
+    let waits_for = cluster.answer(0).waits_for.unwrap_or_default();
+    assert!(waits_for.hint.as_ref().is_some_and(|hint| hint.contains("`--join`")), "{waits_for:?}");
+    for place in 1..3 {
         cluster.processes.restart_alone(place).expect("it starts again");
     }
     cluster.ready();

@@ -1,5 +1,5 @@
-//! Keys, tasks and locks under fire: what several clients saw while masters died must be what one register per key, one task
-//! per id and one lock per name could have answered.
+//! Test with clients that use keys, tasks and locks while masters die. Their observations must be linearizable: one
+//! register per key, one task per id and one lock per name could have given the same answers.
 
 use crate::support::{Clients, Lockers, Submitters, TestCluster};
 
@@ -24,7 +24,7 @@ fn what_clients_see_of_keys_tasks_and_locks_while_masters_die_is_linearizable() 
         }
         cluster.ready();
         (master, epoch) = next;
-        if !cluster.status(master).is_some_and(|status| status["role"] == "leader") {
+        if !cluster.is_leader(master) {
             (master, epoch) = cluster.master_after(0);
         }
     }

@@ -1,18 +1,25 @@
-//! Keys of sessions, transactions and watches, while the processes that serve them are killed.
+//! Tests of keys that belong to a session, of transactions and of watches, while the nodes are killed, and of long
+//! lists.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::Stdio;
 use std::time::Duration;
 
+use axum::extract::RawQuery;
+use axum::{Json, Router};
 use serde_json::{Value, json};
+use tenure::http::types::{KeyChange, Keys};
 use tenure::kv::{KeyEnd, Kv, WatchEvent, get, put, rev_of};
 use tenure::{Error, Revision};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::command_line::{ask, out};
-use crate::support::{TestCluster, command};
+use crate::support::{TestCluster, Turn, command, runtime};
 
-/// What a watch has shown so far: the keys as they stand, and every revision in the order in which it came.
+/// The content that a watch has reported: the current keys, and every revision in the order of its arrival.
 #[derive(Default)]
 struct Mirror {
     keys: BTreeMap<String, Revision>,
@@ -126,7 +133,7 @@ fn keys_go_with_the_session_that_owns_them_and_watchers_hear_why() {
     });
 }
 
-/// Moves one from an account to another if both are as they were read.
+/// Moves one unit from an account to another, if neither has changed since it was read.
 async fn move_one(kv: &Kv, from: &str, to: &str) -> Result<bool, Error> {
     let read = kv.txn().then(get(from)).then(get(to)).await?;
     let [a, b] = &read.results[..] else { panic!("two were read") };
@@ -238,8 +245,8 @@ fn a_watch_at_the_terminal_goes_on_when_all_nodes_were_away_and_says_so_once() {
     cluster.put("tree/b", "2").expect("a whole cluster acknowledges");
     let output = watch.wait_with_output().expect("it ends after one change");
     assert!(output.status.success(), "{output:?}");
-    let change: Value = serde_json::from_str(&out(&output)).expect("one document");
-    assert_eq!((out(&output).lines().count(), &change["key"]), (1, &"tree/b".into()));
+    let change: KeyChange = serde_json::from_str(&out(&output)).expect("one document");
+    assert_eq!((out(&output).lines().count(), change.key.as_str()), (1, "tree/b"));
     assert_eq!(said().lines().count(), 1, "{}", said());
 }
 
@@ -261,12 +268,87 @@ fn a_browser_that_comes_back_misses_nothing_of_a_transaction() {
     assert!(events[..2].iter().all(|event| !event.contains("id: ")), "{told}");
     assert!(["one/1", "one/2", "one/3"].iter().all(|key| told.contains(key)), "{told}");
     put(&["one/4"]);
-    // Its address is that of the first time.
+    // A browser connects again with the same URL, which still has the first revision.
     let more = cluster.wait(stream(&node, &path, &format!("last-event-id: {whole}\r\n"), "one/4"));
     assert!(!more.contains("one/3"), "{more}");
 }
 
-/// Reads a response as it comes, up to a piece of text.
+/// Answers requests for a list of two pages. The first one has 1,000 rows and ends with `last`. The second one has the
+/// row `final`, and is sent when `is_shown` is true.
+async fn serve_two_pages(listener: TcpListener, is_shown: watch::Receiver<bool>) {
+    let row = |id: &str| json!({ "key": id, "session": id, "right": id, "name": id, "id": id });
+    let page = |rows: Vec<Value>, next: Option<&str>| {
+        let mut page = json!({ "more": next.is_some(), "next": next });
+        for list in ["keys", "sessions", "rights", "tasks"] {
+            page[list] = json!(rows);
+        }
+        page
+    };
+    let first = (1..1_000).map(|number| row(&number.to_string())).chain([row("last")]).collect();
+    let (first, second) = (page(first, Some("last")), page(vec![row("final")], None));
+    let answer = move |RawQuery(query): RawQuery| {
+        let (mut is_shown, first, second) = (is_shown.clone(), first.clone(), second.clone());
+        async move {
+            if !query.unwrap_or_default().contains("=last") {
+                return Json(first);
+            }
+            let _ = is_shown.wait_for(|is_shown| *is_shown).await;
+            Json(second)
+        }
+    };
+    axum::serve(listener, Router::new().fallback(answer)).await.expect("it serves");
+}
+
+#[test]
+fn a_page_of_a_list_is_printed_before_the_next_one_is_there() {
+    let _turn = Turn::take();
+    let (runtime, context) = (runtime(), tempfile::tempdir().expect("a temporary folder"));
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a free port");
+    let node = listener.local_addr().expect("it is bound").to_string();
+    let (show, is_shown) = watch::channel(false);
+    runtime.spawn(serve_two_pages(listener, is_shown));
+    let start = |args: &[&str]| {
+        show.send_replace(false);
+        let mut command = command(&[&["--node", &node, "--timeout=60s"], args].concat(), context.path());
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary is there");
+        let stdout = BufReader::new(child.stdout.take().expect("it is a pipe"));
+        (child, stdout)
+    };
+    for args in [
+        &["kv", "ls"][..],
+        &["kv", "ls", "-o", "wide"],
+        &["kv", "ls", "-o", "jsonl"],
+        &["kv", "ls", "-o", "json"],
+        &["session", "ls"],
+        &["right", "ls"],
+        &["task", "ls", "--limit=2000"],
+    ] {
+        let (child, mut stdout) = start(args);
+        let (mut text, mut len) = (String::new(), 0);
+        while !text[text.len() - len..].contains("last") {
+            len = stdout.read_line(&mut text).expect("text");
+            assert!(len > 0, "{args:?} waits for the second page: {:?}", child.wait_with_output());
+        }
+        show.send_replace(true);
+        stdout.read_to_string(&mut text).expect("text");
+        let output = child.wait_with_output().expect("it ends");
+        assert!(output.status.success() && text.contains("final"), "{args:?}: {output:?}");
+        if args.ends_with(&["json"]) {
+            let whole: Keys = serde_json::from_str(&text).expect("one document");
+            assert_eq!(whole.keys.len(), 1_001);
+        }
+    }
+
+    // The reader has seen enough.
+    let (child, mut stdout) = start(&["kv", "ls"]);
+    stdout.read_line(&mut String::new()).expect("text");
+    drop(stdout);
+    show.send_replace(true);
+    let output = child.wait_with_output().expect("it ends");
+    assert_eq!((output.status.code(), output.stderr), (Some(141), Vec::new()));
+}
+
+/// Reads a response until it contains a piece of text.
 async fn stream(node: &str, path: &str, headers: &str, until: &str) -> String {
     let mut socket = tokio::net::TcpStream::connect(node).await.expect("it listens");
     let request = format!("GET {path} HTTP/1.1\r\nhost: {node}\r\n{headers}\r\n");

@@ -1,30 +1,55 @@
-//! Real processes, really killed.
+//! Tests with real processes that are really killed.
 //!
-//! Every test here starts the binary itself, does to the processes what machines do to them, and then looks at what was
-//! promised: each acknowledged write is read back, each result is recorded once, and a file outside the cluster shows how
-//! often the work was really done.
+//! Every test starts the binary itself, kills, pauses or disconnects the processes, and then checks the guarantees:
+//! each acknowledged write can be read, and each result is recorded once. A file outside the cluster shows how often
+//! the work was really done.
 //!
 //! # Invariants
 //!
-//! * Tests wait for conditions and never for time; nothing asserts how long something took.
-//! * One cluster at a time: a machine with two processors cannot keep the time-outs of several.
+//! * Tests wait for conditions and not for time. No test asserts how long something took.
+//! * One cluster runs at a time, because a machine with two processors cannot keep the timeouts of several.
 
+mod backlog;
+mod backup;
 mod bounds;
 mod command_line;
+mod commands;
+mod config;
+mod copies;
+mod dead_tasks;
 mod demo;
 mod dev;
 mod disk;
+mod doctor;
+mod events;
 mod examples;
 mod faults;
+mod formats;
 mod founding;
 mod growth;
 mod histories;
+mod joins;
 mod keys;
+mod life;
+mod limits;
+mod live_views;
 mod map;
 mod netns;
+mod pauses;
+mod power;
+mod recover;
 mod refusals;
 mod rights;
+mod schedules;
+mod secrets;
+mod service;
 mod sessions;
 mod snapshots;
 mod stories;
 mod support;
+mod task_logs;
+mod tokens;
+mod traffic;
+mod upgrade;
+mod workers;
+mod year;

@@ -1,4 +1,4 @@
-//! `tenure map` over real lines, while nodes die.
+//! Tests of `tenure map` with real lines, while nodes die.
 
 use std::io::Write as _;
 use std::process::{Output, Stdio};
@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 use crate::support::{TestCluster, command};
 
-/// Runs `map` with these lines on stdin; `meanwhile` is called while it runs, with its process number.
+/// Runs `map` with these lines on stdin. Meanwhile calls `meanwhile` with its process id.
 fn map(
     cluster: &mut TestCluster,
     args: &[&str],
@@ -26,7 +26,7 @@ fn map(
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("process numbers are small"));
     let mut stdin = child.stdin.take().expect("it is a pipe");
     let text = lines.iter().map(|line| format!("{line}\n")).collect::<String>();
-    // It need not read all of it: it may be interrupted.
+    // An error is ignored, because an interrupted `map` does not read all lines.
     let feed = std::thread::spawn(move || drop(stdin.write_all(text.as_bytes())));
     let wait = std::thread::spawn(move || child.wait_with_output().expect("it ends"));
     meanwhile(cluster, pid);
@@ -49,7 +49,7 @@ fn outputs_come_in_order_and_once_although_the_master_and_the_asked_node_die() {
     let script = format!("{}; printf '%s\\n' \"$0\"", ledger.append("$0"));
     let lines = numbers(120);
     let output = map(&mut cluster, &["--", "sh", "-c", &script, "{}"], &lines, |cluster, _| {
-        // The first node is the one that is asked.
+        // The first node is the one that `map` asks.
         cluster.until("a third is done", || ledger.lines().len() > 40);
         cluster.processes.kill(0);
         cluster.until("two thirds are done", || ledger.lines().len() > 80);
@@ -61,8 +61,8 @@ fn outputs_come_in_order_and_once_although_the_master_and_the_asked_node_die() {
     assert!(output.status.success(), "{}", text(&output.stderr));
     assert_eq!(text(&output.stdout).lines().collect::<Vec<_>>(), lines);
     let place = (0..3).find(|place| cluster.status(*place).is_some()).expect("two nodes live");
-    let recorded = || cluster.status(place).and_then(|status| status["tasks"]["results_recorded"].as_u64());
-    // A node may be a moment behind the one that told the last result.
+    let recorded = || cluster.status(place).and_then(|status| Some(status.tasks?.results_recorded));
+    // This node may be a moment behind the one that reported the last result.
     cluster.until("every line has a result", || recorded() >= Some(lines.len() as u64));
     assert_eq!(recorded(), Some(lines.len() as u64), "and no line has two");
 }
@@ -91,6 +91,20 @@ fn many_lines_go_through_a_small_window() {
 }
 
 #[test]
+fn a_slow_line_delays_the_outputs_of_the_others_but_not_their_work() {
+    let mut cluster = TestCluster::start();
+    let ended = cluster.ledger("ended");
+    let script = format!("case \"$0\" in 'line 0') {};; esac; {}; echo \"$0\"", ended.until_open(), ended.append("$0"));
+    let lines = numbers(60);
+    let output = map(&mut cluster, &["-j", "3", "--", "sh", "-c", &script, "{}"], &lines, |cluster, _| {
+        cluster.until("all other lines have ended", || ended.lines().len() == 59);
+        ended.open();
+    });
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert_eq!(text(&output.stdout).lines().collect::<Vec<_>>(), lines);
+}
+
+#[test]
 fn an_interrupted_map_takes_its_tasks_with_it() {
     let mut cluster = TestCluster::start();
     let started = cluster.ledger("started");
@@ -100,27 +114,21 @@ fn an_interrupted_map_takes_its_tasks_with_it() {
         kill(pid, Signal::SIGINT).expect("it runs");
     });
     assert_eq!(output.status.code(), Some(130), "{}", text(&output.stderr));
-    assert!(text(&output.stderr).contains("tasks under way were cancelled"), "{}", text(&output.stderr));
-    cluster.until("nothing is left to do", || {
-        let tasks = cluster.answer(0)["tasks"].clone();
-        tasks["pending"] == 0 && tasks["assigned"] == 0
-    });
+    assert!(text(&output.stderr).contains("unfinished tasks were cancelled"), "{}", text(&output.stderr));
+    cluster.until("nothing is left to do", || cluster.is_idle());
 }
 
 #[test]
 fn an_interrupted_map_counts_and_takes_also_what_nobody_waits_for_yet() {
     let mut cluster = TestCluster::with(|settings| settings.slots = 4);
     let started = cluster.ledger("started");
-    // The first one holds up the outputs of the next three. Others have begun in their places by then.
+    // The first line delays the output of the next three. By then, other lines have started in their places.
     let script = format!("{}; case \"$0\" in *[123]) ;; *) exec sleep 600;; esac", started.append("$0"));
     let output = map(&mut cluster, &["-j", "4", "--", "sh", "-c", &script, "{}"], &numbers(20), |cluster, pid| {
         cluster.until("seven lines have begun", || started.lines().len() >= 7);
         kill(pid, Signal::SIGINT).expect("it runs");
     });
     assert_eq!(output.status.code(), Some(130), "{}", text(&output.stderr));
-    assert!(text(&output.stderr).contains("stopped: 4 tasks under way were cancelled"), "{}", text(&output.stderr));
-    cluster.until("nothing is left to do", || {
-        let tasks = cluster.answer(0)["tasks"].clone();
-        tasks["pending"] == 0 && tasks["assigned"] == 0
-    });
+    assert!(text(&output.stderr).contains("stopped: 4 unfinished tasks were cancelled"), "{}", text(&output.stderr));
+    cluster.until("nothing is left to do", || cluster.is_idle());
 }

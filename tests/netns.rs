@@ -1,7 +1,8 @@
-//! Networks that fail: every node in a namespace of its own, and a router between them that drops what it is told to.
+//! Tests with failing networks. Every node has a network namespace of its own, and a router between them drops packets
+//! as the test wants.
 //!
-//! Needs root and the programs `ip` and `nft`. Without them every test here says that it was skipped; with
-//! `TENURE_NETNS=require` it fails instead, so that a machine that should run them cannot pass them over.
+//! The tests need root and the programs `ip` and `nft`. Without them, every test prints that it was skipped. With
+//! `TENURE_NETNS=require` it fails instead, so that no machine skips them by mistake.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
@@ -10,11 +11,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use tenure::cli::{Cluster, Diagnostic};
+use tenure::diagnostic::Diagnostic;
+use tenure::http::client::Cluster;
+use tenure::http::types::{Members, Presence, Right, Role};
 use tenure::processes::{Network, Settings};
 
 use crate::sessions::witnessed;
-use crate::support::{BINARY, Clients, Running, TestCluster, put};
+use crate::support::{BINARY, Clients, Running, TestCluster, put, skipped};
 
 #[test]
 fn a_master_cut_off_acknowledges_nothing_and_follows_when_it_is_back() {
@@ -29,7 +32,7 @@ fn a_master_cut_off_acknowledges_nothing_and_follows_when_it_is_back() {
         let (new, next) = cluster.master_after(epoch);
         assert_ne!(new, old);
         cluster.until("the old one steps down", || {
-            cluster.status(old).is_some_and(|status| status["role"] != "leader" && status["epoch"] == epoch)
+            cluster.status(old).is_some_and(|status| status.role != Role::Leader && status.epoch == epoch)
         });
         clients.go_on(cluster, 60);
         serves_after_healing(network, cluster, old);
@@ -48,9 +51,9 @@ fn a_follower_cut_off_burns_no_epoch_and_serves_again() {
         for _ in 0..2 {
             network.allow(|from, to| from != follower && to != follower).expect("the rules are set");
             cluster.until("it would like to be elected", || {
-                cluster.status(follower).is_some_and(|status| status["role"] == "pre-candidate")
+                cluster.status(follower).is_some_and(|status| status.role == Role::PreCandidate)
             });
-            cluster.until("the others miss it", || presence(cluster, master, follower) != "alive");
+            cluster.until("the others miss it", || presence(cluster, master, follower) != Some(Presence::Alive));
             clients.go_on(cluster, 60);
             serves_after_healing(network, cluster, follower);
             assert_eq!(cluster.master_after(0), (master, epoch), "it asks before it raises the epoch");
@@ -70,7 +73,8 @@ fn a_master_whom_nobody_hears_is_replaced() {
     replaced_when(|old, from, _| from != old);
 }
 
-/// A cut through one direction of the master's cable: the others elect, and nobody acknowledges twice.
+/// Cuts one direction of the master's connection. The other nodes elect a new master, and the old one acknowledges
+/// nothing.
 fn replaced_when(may_pass: fn(usize, usize, usize) -> bool) {
     on_a_network_with(3, patient, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -93,7 +97,7 @@ fn two_halves_joined_by_one_node_go_on() {
         let clients = Clients::start(cluster);
         let (master, epoch) = cluster.master_after(0);
         let joint = (master + 1) % 5;
-        // The master's half has itself and one more.
+        // The master's half consists of the master and one more node.
         let is_near = |place| place == master || place == (master + 2) % 5;
         network
             .allow(|from, to| from == joint || to == joint || is_near(from) == is_near(to))
@@ -116,7 +120,7 @@ fn a_ring_of_five_of_which_each_hears_its_neighbours_goes_on() {
         clients.go_on(cluster, 60);
         network.allow(|from, to| (from + 1) % 5 == to || (to + 1) % 5 == from).expect("the rules are set");
         clients.go_on(cluster, 300);
-        // Those who do not hear the master ask its followers, who do and say so.
+        // Nodes that do not hear the master ask its followers, and these report that it is alive.
         assert_eq!(cluster.master_after(0), (master, epoch), "a master with a majority stays");
         network.heal().expect("the rules are set");
         cluster.until("all are ready", || (0..5).all(|place| cluster.is_ready(place)));
@@ -153,7 +157,7 @@ fn what_was_acknowledged_outlives_the_death_of_all_behind_a_cut() {
         let (successor, _) = cluster.master_after(epoch);
         write(cluster, successor, "cut");
         cluster.processes.kill_all();
-        // The old master is among those that come back first: it holds the oldest log.
+        // The old master is among the first to come back, and has the oldest log.
         network.heal().expect("the rules are set");
         for place in [master, (master + 1) % 3, (master + 2) % 3] {
             cluster.processes.restart(place).expect("it starts again");
@@ -173,10 +177,9 @@ fn a_quorum_lost_and_regained_loses_nothing() {
         clients.go_on(cluster, 60);
         network.allow(|_, _| false).expect("the rules are set");
         cluster.until("nobody leads", || {
-            (0..3).all(|place| cluster.status(place).is_some_and(|status| status["role"] != "leader"))
+            (0..3).all(|place| cluster.status(place).is_some_and(|status| status.role != Role::Leader))
         });
-        let epochs =
-            |cluster: &TestCluster| (0..3).map(|place| cluster.answer(place)["epoch"].clone()).collect::<Vec<_>>();
+        let epochs = |cluster: &TestCluster| (0..3).map(|place| cluster.answer(place).epoch).collect::<Vec<_>>();
         let before = epochs(cluster);
         for place in 0..3 {
             let error = alone(cluster, place, "nobody").expect_err("one of three is no quorum");
@@ -200,7 +203,7 @@ fn a_master_frozen_and_cut_off_meanwhile_wakes_up_as_a_follower() {
         network.allow(|from, to| from != old && to != old).expect("the rules are set");
         let (new, next) = cluster.master_after(epoch);
         clients.go_on(cluster, 60);
-        // It wakes up in the belief that it leads, and can reach nobody who would tell it otherwise.
+        // When it wakes up, it believes that it leads, and no node can tell it otherwise.
         cluster.processes.resume(old);
         alone(cluster, old, "asleep").expect_err("its time is over, by its own clock");
         serves_after_healing(network, cluster, old);
@@ -225,7 +228,7 @@ fn a_client_beside_its_node_is_missed_at_once_by_whatever_address_it_is_linked()
         holder.signal(Signal::SIGKILL);
         holder.code();
         cluster.until("nobody holds the lock", || {
-            cluster.wait(cluster.client.get("/v1/locks/a")).is_ok_and(|shown| shown["holders"] == serde_json::json!([]))
+            cluster.wait(cluster.client.get::<Right>("/v1/locks/a")).is_ok_and(|lock| lock.holders.is_empty())
         });
     });
 }
@@ -237,31 +240,29 @@ pub fn serves_after_healing(network: &Network, cluster: &TestCluster, place: usi
     cluster.until("the healed node is ready", || cluster.is_ready(place));
 }
 
-/// A write that only this node is asked for.
+/// Sends a write to this node only.
 pub fn alone(cluster: &TestCluster, place: usize, key: &str) -> Result<(), Diagnostic> {
     let node = Cluster::new([cluster.processes.http(place).to_string()]).timeout(TRY);
     cluster.wait(node.send(put(key, "x"))).map(drop)
 }
 
-/// How one node sees another.
-fn presence(cluster: &TestCluster, at: usize, of: usize) -> String {
-    let members = cluster.wait(cluster.processes.get(at, "/v1/members")).unwrap_or_default();
-    let label = cluster.processes.label(of);
-    let member = members["members"].as_array().and_then(|list| list.iter().find(|member| member["label"] == label));
-    member.map_or(String::new(), |member| member["state"].as_str().unwrap_or_default().to_owned())
+/// Returns the state that one node shows for another.
+fn presence(cluster: &TestCluster, at: usize, of: usize) -> Option<Presence> {
+    let answer: Members = cluster.wait(cluster.processes.get(at, "/v1/members")).unwrap_or_default();
+    answer.members.into_iter().find(|member| member.label == cluster.processes.label(of))?.state
 }
 
-/// Timers that a busy machine keeps, for a test in which a master stays.
+/// Sets timeouts that a busy machine can keep, for tests in which the master must stay.
 fn patient(settings: &mut Settings) {
     settings.profile = "wan".into();
 }
 
-/// Runs a test with a cluster on a network of its own, or says why not.
+/// Runs a test with a cluster on a network of its own, or prints why it was skipped.
 pub fn on_a_network(nodes: u8, test: impl FnOnce(&Network, &mut TestCluster) + Send) {
     on_a_network_with(nodes, |_| {}, test);
 }
 
-/// The same with other settings.
+/// Does the same with other settings.
 pub fn on_a_network_with(
     nodes: u8,
     change: impl FnOnce(&mut Settings) + Send,
@@ -270,7 +271,7 @@ pub fn on_a_network_with(
     let network = match Network::new(nodes) {
         Ok(network) => Arc::new(network),
         Err(error) if std::env::var("TENURE_NETNS").is_ok_and(|word| word == "require") => panic!("{error}"),
-        Err(error) => return eprintln!("skipped: {error}"),
+        Err(error) => return skipped(&error.to_string()),
     };
     let result = network.inside(|| {
         let mut cluster = TestCluster::with(|settings| {
@@ -286,5 +287,5 @@ pub fn on_a_network_with(
 
 static RAN: AtomicU32 = AtomicU32::new(0);
 
-/// How long one write is tried that is expected to fail.
+/// Timeout of a write that is expected to fail.
 const TRY: Duration = Duration::from_millis(1500);

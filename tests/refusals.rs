@@ -1,16 +1,18 @@
-//! What is refused, and how that is said: the same code over HTTP and at the terminal, with the exit code that goes with it.
+//! Tests of refused requests. HTTP and the command line report the same code, with the matching exit code.
 
 use std::process::Stdio;
 use std::time::Duration;
 
 use axum::http::Method;
 use serde_json::{Value, json};
-use tenure::cli::{Cluster, Code, Diagnostic, Request};
+use tenure::diagnostic::{Code, Diagnostic};
+use tenure::http::client::{Cluster, Reply, Request};
+use tenure::http::types::{Claim, NewClaim, TransactionAnswer};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, command};
 
-/// Three nodes, and one that has forgotten what happened before its last snapshot.
+/// A cluster of three nodes. One of them has forgotten the changes before its last snapshot.
 struct Refusing {
     cluster: TestCluster,
     forgetful: String,
@@ -24,9 +26,7 @@ impl Refusing {
         for _ in 0..3 * EVERY {
             cluster.put("again", "and again").expect("a quorum is here");
         }
-        cluster.until("it has a snapshot", || {
-            cluster.status(place).is_some_and(|status| status["log_base"].as_u64() > Some(1))
-        });
+        cluster.until("it has a snapshot", || cluster.status(place).is_some_and(|status| status.log_base > 1));
         cluster.processes.kill(place);
         cluster.processes.restart(place).expect("it starts again");
         cluster.ready();
@@ -34,17 +34,11 @@ impl Refusing {
         Self { cluster, forgetful }
     }
 
-    fn send(&self, request: Request) -> Result<Value, Diagnostic> {
-        self.cluster.wait(self.cluster.http().send(request)).and_then(|reply| reply.json())
+    fn send(&self, request: Request) -> Result<Reply, Diagnostic> {
+        self.cluster.wait(self.cluster.http().send(request))
     }
 
-    /// Opens a session that lives for as long as the test.
-    fn session(&self) -> String {
-        let request = Request::post("/v1/sessions").json(&json!({ "ttl_ms": 600_000 }));
-        self.send(request).expect("it is opened")["session"].as_str().expect("it has an id").to_owned()
-    }
-
-    /// This request, and this verb, are refused in this way.
+    /// Checks that this request and this command are refused with this code.
     #[track_caller]
     fn refuses(&self, code: Code, request: Request, verb: &[&str]) {
         let error = self.send(request).expect_err("it is refused");
@@ -67,8 +61,8 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
     let refusing = Refusing::start();
     let put = |path: &str| Request::new(Method::PUT, path).bytes("v");
 
-    // A session that does not live.
-    let ended = refusing.session();
+    // The session has ended.
+    let ended = refusing.cluster.open_session("ended");
     refusing.send(Request::new(Method::DELETE, format!("/v1/sessions/{ended}"))).expect("it is ended");
     refusing.refuses(
         Code::NoSession,
@@ -76,14 +70,15 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
         &["kv", "put", "a", "v", "--session", &ended],
     );
     refusing.refuses(Code::NoSession, put(&format!("/v1/sessions/{ended}")), &["session", "kill", &ended]);
-    let claim = Request::post("/v1/locks/a").json(&json!({ "session": ended }));
+    let claim = Request::post("/v1/locks/a").json(&NewClaim { session: ended, ..NewClaim::default() });
     assert_eq!(refusing.send(claim).expect_err("nobody holds it").code, Code::NoSession);
 
-    // A lock that somebody else holds, and a holder whom nobody knows.
-    let session = refusing.session();
-    let claim = json!({ "session": session });
-    let grant = refusing.send(Request::post("/v1/locks/a").json(&claim)).expect("it is free");
-    refusing.refuses(Code::Held, Request::post("/v1/locks/a").json(&claim), &["lock", "a", "--", "true"]);
+    // Another session holds the lock, and a claim does not exist.
+    let session = refusing.cluster.open_session("holder");
+    let claim = || Request::post("/v1/locks/a").json(&NewClaim { session: session.clone(), ..NewClaim::default() });
+    let grant = refusing.send(claim()).and_then(|reply| reply.json());
+    let grant: Claim = grant.expect("it is free");
+    refusing.refuses(Code::Held, claim(), &["lock", "a", "--", "true"]);
     refusing.refuses(
         Code::Fenced,
         put("/v1/locks/a/claims/c999999?session=s1"),
@@ -93,15 +88,15 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
     assert_eq!(out(&ask(&refusing.cluster, &["right", "ls", "lock", "-o", "name"])), "lock a", "what is held is shown");
     assert!(out(&ask(&refusing.cluster, &["right", "show", "lock", "a"])).contains(&session));
 
-    // A fence of a holder who was replaced: the transaction is told apart from one that cannot be read.
-    let place = format!("/v1/locks/a/claims/{}?session={session}", grant["claim"].as_str().expect("a claim"));
+    // The fence is of a holder who was replaced. This is a valid transaction whose condition does not hold, not an
+    // invalid document.
+    let place = format!("/v1/locks/a/claims/{}?session={session}", grant.claim);
     refusing.send(Request::new(Method::DELETE, place.clone())).expect("it is given back");
     assert_eq!(refusing.send(put(&place)).expect_err("it was given back").code, Code::Fenced);
-    let late =
-        json!({ "when": [{ "held": "lock a", "fence": grant["fence"] }], "then": [{ "put": "a", "value": "1" }] });
-    let done =
-        refusing.send(Request::post("/v1/txn").json(&late)).expect("a condition that does not hold is an answer");
-    assert_eq!(done["held"], false);
+    let late = json!({ "when": [{ "held": "lock a", "fence": grant.fence }], "then": [{ "put": "a", "value": "1" }] });
+    let done = refusing.send(Request::post("/v1/txn").json(&late)).and_then(|reply| reply.json());
+    let done: TransactionAnswer = done.expect("a condition that does not hold is an answer");
+    assert!(!done.held);
     let script = |document: &Value| {
         let script = refusing.cluster.processes.folder().join("transaction.json");
         std::fs::write(&script, document.to_string()).expect("it is written");
@@ -116,7 +111,7 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
         refusing.refuses(code, Request::post("/v1/txn").json(&wrong), &["kv", "txn", &script(&wrong)]);
     }
 
-    // More than fits: a value, and what goes with one session.
+    // Limits: the size of a value, and the size of all keys of one session.
     let large = "x".repeat(MAX_VALUE + 1);
     let request = Request::new(Method::PUT, "/v1/kv/a").bytes(large.clone());
     let steps = json!({ "then": [{ "put": "a", "value": large }] });
@@ -125,7 +120,7 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
     let path = format!("/v1/kv/{}?session={session}", long_name(0, 0));
     refusing.refuses(Code::Quota, put(&path), &["kv", "put", &long_name(0, 0), "v", "--session", &session]);
 
-    // A precondition, and what is forgotten.
+    // A precondition, and changes that the node has forgotten.
     let request = put("/v1/kv/again").header("if-none-match", "*");
     refusing.refuses(Code::Conflict, request, &["kv", "put", "again", "v", "--if-absent"]);
     let request = Request::get("/v1/kv?watch&from=1&wait=1s");
@@ -142,7 +137,7 @@ fn a_watch_at_the_terminal_goes_on_where_what_happened_is_forgotten() {
     let mut watch = command(&args, context.path());
     let watch = watch.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let watch = watch.expect("the binary is there");
-    // Whenever it looks, one more change is on its way.
+    // Writes continue, so that the watch always gets another change.
     let writer = refusing.cluster.library();
     let writes = refusing.cluster.spawn(async move {
         loop {
@@ -153,13 +148,13 @@ fn a_watch_at_the_terminal_goes_on_where_what_happened_is_forgotten() {
     let output = watch.wait_with_output().expect("it ends after one change");
     writes.abort();
     assert!(output.status.success(), "{output:?}");
-    assert!(err(&output).contains("are forgotten") && err(&output).contains("now comes instead"), "{}", err(&output));
+    assert!(err(&output).contains("are no longer stored") && err(&output).contains("keys follow"), "{}", err(&output));
     let told = out(&output);
     assert!(told.lines().any(|line| line.contains(" again = and again")), "what is there comes first: {told}");
     assert!(told.lines().last().is_some_and(|line| line.contains(" news = v")), "{told}");
 }
 
-/// A file that has seen a greater fence than those of today.
+/// Returns a file that has seen a greater fence than the cluster has.
 fn fenced_file(refusing: &Refusing) -> String {
     let file = refusing.cluster.processes.folder().join("stock.json").display().to_string();
     let check = ask(&refusing.cluster, &["fence", "check", &file, "--fence", "1000000"]);
@@ -167,7 +162,7 @@ fn fenced_file(refusing: &Refusing) -> String {
     file
 }
 
-/// As many keys as go with one session.
+/// Writes as many keys as one session may own.
 fn fill(refusing: &Refusing, session: &str) {
     let mut left = OWNED_BYTES / long_name(0, 0).len();
     for round in 1.. {
@@ -183,12 +178,12 @@ fn fill(refusing: &Refusing, session: &str) {
     }
 }
 
-/// A key of the greatest length.
+/// Returns a key with the maximum length.
 fn long_name(round: usize, step: usize) -> String {
     format!("{round:0>256}{step:0>256}")
 }
 
-/// After how many entries these nodes write a snapshot.
+/// Number of entries after which these nodes write a snapshot.
 const EVERY: u64 = 20;
 
 const MAX_VALUE: usize = protocol::wire::MAX_VALUE;

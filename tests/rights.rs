@@ -1,4 +1,5 @@
-//! Rights of processes that are killed and frozen, while masters die: `tenure lock` and its kin.
+//! Tests of locks and other rights whose holders are killed or frozen while masters die: `tenure lock` and similar
+//! commands.
 
 use std::fs::{File, Permissions};
 use std::io::{Read as _, Write as _};
@@ -16,11 +17,11 @@ use axum::http::Method;
 use nix::sys::signal::{Signal, kill};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, getuid};
-use serde_json::json;
-use tenure::cli::Request;
+use tenure::http::client::Request;
+use tenure::http::types::{Changed, NewItem, Right};
 
 use crate::command_line::{ask, err};
-use crate::support::{BINARY, PATIENCE, Running, TestCluster, command};
+use crate::support::{BINARY, PATIENCE, Running, TestCluster, command, skipped};
 
 /// Starts `tenure` with these arguments.
 fn start(cluster: &TestCluster, args: &[&str]) -> Running {
@@ -32,14 +33,14 @@ fn start(cluster: &TestCluster, args: &[&str]) -> Running {
     Running(command.spawn().expect("the binary is there"))
 }
 
-/// A script that notes its fence, waits for a file, and notes its fence again.
+/// Returns a script that writes its fence, waits for a file, and writes its fence again.
 fn script(ledger: &str, go: &str) -> String {
     format!(
         "echo begin $TENURE_FENCE >> {ledger}; until [ -e {go} ]; do sleep 0.05; done; echo end $TENURE_FENCE >> {ledger}"
     )
 }
 
-/// The lines of a file: a word and a fence each.
+/// Returns the lines of a file. Each has a word and a fence.
 fn lines(cluster: &TestCluster, file: &str) -> Vec<(String, u64)> {
     let text = std::fs::read_to_string(cluster.processes.folder().join(file)).unwrap_or_default();
     let line = |line: &str| {
@@ -47,6 +48,12 @@ fn lines(cluster: &TestCluster, file: &str) -> Vec<(String, u64)> {
         (word.to_owned(), fence.parse().expect("a fence"))
     };
     text.lines().map(line).collect()
+}
+
+/// Returns true if one claim waits for this lock.
+fn has_line(cluster: &TestCluster, lock: &str) -> bool {
+    let lock = cluster.wait(cluster.client.get::<Right>(format!("/v1/locks/{lock}")));
+    lock.is_ok_and(|lock| lock.waiting == 1)
 }
 
 #[test]
@@ -61,10 +68,7 @@ fn a_lock_outlives_the_master_and_passes_on_when_its_holder_is_killed() {
     let (master, epoch) = cluster.master_after(0);
     cluster.processes.kill(master);
     cluster.master_after(epoch);
-    cluster.until("the second one stands in line", || {
-        let shown = cluster.wait(cluster.client.get("/v1/locks/a"));
-        shown.is_ok_and(|shown| shown["waiting"] == 1)
-    });
+    cluster.until("the second one stands in line", || has_line(&cluster, "a"));
     assert_eq!(lines(&cluster, "ledger").len(), 1, "the first one holds it still");
 
     first.signal(Signal::SIGKILL);
@@ -106,8 +110,8 @@ fn what_many_try_to_do_once_is_done_once() {
         assert_eq!(runner.code(), Some(0));
     }
     assert_eq!(lines(&cluster, "ledger").len(), 1);
-    let known = cluster.wait(cluster.client.get("/v1/once/migrate")).expect("it is settled");
-    assert_eq!(known["outcome"], "null", "what `()` is in the library");
+    let known: Right = cluster.wait(cluster.client.get("/v1/once/migrate")).expect("it is settled");
+    assert_eq!(known.outcome.as_deref(), Some("null"), "what `()` is in the library");
 }
 
 #[test]
@@ -120,7 +124,7 @@ fn a_barrier_that_does_not_open_in_time_says_so() {
 
 #[test]
 fn a_killed_holder_hands_over_at_once_however_long_its_session_would_live() {
-    // Its node holds a handle of the process: nobody waits for an hour.
+    // The node of the holder has a handle of its process, so the lock does not wait for the hour to pass.
     let cluster = TestCluster::start();
     let under = script("ledger", "go");
     let lock = ["lock", "b", "--wait", "--ttl", "1h", "--", "sh", "-c", &under];
@@ -148,11 +152,11 @@ fn a_place_in_line_outlasts_the_time_that_one_answer_may_take() {
     assert_eq!((first.code(), second.code()), (Some(0), Some(0)));
 }
 
-/// A command whose children, one of them in a session of its own, write their fence into `ledger` for ever.
+/// A command whose children keep writing their fence to `ledger`. One of them has a Unix session of its own.
 const BROOD: &str = "tick='while :; do echo tick $TENURE_FENCE >> ledger; sleep 0.005; done'
     sh -c \"$tick\" & (sh -c \"$tick\" &); setsid sh -c \"$tick\" & wait";
 
-/// A child of a process, as soon as there is one.
+/// Waits until a process has a child, and returns it.
 fn child_of(cluster: &TestCluster, parent: Pid) -> Pid {
     let mut found = None;
     cluster.until("it has a child", || {
@@ -174,10 +178,7 @@ fn a_right_passes_on_when_all_that_its_command_has_started_is_gone_whoever_is_ki
         cluster.until("all of the command is at work", || lines(&cluster, "ledger").len() > 20);
         let next =
             start(&cluster, &["lock", "c", "--wait", "--ttl", "1h", "--", "sh", "-c", &format!("rm ledger; {BROOD}")]);
-        cluster.until("the next one stands in line", || {
-            let shown = cluster.wait(cluster.client.get("/v1/locks/c"));
-            shown.is_ok_and(|shown| shown["waiting"] == 1)
-        });
+        cluster.until("the next one stands in line", || has_line(&cluster, "c"));
         let fence = lines(&cluster, "ledger")[0].1;
         kill(victim(&holder), Signal::SIGKILL).expect("it runs");
         holder.code();
@@ -197,9 +198,8 @@ fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
     let under = script("ledger", "never");
     let mut holder = start(&cluster, &["lock", "d", "--ttl", "1h", "--", "sh", "-c", &under]);
     cluster.until("it holds the lock", || lines(&cluster, "ledger").len() == 1);
-    let shown = cluster.wait(cluster.client.get("/v1/locks/d")).expect("it is shown");
-    let holder_shown = &shown["holders"][0];
-    let (claim, session) = (holder_shown["claim"].as_str().unwrap(), holder_shown["session"].as_str().unwrap());
+    let lock: Right = cluster.wait(cluster.client.get("/v1/locks/d")).expect("it is shown");
+    let (claim, session) = (&lock.holders[0].claim, &lock.holders[0].session);
     let release = |query: &str| Request::new(Method::DELETE, format!("/v1/locks/d/claims/{claim}{query}"));
     for refused in ["", "?session=s1"] {
         assert!(cluster.wait(cluster.http().send(release(refused))).is_err(), "it is somebody else's");
@@ -208,7 +208,7 @@ fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
     assert_eq!(holder.code(), Some(75));
     assert_eq!(lines(&cluster, "ledger").len(), 1);
     let errors = std::fs::read_to_string(cluster.processes.folder().join("errors")).expect("it was made");
-    for part in ["the cluster says that its claim has ended", "hint: ", "code: lost (exit 75)"] {
+    for part in ["its claim has ended", "hint: ", "code: lost (exit 75)"] {
         assert!(errors.contains(part), "{part} is not in {errors}");
     }
 }
@@ -222,10 +222,7 @@ fn a_command_ends_before_the_next_one_begins_although_its_holder_is_frozen() {
     let held = Instant::now();
     cluster.until("the session was renewed", || held.elapsed() > Duration::from_secs(4));
     let _second = start(&cluster, &lock);
-    cluster.until("the next one stands in line", || {
-        let shown = cluster.wait(cluster.client.get("/v1/locks/f"));
-        shown.is_ok_and(|shown| shown["waiting"] == 1)
-    });
+    cluster.until("the next one stands in line", || has_line(&cluster, "f"));
     first.signal(Signal::SIGSTOP);
     let fence = lines(&cluster, "ledger")[0].1;
     cluster.until("the next one is at work", || {
@@ -244,7 +241,7 @@ fn a_command_is_not_begun_when_its_right_is_about_to_end() {
     let address = SocketAddr::from_abstract_name(&name).expect("a short name");
     let listener = UnixListener::bind_addr(&address).expect("nobody else has it");
     let begun = folder.path().join("begun");
-    // Plays `tenure lock`: the guardian hears from it until when the right lasts.
+    // The test takes the part of `tenure lock`, which tells the guardian how long the right is valid.
     let guard = |left: Duration| {
         let mut command = command(&["guardian", &name, "1s", "--", "touch"], folder.path());
         let mut guardian = Running(command.arg(&begun).spawn().expect("the binary is there"));
@@ -261,12 +258,11 @@ fn a_command_is_not_begun_when_its_right_is_about_to_end() {
 #[test]
 fn a_process_of_another_user_that_the_guardian_may_not_kill_holds_up_nobody() {
     if !getuid().is_root() {
-        println!("skipped: only root can start processes of other users");
-        return;
+        return skipped("only root can start processes of other users");
     }
     let cluster = TestCluster::start();
     let folder = cluster.processes.folder();
-    // Whoever runs it is root from then on, for whatever it starts.
+    // This program runs as root, no matter which user starts it, and so does everything that it starts.
     let root = folder.join("root");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let setpriv = std::env::split_paths(&path).map(|path| path.join("setpriv")).find(|path| path.exists());
@@ -281,7 +277,7 @@ fn a_process_of_another_user_that_the_guardian_may_not_kill_holds_up_nobody() {
     let mut holder = Running(lock.spawn().expect("everybody may run the binary"));
     assert_eq!(holder.code(), Some(0));
     let left = std::fs::read_to_string(folder.join("pid")).expect("it was noted");
-    // It runs still, and is ours to kill.
+    // It is still running, and this test must kill it.
     kill(Pid::from_raw(left.trim().parse().expect("a number")), Signal::SIGKILL).expect("it was not killed");
     let mut next = start(&cluster, &["lock", "g", "--", "true"]);
     assert_eq!(next.code(), Some(0), "the lock is free");
@@ -296,8 +292,7 @@ fn a_command_with_a_session_owns_what_goes_with_it() {
     );
     let mut open = start(&cluster, &["session", "open", "--label", "indexer", "--", "sh", "-c", &script]);
     cluster.until("it is there", || cluster.get("workers/w1").is_some());
-    let sessions = cluster.wait(cluster.client.get("/v1/sessions")).expect("they are shown");
-    assert!(sessions["sessions"].as_array().expect("a list").iter().any(|session| session["label"] == "indexer"));
+    assert!(!cluster.sessions("indexer").is_empty());
     std::fs::write(cluster.processes.folder().join("go"), "").expect("written");
     assert_eq!(open.code(), Some(0));
     assert_eq!(cluster.get("workers/w1"), None);
@@ -306,8 +301,8 @@ fn a_command_with_a_session_owns_what_goes_with_it() {
 #[test]
 fn what_was_recorded_is_said_to_be_although_the_first_answer_is_lost() {
     let cluster = TestCluster::start();
-    let item = json!({ "value": "holiday.png" });
-    cluster.wait(cluster.client.post("/v1/queues/thumbs/items", &item)).expect("it is pushed");
+    let item = NewItem { value: "holiday.png".into(), ..NewItem::default() };
+    cluster.wait(cluster.client.post::<Changed>("/v1/queues/thumbs/items", &item)).expect("it is pushed");
     for args in [&["once", "migrate", "--", "true"][..], &["queue", "pop", "thumbs", "--", "true"]] {
         let node = without_first_answer(cluster.processes.https()[0].clone(), "/settle");
         let mut runner = Running(
@@ -315,11 +310,11 @@ fn what_was_recorded_is_said_to_be_although_the_first_answer_is_lost() {
         );
         assert_eq!(runner.code(), Some(0), "{args:?}");
     }
-    let queue = cluster.wait(cluster.client.get("/v1/queues/thumbs")).expect("it is shown");
-    assert_eq!(queue["items"], 0, "the item was taken: {queue}");
+    let queue: Right = cluster.wait(cluster.client.get("/v1/queues/thumbs")).expect("it is shown");
+    assert_eq!(queue.items, 0, "the item was taken: {queue:?}");
 }
 
-/// A way to a node, on which the answer to the first request that contains this word is lost.
+/// Returns the address of a proxy to a node. The proxy loses the answer to the first request that contains this word.
 fn without_first_answer(node: String, word: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
@@ -343,7 +338,7 @@ fn without_first_answer(node: String, word: &'static str) -> String {
     address
 }
 
-/// Passes on what comes, until something is not to be.
+/// Forwards data until `is_passed` returns false.
 fn pass(mut from: TcpStream, mut to: TcpStream, mut is_passed: impl FnMut(&str) -> bool) {
     let mut bytes = [0; 16_384];
     while let Ok(len) = from.read(&mut bytes)
@@ -355,5 +350,5 @@ fn pass(mut from: TcpStream, mut to: TcpStream, mut is_passed: impl FnMut(&str) 
     let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
 }
 
-/// A user who owns nothing.
+/// The id of a user without any rights.
 const NOBODY: u32 = 65_534;

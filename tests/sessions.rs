@@ -1,16 +1,15 @@
-//! Sessions of processes that are killed, frozen, or told to go; and of those that lose the node they talked to.
+//! Tests of sessions whose processes are killed, frozen or lose their node, or that an operator ends.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde_json::Value;
 use tenure::Lost;
 
 use crate::support::{PATIENCE, Running, TestCluster, command, runtime};
 
-/// Another process that opens a session and says when it is lost.
+/// Another process that opens a session and reports when it is lost.
 struct Holder {
     process: Running,
     lines: std::io::Lines<BufReader<ChildStdout>>,
@@ -51,17 +50,11 @@ fn a_process_that_holds_a_session() {
     });
 }
 
-fn sessions(cluster: &TestCluster, label: &str) -> Vec<Value> {
-    let answer = cluster.wait(cluster.client.get("/v1/sessions")).expect("they are shown");
-    let sessions = answer["sessions"].as_array().cloned().expect("a list");
-    sessions.into_iter().filter(|session| session["label"] == label).collect()
-}
-
-/// How many sessions of processes of this machine the nodes watch.
+/// Returns the number of sessions on this machine that the nodes watch.
 pub fn witnessed(cluster: &TestCluster) -> u64 {
     let count = |place: usize| {
-        let http = tenure::cli::Cluster::new(vec![cluster.processes.https()[place].clone()]);
-        let reply = cluster.wait(http.send(tenure::cli::Request::get("/metrics"))).ok()?;
+        let http = tenure::http::client::Cluster::new(vec![cluster.processes.https()[place].clone()]);
+        let reply = cluster.wait(http.send(tenure::http::client::Request::get("/metrics"))).ok()?;
         let text = String::from_utf8_lossy(&reply.body).into_owned();
         text.lines().find_map(|line| line.strip_prefix("tenure_sessions_witnessed ")?.parse::<f64>().ok())
     };
@@ -73,10 +66,10 @@ fn a_killed_process_loses_its_session_at_once_and_not_when_its_time_is_over() {
     let cluster = TestCluster::start();
     let mut holder = Holder::start(&cluster, "killed", Duration::from_secs(3600));
     cluster.until("all nodes watch it", || witnessed(&cluster) == 3);
-    assert_eq!(sessions(&cluster, "killed").len(), 1);
+    assert_eq!(cluster.sessions("killed").len(), 1);
     holder.process.signal(Signal::SIGKILL);
     holder.process.code();
-    cluster.until("its session is gone", || sessions(&cluster, "killed").is_empty());
+    cluster.until("its session is gone", || cluster.sessions("killed").is_empty());
     cluster.until("nobody watches it", || witnessed(&cluster) == 0);
 }
 
@@ -85,7 +78,7 @@ fn a_process_that_was_frozen_for_too_long_hears_first_that_its_session_is_lost()
     let cluster = TestCluster::start();
     let mut holder = Holder::start(&cluster, "frozen", Duration::from_secs(3));
     holder.process.signal(Signal::SIGSTOP);
-    cluster.until("its session has expired", || sessions(&cluster, "frozen").is_empty());
+    cluster.until("its session has expired", || cluster.sessions("frozen").is_empty());
     holder.process.signal(Signal::SIGCONT);
     assert!(!holder.line("lost").is_empty());
 }
@@ -100,9 +93,9 @@ fn a_session_outlives_the_node_that_carried_it_and_the_master() {
     cluster.master_after(epoch);
     let left = session.expires_in();
     cluster.until("it is renewed through others", || session.expires_in() > left);
-    assert_eq!(sessions(&cluster, "roams").len(), 1);
+    assert_eq!(cluster.sessions("roams").len(), 1);
     cluster.wait(session.close()).expect("it is closed");
-    assert!(sessions(&cluster, "roams").is_empty());
+    assert!(cluster.sessions("roams").is_empty());
 }
 
 #[test]
@@ -132,9 +125,9 @@ fn a_session_that_nobody_holds_any_more_is_ended_in_the_background() {
     let session = cluster.wait(async { client.session(hour).label("dropped").await }).expect("opened");
     let clone = session.clone();
     drop(session);
-    assert_eq!(sessions(&cluster, "dropped").len(), 1);
+    assert_eq!(cluster.sessions("dropped").len(), 1);
     drop(clone);
-    cluster.until("it is gone", || sessions(&cluster, "dropped").is_empty());
+    cluster.until("it is gone", || cluster.sessions("dropped").is_empty());
 }
 
 const HOLD: &str = "TENURE_TEST_HOLD";

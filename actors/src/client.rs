@@ -1,16 +1,17 @@
-//! The actor around the client, and the handle through which calls reach it.
+//! The actor that drives the client, and the handle through which the application makes calls.
 //!
 //! # Invariants
 //!
-//! * At most [`CALLS_MAX`] calls of a process are under way, those in the mailbox included; more are refused at once.
-//! * A session that was opened for nobody, because whoever asked is gone, is ended again.
+//! * At most [`CALLS_MAX`] calls of a process are pending, including those in the mailbox. Further calls are refused at
+//!   once.
+//! * If a caller stops waiting while its session is being opened, the session is ended again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::SessionId;
-use protocol::client::{CallError, Client as Machine, Input, Loss, Standing, Work};
+use protocol::client::{CALLS_MAX, CallError, Client as Machine, Input, Loss, Validity, Work};
 use protocol::effects::Event;
 use protocol::state::{Answer, ClientEnd, OpenSession, Operation};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -18,24 +19,24 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::clock::Clock;
 use crate::links::Credit;
-use crate::shell::Shell;
+use crate::machine_driver::MachineDriver;
 
 /// Makes calls to the cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientHandle {
     actor: ActorRef<Message>,
-    /// A place for every call that may be under way.
+    /// One permit for each call that may be pending.
     places: Arc<Semaphore>,
 }
 
-/// A session that is kept. Whoever holds this ends it in the end.
+/// A session that the client keeps alive. The holder must end it with [`ClientHandle::end`].
 #[derive(Debug)]
 pub struct KeptSession {
-    /// Its id.
+    /// The id of the session.
     pub id: SessionId,
-    /// How it stands.
-    pub standing: watch::Receiver<Standing>,
-    /// The clock by which it ends.
+    /// The time until which the session is valid, or the reason why it has ended.
+    pub validity: watch::Receiver<Validity>,
+    /// The clock that this time refers to.
     pub clock: Clock,
 }
 
@@ -46,7 +47,7 @@ impl ClientHandle {
 
     /// Makes one call and waits for its result, at most `timeout`.
     ///
-    /// Cancellation: dropping the future forgets the call; a write may be done nevertheless.
+    /// Cancellation: if the future is dropped, the call is forgotten. A write may still be applied.
     ///
     /// # Errors
     ///
@@ -56,9 +57,9 @@ impl ClientHandle {
         self.ask(work, timeout, Reply::Answer(reply), result).await
     }
 
-    /// Opens a session and keeps it; an answer instead says why there is none.
+    /// Opens a session and keeps it alive. If the cluster refuses the session, its answer is returned instead.
     ///
-    /// Cancellation: dropping the future ends a session that was opened nevertheless.
+    /// Cancellation: if the future is dropped, a session that was opened is ended again.
     ///
     /// # Errors
     ///
@@ -72,12 +73,18 @@ impl ClientHandle {
         self.ask(Work::Keep(opening), timeout, Reply::Session(reply), result).await
     }
 
-    /// Ends a session that is kept, in the background: for the application it is over at once.
+    /// Ends a session in the background. For the application it has ended at once.
     pub fn end(&self, session: SessionId) {
         let _ = self.actor.cast(Message::End(session));
     }
 
-    /// Ends all sessions, so that what hangs on them goes at once and not only when they expire.
+    /// Returns the number of pending calls.
+    #[must_use]
+    pub fn calls(&self) -> usize {
+        CALLS_MAX - self.places.available_permits()
+    }
+
+    /// Ends all sessions, so that their locks and other rights are free at once and not only when the sessions expire.
     pub fn close(&self) {
         let _ = self.actor.cast(Message::Close);
     }
@@ -102,7 +109,7 @@ impl ClientHandle {
     }
 }
 
-/// Tells the actor that nobody waits any more, when the future of a call is dropped before its end.
+/// Tells the actor that the caller has stopped waiting, if the future of a call is dropped before its end.
 struct Forget<'a> {
     actor: &'a ActorRef<Message>,
     call: Option<oneshot::Receiver<u64>>,
@@ -116,62 +123,66 @@ impl Drop for Forget<'_> {
     }
 }
 
-/// What the actor is told.
+/// A message to the actor.
 pub(crate) enum Message {
-    /// An input for its machine, and what it holds of the window of the peer it came from until it was handled.
+    /// An input for the state machine, and the credit that its sender gets back when it has been handled.
     Step(Input, Credit),
     /// A call of the application.
     Call {
-        /// What to do.
+        /// The operation or query.
         work: Work,
-        /// Give up after this long.
+        /// The time after which the call fails.
         timeout: Duration,
-        /// Where the result goes.
+        /// Receives the result.
         reply: Reply,
-        /// Where the number goes under which the call can be forgotten.
+        /// Receives the number of the call, with which the call can be forgotten.
         number: oneshot::Sender<u64>,
     },
-    /// Nobody needs this session any more.
+    /// Ends a session that the application does not need any more.
     End(SessionId),
-    /// Nobody needs anything any more.
+    /// Ends all sessions.
     Close,
 }
 
-/// Where the result of a call goes.
+/// Receiver of the result of a call.
 pub(crate) enum Reply {
-    /// To whoever waits for the answer as it is.
+    /// The caller wants the answer as it is.
     Answer(oneshot::Sender<Result<Answer, CallError>>),
-    /// To whoever opens a session.
+    /// The caller opens a session.
     Session(oneshot::Sender<Result<Result<KeptSession, Answer>, CallError>>),
 }
 
 impl ractor::Message for Message {}
 
-/// See the module.
+/// The actor. Its data is in [`State`].
 pub(crate) struct Client;
 
 pub(crate) struct State {
-    shell: Shell<Machine>,
+    driver: MachineDriver<Machine>,
     waiting: HashMap<u64, Reply>,
     sessions: Sessions,
     last_call: u64,
 }
 
-/// The sessions that are kept.
+/// The sessions that the client keeps alive.
 #[derive(Default)]
 struct Sessions {
-    standing: HashMap<SessionId, watch::Sender<Standing>>,
-    /// Those that were opened for nobody.
+    validity: HashMap<SessionId, watch::Sender<Validity>>,
+    /// Sessions that were opened after their caller had stopped waiting.
     orphans: Vec<SessionId>,
 }
 
 impl Actor for Client {
     type Msg = Message;
     type State = State;
-    type Arguments = Shell<Machine>;
+    type Arguments = MachineDriver<Machine>;
 
-    async fn pre_start(&self, _: ActorRef<Message>, shell: Shell<Machine>) -> Result<State, ActorProcessingErr> {
-        Ok(State { shell, waiting: HashMap::new(), sessions: Sessions::default(), last_call: 0 })
+    async fn pre_start(
+        &self,
+        _: ActorRef<Message>,
+        driver: MachineDriver<Machine>,
+    ) -> Result<State, ActorProcessingErr> {
+        Ok(State { driver, waiting: HashMap::new(), sessions: Sessions::default(), last_call: 0 })
     }
 
     async fn handle(
@@ -186,13 +197,13 @@ impl Actor for Client {
                 state.last_call += 1;
                 let call = state.last_call;
                 state.waiting.insert(call, reply);
-                // If the future was dropped meanwhile, the reply port is closed too and the call ends by its time-out.
+                // If the future was dropped before this, the call is not forgotten and ends by its timeout.
                 let _ = number.send(call);
                 state.step(Input::Call { call, work, timeout });
             }
             Message::End(session) => state.end(session),
             Message::Close => {
-                let kept: Vec<SessionId> = state.sessions.standing.keys().copied().collect();
+                let kept: Vec<SessionId> = state.sessions.validity.keys().copied().collect();
                 kept.into_iter().for_each(|session| state.end(session));
                 state.step(Input::Close);
             }
@@ -205,26 +216,26 @@ impl State {
     fn step(&mut self, input: Input) {
         if let Input::Forget { call } = input {
             match self.waiting.get(&call) {
-                // It may be opened already: the answer says which session it is that nobody wants.
+                // The session may be open already. Its id is in the answer, and is needed to end it.
                 Some(Reply::Session(_)) => return,
                 _ => drop(self.waiting.remove(&call)),
             }
         }
         let Self { waiting, sessions, .. } = self;
-        let clock = self.shell.outlet.clock().clone();
-        self.shell.step(input, |event| match event {
+        let clock = self.driver.outbound.clock().clone();
+        self.driver.step(input, |event| match event {
             Event::Completed { call, result } => {
                 if let Some(reply) = waiting.remove(&call) {
                     sessions.complete(reply, result, &clock);
                 }
             }
-            Event::Kept { session, until } => sessions.set(session, Standing::Until(until)),
+            Event::Kept { session, until } => sessions.set(session, Validity::Until(until)),
             Event::Ended { session, why } => {
-                tracing::debug!(%session, ?why, "a session is over");
-                sessions.set(session, Standing::Ended(why));
+                tracing::debug!(%session, ?why, "a session has ended");
+                sessions.set(session, Validity::Ended(why));
             }
             Event::Note(line) => tracing::info!("{line}"),
-            other => tracing::debug!(?other, "of no interest to the application"),
+            other => tracing::debug!(?other, "event ignored"),
         });
         while let Some(session) = self.sessions.orphans.pop() {
             self.end(session);
@@ -232,7 +243,8 @@ impl State {
     }
 
     fn end(&mut self, session: SessionId) {
-        // Nobody waits for the answer. Lost, the session expires: it is not renewed any more.
+        // No caller waits for the answer. If the request is lost, the session expires, because it is not renewed any
+        // more.
         self.last_call += 1;
         let work = Work::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
         self.step(Input::Call { call: self.last_call, work, timeout: END_PATIENCE });
@@ -240,10 +252,10 @@ impl State {
 }
 
 impl Sessions {
-    fn set(&mut self, session: SessionId, standing: Standing) {
-        self.standing.entry(session).or_insert_with(|| watch::Sender::new(standing)).send_replace(standing);
-        if matches!(standing, Standing::Ended(_)) {
-            self.standing.remove(&session);
+    fn set(&mut self, session: SessionId, validity: Validity) {
+        self.validity.entry(session).or_insert_with(|| watch::Sender::new(validity)).send_replace(validity);
+        if matches!(validity, Validity::Ended(_)) {
+            self.validity.remove(&session);
         }
     }
 
@@ -263,17 +275,14 @@ impl Sessions {
     }
 
     fn kept(&mut self, id: SessionId, clock: Clock) -> KeptSession {
-        // It is said to be kept before the call completes.
-        let standing = self
-            .standing
+        // The event `Kept` comes before the call completes.
+        let validity = self
+            .validity
             .get(&id)
-            .map_or_else(|| watch::Sender::new(Standing::Ended(Loss::Silence)).subscribe(), watch::Sender::subscribe);
-        KeptSession { id, standing, clock }
+            .map_or_else(|| watch::Sender::new(Validity::Ended(Loss::Silence)).subscribe(), watch::Sender::subscribe);
+        KeptSession { id, validity, clock }
     }
 }
 
-/// How many calls of one process may be under way: room for as many tasks to be waited for at once.
-const CALLS_MAX: usize = 65_536;
-
-/// How long the end of a session is asked for.
+/// Time for which the client tries to end a session.
 const END_PATIENCE: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The clock that the machines are shown.
+//! The clock that the state machines use.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_gettime};
 use protocol::Nanos;
 
-/// The clock of one node: that of the machine, or one beside it that runs at another rate. Cheap to clone, and clones are the same
-/// clock.
+/// The clock of one node: the machine's clock, or for tests a clock with another rate. Cheap to clone; all clones show
+/// the same time.
 #[derive(Clone, Debug, Default)]
 pub struct Clock {
     rated: Option<Arc<Mutex<Rated>>>,
 }
 
-/// A clock that showed `shown` at `since`, and has run at `rate` from then on.
+/// A clock that showed `shown` at the machine time `since` and has run at `rate` since then.
 #[derive(Debug)]
 struct Rated {
     since: Nanos,
@@ -22,21 +22,20 @@ struct Rated {
 }
 
 impl Clock {
-    /// A clock whose rate can be changed: for tests.
+    /// Creates a clock whose rate can be changed, for tests.
     #[must_use]
     pub fn rated() -> Self {
         let now = now();
         Self { rated: Some(Arc::new(Mutex::new(Rated { since: now, shown: now, rate: 1.0 }))) }
     }
 
-    /// What it shows. It never goes back.
+    /// Returns the time. It never goes back.
     #[must_use]
     pub fn now(&self) -> Nanos {
         self.rated.as_ref().map_or_else(now, |rated| lock(rated).at(now()))
     }
 
-    /// From now on it measures at this rate: 1.02 goes ahead by 20 ms in a second. What waits for it already is woken by the rate
-    /// of before.
+    /// Changes the rate: at 1.02, the clock gains 20 ms per second. Timers that are set already keep the old rate.
     ///
     /// # Panics
     ///
@@ -48,7 +47,7 @@ impl Clock {
         *rated = Rated { since: now, shown: rated.at(now), rate };
     }
 
-    /// How long the machine's timers must run until this clock shows `deadline`.
+    /// Returns the time that a timer of the machine must run until this clock shows `deadline`.
     #[must_use]
     pub fn until(&self, deadline: Nanos) -> Duration {
         let span = deadline.since(self.now());
@@ -66,11 +65,14 @@ fn lock(rated: &Mutex<Rated>) -> std::sync::MutexGuard<'_, Rated> {
     rated.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Nanoseconds since the machine booted, suspend included: a lease must not outlive a closed lid.
+/// Returns the nanoseconds since the machine booted, including suspend. A lease must also end while a laptop is closed.
+///
+/// No clock of Linux counts the time in which a hypervisor has paused a virtual machine. Only lease reads and the
+/// guards of rights depend on this clock. Writes, fences and results do not ("Known limits" in `docs/protocol.md`).
 ///
 /// # Panics
 ///
-/// If the system has no such clock, which Linux has had since 2.6.39.
+/// If the system has no such clock. Linux has had it since 2.6.39.
 #[must_use]
 pub fn now() -> Nanos {
     let time = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("the boot clock exists");
@@ -79,7 +81,7 @@ pub fn now() -> Nanos {
     Nanos(seconds * 1_000_000_000 + nanos)
 }
 
-/// Milliseconds since 1970 by the wall clock: only for incarnations and for people.
+/// Returns the milliseconds since 1970 by the wall clock. Only for incarnations and for people.
 #[must_use]
 pub fn unix_ms() -> u64 {
     std::time::SystemTime::now()

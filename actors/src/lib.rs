@@ -1,31 +1,41 @@
-//! Making it happen: ractor actors around the machines of `protocol`, links between nodes, and the log store.
+//! The actors of a node, the links between nodes, and the log store.
 //!
-//! [`Host`] is a node; [`Remote`] is an outside process that talks to one. Nothing of ractor shows in either.
+//! The state machines of `protocol` make all decisions. This crate gives them input and carries out their effects.
+//!
+//! [`NodeRuntime`] runs a node. [`Remote`] runs a client in a process without a node. Neither exposes a type of ractor.
+//!
+//! Some log events have an explicit target, because users filter by it. It can differ from the name of the module.
 
-mod alarm;
+mod actor_thread;
+mod admission;
 mod client;
 mod clock;
-mod control;
-mod election;
-mod gateway;
-mod host;
+mod connector;
+mod deadline_timer;
+mod inbound;
+mod join_names;
 pub mod links;
+mod machine_driver;
 mod master;
-mod members;
-mod outlet;
+mod node_runtime;
+mod outbound;
 mod remote;
-mod shell;
+mod replica;
 pub mod store;
 mod supervisor;
+mod violations;
 mod worker;
 
+pub use actor_thread::Frozen;
 pub use client::{ClientHandle, KeptSession};
 pub use clock::{Clock, now, unix_ms};
-pub use control::Frozen;
-pub use election::Mastership;
-pub use host::{Host, Probe, Settings, StartError, Storage, Teller, Wires};
-pub use members::Fact;
+pub use connector::MemberUpdate;
+pub use join_names::JoinAddresses;
+pub use node_runtime::{
+    MembershipFeed, NodeRuntime, Notes, Probe, Settings, StartError, Storage, Traces, Transport, WorkerFeed,
+};
 pub use remote::{Remote, RemoteSettings};
+pub use replica::Mastership;
 pub use worker::{Done, Executor};
 
 #[cfg(test)]

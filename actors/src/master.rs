@@ -1,42 +1,42 @@
-//! The actor around the master: which attempt goes to which worker.
+//! The actor that drives the master: it assigns attempts to workers.
 
 use protocol::effects::Event;
 use protocol::master::{Input, Mastership};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::links::Credit;
-use crate::shell::Shell;
+use crate::machine_driver::MachineDriver;
 
-/// An input for its machine, and what it holds of the window of the peer it came from until it was handled.
+/// An input for the state machine, and the credit that its sender gets back when it has been handled.
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
 impl ractor::Message for Message {}
 
-/// See the module.
+/// The actor. Its data is in the [`MachineDriver`].
 pub(crate) struct Master;
 
 impl Actor for Master {
     type Msg = Message;
-    type State = Shell<Mastership>;
-    type Arguments = Shell<Mastership>;
+    type State = MachineDriver<Mastership>;
+    type Arguments = MachineDriver<Mastership>;
 
     async fn pre_start(
         &self,
         _: ActorRef<Message>,
-        shell: Shell<Mastership>,
+        driver: MachineDriver<Mastership>,
     ) -> Result<Self::State, ActorProcessingErr> {
-        Ok(shell)
+        Ok(driver)
     }
 
     async fn handle(
         &self,
         _: ActorRef<Message>,
         Message(input, _credit): Message,
-        shell: &mut Self::State,
+        driver: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        shell.step(input, |event| match event {
+        driver.step(input, |event| match event {
             Event::Note(line) => tracing::info!("{line}"),
-            other => tracing::debug!(?other, "of no interest to the application"),
+            other => tracing::debug!(?other, "event ignored"),
         });
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! An outside process: a client without a node, linked to all the nodes it was told of.
+//! A client in a process without a node. It connects to all nodes that it was given.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -6,77 +6,80 @@ use std::time::Duration;
 
 use protocol::{ClusterId, Incarnation, NodeId, Profile, client};
 use ractor::{Actor, ActorRef};
+use security::Keyring;
 use tokio::sync::watch;
 
+use crate::actor_thread::{ActorThread, Built};
 use crate::client::ClientHandle;
-use crate::control::{Built, Control};
-use crate::host::{StartError, client_config};
 use crate::links::{self, Links, Target, cluster};
-use crate::outlet::{Outlet, Routes};
-use crate::shell::Shell;
+use crate::machine_driver::MachineDriver;
+use crate::node_runtime::{StartError, client_config};
+use crate::outbound::{Outbound, Routes};
 use crate::supervisor::{Fatal, Stopping, Supervisor};
-use crate::{clock, gateway};
+use crate::{clock, inbound};
 
-/// How an outside process reaches the cluster.
+/// Settings of an outside client.
 #[derive(Clone, Debug)]
 pub struct RemoteSettings {
     /// The cluster's name.
     pub cluster: String,
-    /// Where nodes listen for links.
+    /// The addresses at which nodes listen for links.
     pub nodes: Vec<SocketAddr>,
     /// The timers of the cluster.
     pub profile: Profile,
-    /// Whether plain streams may leave the machine.
+    /// The keys that encrypt all connections, if the nodes have a secret.
+    pub keyring: Option<Arc<Keyring>>,
+    /// True if unencrypted connections may leave the machine.
     pub insecure: bool,
 }
 
-/// A running client. Dropped, it closes its links; its session expires.
+/// A running client. If it is dropped, it closes its links, and its session expires.
 pub struct Remote {
     parts: Parts,
-    control: Control,
+    actor_thread: ActorThread,
 }
 
 impl Remote {
-    /// Begins to connect. Calls made from now on wait for a link, within their time-outs.
+    /// Starts the client and begins to connect. Calls wait for a link until their timeout.
     ///
     /// # Errors
     ///
-    /// [`StartError`]: nothing runs.
+    /// [`StartError`], and nothing is left running.
     pub async fn connect(settings: RemoteSettings) -> Result<Self, StartError> {
         settings.profile.validate().map_err(StartError::Profile)?;
-        let (control, parts) = Control::start(async || begin(settings).await, end).await?;
-        Ok(Self { parts, control })
+        let (actor_thread, parts) = ActorThread::start(async || begin(settings).await, end).await?;
+        Ok(Self { parts, actor_thread })
     }
 
-    /// Makes calls to the cluster.
+    /// Returns a handle for calls to the cluster.
     #[must_use]
     pub fn client(&self) -> ClientHandle {
         self.parts.client.clone()
     }
 
-    /// Why a node did not let this client in, if one did not and none has.
+    /// Returns the reason why a node refused this client, as long as no node has accepted it.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
         self.parts.refusal.borrow().clone()
     }
 
-    /// The nodes that are linked now, and where.
+    /// Returns the linked nodes and their addresses.
     #[must_use]
     pub fn peers(&self) -> Vec<(NodeId, SocketAddr)> {
-        self.parts.outlet.links().peers().into_iter().map(|peer| (peer.node, peer.addr)).collect()
+        self.parts.outbound.links().peers().into_iter().map(|peer| (peer.node, peer.addr)).collect()
     }
 
     /// Ends the session and closes the links.
     pub async fn close(self) {
         self.parts.client.close();
         tokio::time::sleep(GOODBYE).await;
-        self.control.stop().await;
+        self.actor_thread.stop().await;
     }
 }
 
 #[derive(Clone)]
 struct Parts {
-    outlet: Outlet,
+    outbound: Outbound,
     client: ClientHandle,
     refusal: watch::Sender<Option<String>>,
 }
@@ -105,27 +108,29 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
         incarnation,
         role: links::Role::Client,
     };
+    let tls = settings.keyring.map(|keyring| cluster::encryption(keyring, &identity));
     let config = cluster::Config {
         identity,
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         advertise: None,
         secret: None,
+        tls,
         insecure: settings.insecure,
     };
     let (links, inbox) = cluster::start(config).await?;
     let links: Arc<dyn Links> = links;
-    let outlet = Outlet::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
+    let outbound = Outbound::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
     let (supervisor, _) = Supervisor::spawn(None, Supervisor, Fatal::new()).await.expect("it cannot fail to begin");
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
-    let arguments = Shell::new(machine, outlet.clone())?;
+    let arguments = MachineDriver::new(machine, outbound.clone())?;
     let (client, _) = Actor::spawn_linked(None, crate::client::Client, arguments, supervisor.get_cell())
         .await
         .expect("an unnamed actor whose beginning cannot fail");
     let refusal = watch::Sender::new(None);
-    outlet.connect(Routes { election: None, master: None, worker: None, client: client.clone() });
-    tokio::spawn(gateway::run(node, inbox, outlet.clone(), None, gateway::Home::Outside(refusal.clone())));
+    outbound.connect(Routes { replica: None, master: None, worker: None, client: client.clone() });
+    tokio::spawn(inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone())));
     links.set_targets(settings.nodes.into_iter().map(|addr| Target { addr, node: None }).collect());
-    Ok(Inside { parts: Parts { outlet, client: ClientHandle::new(client), refusal }, links, supervisor })
+    Ok(Inside { parts: Parts { outbound, client: ClientHandle::new(client), refusal }, links, supervisor })
 }
 
 async fn end(inside: Inside) {
@@ -134,5 +139,5 @@ async fn end(inside: Inside) {
     let _ = inside.supervisor.stop_and_wait(None, Some(Duration::from_secs(2))).await;
 }
 
-/// Time for the goodbye to leave; if it does not, the session expires instead.
+/// Time to send the end of the session. If that is too short, the session expires instead.
 const GOODBYE: Duration = Duration::from_millis(20);

@@ -1,13 +1,13 @@
-//! What happens when an actor of the node ends.
+//! Supervision of the actors: if one of them ends, the node stops and reports the reason.
 //!
-//! The rule is short: none is started again. An actor that fails has met a bug, and its machine is in a state that nobody
-//! has checked; a new process, which rebuilds everything from the disk and keeps the promises that it finds there, is the
-//! only restart that is proven. The node therefore stops with the reason, and whoever runs it starts it again.
+//! No actor is restarted. An actor that fails has met a bug, and the state of its state machine cannot be trusted. Only
+//! a restart of the whole process is known to be safe: it rebuilds everything from disk and keeps the promises that it
+//! finds there. The user or the service manager restarts the process.
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::watch;
 
-/// The reason why this node must stop; the first one counts.
+/// The reason why this node must stop. Only the first reason is kept.
 #[derive(Clone, Debug)]
 pub(crate) struct Fatal {
     why: watch::Sender<Option<String>>,
@@ -42,7 +42,7 @@ impl Fatal {
 /// The parent of all actors of a node.
 pub(crate) struct Supervisor;
 
-/// Sent before the node stops on purpose: from then on, actors may end.
+/// Tells the supervisor that the node stops on purpose, so that its actors may end.
 pub(crate) struct Stopping;
 
 impl ractor::Message for Stopping {}

@@ -1,30 +1,32 @@
-//! The actor around the worker: which attempts run here. What runs them is the application's [`Executor`].
+//! The actor that drives the worker: it decides which attempts run on this node. The application's [`Executor`] runs
+//! them.
 
 use std::sync::Arc;
 
-use protocol::Fence;
 use protocol::effects::{Event, Local};
 use protocol::state::Outcome;
 use protocol::worker::{AbortCause, Input, Run, Worker as Machine};
+use protocol::{Fence, SessionId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 
 use crate::links::Credit;
-use crate::outlet::Outlet;
-use crate::shell::Shell;
+use crate::machine_driver::MachineDriver;
+use crate::outbound::Outbound;
 
-/// Runs attempts. Both methods return at once: what they begin goes on elsewhere, so that no handler can hold up a heartbeat.
+/// Runs attempts. Both methods must return at once and do the work elsewhere, because they run on the thread that sends
+/// heartbeats.
 pub trait Executor: Send + Sync + 'static {
-    /// Begins an attempt and says through `done` how it ended.
+    /// Starts an attempt and reports through `done` how it ended.
     fn start(&self, run: Run, done: Done);
-    /// Ends an attempt: its right is over. What it reports from here on is ignored.
+    /// Stops an attempt. A failure that it reports later is ignored. A success may still be recorded.
     fn abort(&self, fence: Fence, why: AbortCause);
 }
 
-/// The way back from one attempt. Dropped without a word, the attempt has failed.
+/// Reports the result of one attempt. If it is dropped without a result, the attempt has failed.
 pub struct Done {
     fence: Fence,
-    outlet: Option<Outlet>,
+    outbound: Option<Outbound>,
 }
 
 impl Done {
@@ -34,8 +36,8 @@ impl Done {
     }
 
     fn report(&mut self, outcome: Outcome) {
-        if let Some(outlet) = self.outlet.take() {
-            outlet.deliver(Local::Worker(Input::Finished { fence: self.fence, outcome }));
+        if let Some(outbound) = self.outbound.take() {
+            outbound.deliver(Local::Worker(Input::Finished { fence: self.fence, outcome }));
         }
     }
 }
@@ -50,32 +52,47 @@ impl Drop for Done {
     }
 }
 
-/// An input for its machine, and what it holds of the window of the peer it came from until it was handled.
+/// An input for the state machine, and the credit that its sender gets back when it has been handled.
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
 impl ractor::Message for Message {}
 
-/// See the module.
+/// The actor. Its data is in [`State`].
 pub(crate) struct Worker;
 
 pub(crate) struct State {
-    shell: Shell<Machine>,
+    driver: MachineDriver<Machine>,
     executor: Arc<dyn Executor>,
-    /// Becomes true when a drained worker holds nothing any more.
+    /// Becomes true when a drained worker holds no attempts and has sent its leave message.
     is_idle: watch::Sender<bool>,
+    duty: watch::Sender<Duty>,
+}
+
+/// The current session and load of the worker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Duty {
+    /// The session under which attempts run here, if there is one.
+    pub(crate) session: Option<SessionId>,
+    /// The number of attempts that run.
+    pub(crate) running: usize,
+}
+
+/// The arguments with which the actor starts.
+pub(crate) struct Arguments {
+    pub(crate) driver: MachineDriver<Machine>,
+    pub(crate) executor: Arc<dyn Executor>,
+    pub(crate) is_idle: watch::Sender<bool>,
+    pub(crate) duty: watch::Sender<Duty>,
 }
 
 impl Actor for Worker {
     type Msg = Message;
     type State = State;
-    type Arguments = (Shell<Machine>, Arc<dyn Executor>, watch::Sender<bool>);
+    type Arguments = Arguments;
 
-    async fn pre_start(
-        &self,
-        _: ActorRef<Message>,
-        (shell, executor, is_idle): Self::Arguments,
-    ) -> Result<State, ActorProcessingErr> {
-        Ok(State { shell, executor, is_idle })
+    async fn pre_start(&self, _: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
+        let Arguments { driver, executor, is_idle, duty } = arguments;
+        Ok(State { driver, executor, is_idle, duty })
     }
 
     async fn handle(
@@ -84,11 +101,11 @@ impl Actor for Worker {
         Message(input, _credit): Message,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
-        let (executor, outlet) = (&state.executor, state.shell.outlet.clone());
-        state.shell.step(input, |event| match event {
+        let (executor, outbound) = (&state.executor, state.driver.outbound.clone());
+        state.driver.step(input, |event| match event {
             Event::Start(run) => {
                 tracing::debug!(attempt = %run.grant.attempt, fence = %run.grant.fence, kind = run.grant.kind, "starts");
-                let done = Done { fence: run.grant.fence, outlet: Some(outlet.clone()) };
+                let done = Done { fence: run.grant.fence, outbound: Some(outbound.clone()) };
                 executor.start(run, done);
             }
             Event::Abort { attempt, fence, why } => {
@@ -97,8 +114,10 @@ impl Actor for Worker {
             }
             Event::Drained => drop(state.is_idle.send_replace(true)),
             Event::Note(line) => tracing::info!("{line}"),
-            other => tracing::debug!(?other, "of no interest to the application"),
+            other => tracing::debug!(?other, "event ignored"),
         });
+        let now = Duty { session: state.driver.machine.session(), running: state.driver.machine.running() };
+        state.duty.send_if_modified(|known| std::mem::replace(known, now) != now);
         Ok(())
     }
 }

@@ -1,16 +1,18 @@
-//! Beside a function there comes a type of its name that handles tasks by calling it.
+//! Expands `#[task]`: adds a type with the name of the function, which handles tasks by calling the function.
 //!
 //! ```text
 //! #[task]                                                     the same function, and
 //! async fn greet(name: String) -> Result<String, TaskError>   struct greet {}  impl TaskHandler for greet { const NAME = "greet"; … }
 //! ```
 //!
-//! The type has braces, so that its name means nothing among values: `greet(…)` calls the function, and a variable may be called `greet`.
+//! The type has braces, so its name stays free for values: `greet(…)` calls the function, and a variable may be called
+//! `greet`.
 //!
 //! # Invariants
 //!
-//! * What cannot be a task is refused here, at the word that is in the way and with a word that would do; what only the compiler can
-//!   know (is the input read from JSON?) it says at the user's own types.
+//! * A function that cannot be a task is refused here. The error points at the wrong word and names one that works.
+//!   Errors that only the compiler can find, such as an input that cannot be read from JSON, point at the user's own
+//!   types.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};
@@ -18,9 +20,10 @@ use syn::parse::Parser as _;
 use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, FnArg, ItemFn, LitStr, PatType, Result, ReturnType, Safety, Signature, Type};
 
-/// What `#[task(options)]` before `item` stands for.
+/// Returns the code that replaces `#[task(options)]` and `item`.
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let function: ItemFn = syn::parse2(item).map_err(|error| Error::new(error.span(), "a task is an `async fn`"))?;
+    let function: ItemFn =
+        syn::parse2(item).map_err(|error| Error::new(error.span(), "a task must be an `async fn`"))?;
     let name = name(options, &function.sig)?;
     let returned = returned(&function.sig)?;
     let parameters = Parameters::of(&function.sig)?;
@@ -29,10 +32,10 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let named = |word| move |attribute: &&Attribute| attribute.path().is_ident(word);
     let (docs, conditions) = (function.attrs.iter().filter(named("doc")), function.attrs.iter().filter(named("cfg")));
     let conditions: Vec<&Attribute> = conditions.collect();
-    // At the type, where one that will not do is reported.
+    // The code has the position of the return type, so that errors about this type are reported there.
     let output = quote_spanned! { returned.span() => <#returned as ::tenure::Returned>::Output };
     let call = quote_spanned! { returned.span() => ::tenure::Returned::returned };
-    // At the name, so that a future that cannot be sent between threads is reported there.
+    // The code has the position of the name, so that a future that is not `Send` is reported there.
     let run = quote_spanned! { ident.span() =>
         async fn run(&self, cx: &::tenure::TaskCx, input: Self::Input) -> ::core::result::Result<Self::Output, ::tenure::TaskError>
     };
@@ -61,7 +64,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     })
 }
 
-/// The name of the kind of task: the function's, unless there is another one in the options.
+/// Returns the name of the task kind: the one in the options, or else the name of the function.
 fn name(options: TokenStream, signature: &Signature) -> Result<LitStr> {
     let ident = &signature.ident;
     let mut name = None;
@@ -69,7 +72,7 @@ fn name(options: TokenStream, signature: &Signature) -> Result<LitStr> {
         if option.path.is_ident("name") {
             let given: LitStr = option.value()?.parse()?;
             if given.value().is_empty() {
-                return Err(Error::new(given.span(), "a kind of task has a name"));
+                return Err(Error::new(given.span(), "the name must not be empty"));
             }
             name = Some(given);
             return Ok(());
@@ -77,41 +80,41 @@ fn name(options: TokenStream, signature: &Signature) -> Result<LitStr> {
         let word = option.path.get_ident().map(ToString::to_string).unwrap_or_default();
         Err(option.error(match word.as_str() {
             "retries" | "backoff" | "priority" | "key" | "keep" | "needs" | "at_most_once" | "attempt_timeout" => {
-                format!("whoever submits a task says this: `client.submit::<{ident}>(…).{word}(…)`")
+                format!("set this when you submit the task: `client.submit::<{ident}>(…).{word}(…)`")
             }
             "timeout" => {
-                format!("whoever submits a task says this: `client.submit::<{ident}>(…).attempt_timeout(…)`")
+                format!("set this when you submit the task: `client.submit::<{ident}>(…).attempt_timeout(…)`")
             }
-            _ => "the only option is the name of the kind of task: `#[task(name = \"…\")]`".to_owned(),
+            _ => "the only option is `name`, the name of the task kind: `#[task(name = \"…\")]`".to_owned(),
         }))
     });
     parser.parse2(options)?;
-    // `r#match` is a good name for a function and none for a task.
+    // `r#match` is a good name for a function, but not for a task kind.
     let own = || LitStr::new(ident.to_string().trim_start_matches("r#"), ident.span());
     Ok(name.unwrap_or_else(own))
 }
 
-/// The type that the function returns, or why there is no task in it.
+/// Returns the return type of the function, or an error if the function cannot be a task.
 fn returned(signature: &Signature) -> Result<&Type> {
     if signature.asyncness.is_none() {
-        return Err(Error::new(signature.fn_token.span(), "a task is an `async fn`"));
+        return Err(Error::new(signature.fn_token.span(), "a task must be an `async fn`"));
     }
     if !signature.generics.params.is_empty() {
-        let why = "a kind of task has one input and one output: implement `TaskHandler` for a generic type instead";
+        let why = "a task function cannot be generic: implement `TaskHandler` for a generic type instead";
         return Err(Error::new(signature.generics.span(), why));
     }
     if signature.constness.is_some() || signature.abi.is_some() || matches!(signature.safety, Safety::Unsafe(_)) {
-        return Err(Error::new(signature.span(), "a task is an `async fn` without further words"));
+        return Err(Error::new(signature.span(), "a task function cannot be `const`, `unsafe` or `extern`"));
     }
     match &signature.output {
         ReturnType::Type(_, returned) => Ok(&**returned),
         ReturnType::Default => {
-            Err(Error::new(signature.span(), "a task may fail: let it return a `Result<(), TaskError>`"))
+            Err(Error::new(signature.span(), "a task must return a `Result`, such as `Result<(), TaskError>`"))
         }
     }
 }
 
-/// What the function takes.
+/// The parameters of the function.
 struct Parameters<'a> {
     takes_context: bool,
     inputs: Vec<&'a Type>,
@@ -122,31 +125,31 @@ impl<'a> Parameters<'a> {
         let mut parameters = Self { takes_context: false, inputs: Vec::new() };
         for (place, parameter) in signature.inputs.iter().enumerate() {
             let FnArg::Typed(PatType { ty, .. }) = parameter else {
-                let why = "a task that has a state is a type: implement `TaskHandler` for it";
+                let why = "a task function cannot take `self`: implement `TaskHandler` for the type instead";
                 return Err(Error::new(parameter.span(), why));
             };
             match &**ty {
                 Type::Reference(context) if is_context(&context.elem) && context.mutability.is_none() => {
                     if place > 0 {
-                        return Err(Error::new(parameter.span(), "the context comes first"));
+                        return Err(Error::new(parameter.span(), "the context must come first"));
                     }
                     parameters.takes_context = true;
                 }
                 Type::Reference(context) if is_context(&context.elem) => {
-                    return Err(Error::new(ty.span(), "the context is only looked at: `&TaskCx`"));
+                    return Err(Error::new(ty.span(), "the context must be `&TaskCx`, not `&mut TaskCx`"));
                 }
                 Type::Reference(_) => {
-                    let why = "an input is read from JSON, and owned: `String` instead of `&str` (only the context is `&TaskCx`)";
+                    let why = "an input is read from JSON and must be an owned type: use `String` instead of `&str`";
                     return Err(Error::new(ty.span(), why));
                 }
-                context if is_context(context) => return Err(Error::new(ty.span(), "the context is `&TaskCx`")),
+                context if is_context(context) => return Err(Error::new(ty.span(), "the context must be `&TaskCx`")),
                 input => parameters.inputs.push(input),
             }
         }
         Ok(parameters)
     }
 
-    /// The type of the input: one alone is itself, several are a tuple.
+    /// Returns the type of the input. One parameter is the input itself; several are a tuple.
     fn input(&self) -> TokenStream {
         match self.inputs.as_slice() {
             [one] => quote! { #one },
@@ -154,7 +157,7 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    /// A pattern for the input.
+    /// Returns a pattern that takes the input apart.
     fn unpacked(&self) -> TokenStream {
         let names = self.names();
         if let [one] = names.as_slice() {
@@ -164,7 +167,7 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    /// What the function is called with.
+    /// Returns the arguments of the call.
     fn arguments(&self) -> Vec<TokenStream> {
         let context = self.takes_context.then(|| quote! { cx });
         context.into_iter().chain(self.names().into_iter().map(|name| quote! { #name })).collect()
@@ -234,20 +237,20 @@ mod tests {
     #[test]
     fn what_is_no_task_is_told_what_would_be_one() {
         for (options, item, told) in [
-            ("", "struct Greet;", "a task is an `async fn`"),
-            ("", "fn greet() -> R { body() }", "a task is an `async fn`"),
+            ("", "struct Greet;", "a task must be an `async fn`"),
+            ("", "fn greet() -> R { body() }", "a task must be an `async fn`"),
             ("", "async fn greet<T>(t: T) -> R { body() }", "implement `TaskHandler` for a generic type"),
-            ("", "async unsafe fn greet() -> R { body() }", "without further words"),
-            ("", "async fn greet() {}", "let it return a `Result<(), TaskError>`"),
-            ("", "async fn greet(&self) -> R { body() }", "a task that has a state is a type"),
+            ("", "async unsafe fn greet() -> R { body() }", "cannot be `const`, `unsafe` or `extern`"),
+            ("", "async fn greet() {}", "must return a `Result`, such as `Result<(), TaskError>`"),
+            ("", "async fn greet(&self) -> R { body() }", "cannot take `self`"),
             ("", "async fn greet(name: &str) -> R { body() }", "`String` instead of `&str`"),
-            ("", "async fn greet(name: String, cx: &TaskCx) -> R { body() }", "the context comes first"),
-            ("", "async fn greet(cx: tenure::TaskCx) -> R { body() }", "the context is `&TaskCx`"),
-            ("", "async fn greet(cx: &mut TaskCx) -> R { body() }", "the context is only looked at"),
+            ("", "async fn greet(name: String, cx: &TaskCx) -> R { body() }", "the context must come first"),
+            ("", "async fn greet(cx: tenure::TaskCx) -> R { body() }", "the context must be `&TaskCx`"),
+            ("", "async fn greet(cx: &mut TaskCx) -> R { body() }", "not `&mut TaskCx`"),
             ("retries = 5", "async fn greet() -> R { body() }", "client.submit::<greet>(…).retries(…)"),
             ("timeout = \"1s\"", "async fn greet() -> R { body() }", "client.submit::<greet>(…).attempt_timeout(…)"),
-            ("nmae = \"x\"", "async fn greet() -> R { body() }", "the only option is the name"),
-            ("name = \"\"", "async fn greet() -> R { body() }", "a kind of task has a name"),
+            ("nmae = \"x\"", "async fn greet() -> R { body() }", "the only option is `name`"),
+            ("name = \"\"", "async fn greet() -> R { body() }", "the name must not be empty"),
             ("name = 7", "async fn greet() -> R { body() }", "expected string literal"),
         ] {
             let refusal = expanded(options, item).expect_err(item);

@@ -1,14 +1,14 @@
-//! How foca's headers and members become bytes.
+//! Encoding of foca's headers and members.
 //!
-//! Written by hand because a packet is a sequence of parts that must each be read from the front of what is left, and
-//! because every byte of an identity is paid for some forty times in each full packet. An IPv4 member whose links and
-//! gossip share one address takes 30 bytes.
+//! The encoding is written by hand for two reasons. A packet is a sequence of parts, and each must be read from the
+//! front of the remaining bytes. And a full packet holds about forty identities, so every byte of an identity counts.
+//! An IPv4 member takes 30 bytes if its links and its gossip share one IP address.
 //!
 //! # Invariants
 //!
-//! * Arbitrary bytes never panic and never allocate.
+//! * Arbitrary bytes never cause a panic or a large allocation.
 //! * Flags and tags without a meaning are refused, so that a later version can give them one.
-//! * A member that does not fit is not written in part: space is checked first.
+//! * A member that does not fit is not written in part: the space is checked first.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -18,11 +18,11 @@ use protocol::{Incarnation, NodeId};
 
 use crate::identity::Identity;
 
-/// foca's view of the bytes of a packet.
+/// The codec that foca uses for its packets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codec;
 
-/// Why a header or member could not be read or written.
+/// The reason why a header or member could not be read or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CodecError {
     /// The packet ends in the middle of a value.
@@ -31,7 +31,7 @@ pub(crate) enum CodecError {
     /// A tag or flag has no meaning.
     #[error("byte {0} has no meaning here")]
     Unknown(u8),
-    /// No room for the value in this packet.
+    /// The packet has no room for the value.
     #[error("the packet is full")]
     Full,
 }
@@ -82,7 +82,7 @@ impl foca::Codec<Identity> for Codec {
     }
 }
 
-/// Reads a whole packet before foca sees it: its header and the members it speaks of.
+/// Decodes the header and the members of a packet before foca handles it.
 ///
 /// # Errors
 ///
@@ -92,12 +92,38 @@ pub(crate) fn scan(mut packet: &[u8]) -> Result<(Header<Identity>, Vec<Member<Id
     let header = Codec.decode_header(&mut packet)?;
     let mut members = Vec::new();
     if !packet.is_empty() && header.message != Message::Broadcast {
-        // Not reserved from the count: the packet's own length bounds the loop.
+        // No capacity is reserved from this number, because it may be wrong. The length of the packet limits the loop.
         for _ in 0..packet.try_get_u16()? {
             members.push(Codec.decode_member(&mut packet)?);
         }
     }
     Ok((header, members))
+}
+
+/// Returns the packet without the members for which `is_kept` is false.
+///
+/// # Errors
+///
+/// [`CodecError`] if the packet cannot be read.
+pub(crate) fn retain(mut packet: &[u8], is_kept: impl Fn(&Identity) -> bool) -> Result<Vec<u8>, CodecError> {
+    use foca::Codec as _;
+    let whole = packet;
+    let header = Codec.decode_header(&mut packet)?;
+    if packet.is_empty() || header.message == Message::Broadcast {
+        return Ok(whole.to_vec());
+    }
+    let mut kept = whole[..whole.len() - packet.len()].to_vec();
+    let mut members = Vec::new();
+    for _ in 0..packet.try_get_u16()? {
+        members.push(Codec.decode_member(&mut packet)?);
+    }
+    members.retain(|member: &Member<Identity>| is_kept(member.id()));
+    kept.put_u16(u16::try_from(members.len()).expect("no more than there were"));
+    for member in &members {
+        Codec.encode_member(member, &mut kept)?;
+    }
+    kept.extend_from_slice(packet);
+    Ok(kept)
 }
 
 fn put_message(message: &Message<Identity>, buf: &mut impl BufMut) {
@@ -223,7 +249,7 @@ const LINK_V6: u8 = 2;
 const LINK_SHARES_IP: u8 = 4;
 const HAS_BUMP: u8 = 8;
 
-/// The longest encoding of an identity: flags, node, incarnation, bump, two IPv6 addresses and ports.
+/// Maximum length of an encoded identity in bytes: flags, node, incarnation, bump, two IPv6 addresses and ports.
 const MAX_IDENTITY: usize = 1 + 8 + 8 + 4 + 18 + 18;
 
 #[cfg(test)]

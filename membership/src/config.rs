@@ -1,81 +1,88 @@
-//! What a membership must be told before it starts, and why it may refuse.
+//! Settings of a membership, and the errors that prevent its start.
 //!
 //! # Invariants
 //!
-//! * Without `insecure`, no address outside loopback is bound, advertised or asked: datagrams are not sealed yet.
+//! * Without a keyring or `insecure`, no address outside loopback is bound, advertised or contacted, because datagrams
+//!   are not encrypted.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use protocol::{Incarnation, NodeId};
+use security::Keyring;
 
 use crate::engine::TagsTooLong;
 use crate::timing::Timing;
 
-/// How a membership starts.
+/// The settings of a membership.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node.
     pub node: NodeId,
-    /// This run of it: greater than that of every earlier run over the same data folder, or nobody will listen.
+    /// The number of this process. It must be greater than that of every earlier process with the same data folder.
+    /// Otherwise the other nodes ignore this one.
     pub incarnation: Incarnation,
     /// The cluster's name. Datagrams of another name are counted and dropped.
     pub cluster: String,
     /// The UDP address to listen at; port 0 lets the system choose.
     pub bind: SocketAddr,
-    /// Where others reach that address, if it is not `bind` itself. Port 0 stands for the bound port.
+    /// The gossip address that other nodes use, if it is not `bind` itself. Port 0 stands for the bound port.
     pub advertise: Option<SocketAddr>,
-    /// Where others reach this node's links.
+    /// The address at which this node accepts links.
     pub link: SocketAddr,
-    /// UDP addresses at which other nodes may be found. One that answers is enough; our own is ignored.
+    /// Gossip addresses of other nodes, to join the cluster. One node that answers is enough. The node's own address is
+    /// ignored.
     pub seeds: Vec<SocketAddr>,
     /// The timers.
     pub timing: Timing,
-    /// What this node says of itself, at most [`crate::MAX_TAGS`] bytes when encoded.
+    /// The tags of this node, at most [`crate::MAX_TAGS`] bytes when encoded.
     pub tags: BTreeMap<String, String>,
-    /// Whether addresses outside loopback are allowed although nothing is sealed.
+    /// The keys that encrypt all datagrams. Without them, datagrams are open.
+    pub keyring: Option<Arc<Keyring>>,
+    /// Allows addresses outside loopback although datagrams are not encrypted.
     pub insecure: bool,
 }
 
-/// Why a membership did not start.
+/// The reason why a membership did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// An address outside loopback without leave to use it.
-    #[error("{what} address {addr} is outside loopback, and gossip is not sealed yet")]
+    /// An address is outside loopback, and neither a keyring nor `insecure` is set.
+    #[error("the {what} address {addr} is not a loopback address, and gossip is not encrypted")]
     NotLoopback {
-        /// Which of the addresses.
+        /// The setting with this address: `bind`, `advertised`, `link` or `seed`.
         what: &'static str,
         /// The address.
         addr: SocketAddr,
     },
-    /// Others could not reach us at the address that they would be told.
-    #[error("{0} is not an address that others can reach; an address to advertise is needed")]
+    /// Other nodes cannot reach this node at the address that they would be told.
+    #[error("other nodes cannot connect to {0}: use an address of this machine that they can reach")]
     Unreachable(SocketAddr),
-    /// The timers do not fit each other.
+    /// The timers contradict each other.
     #[error("{0}")]
     Timing(String),
-    /// The tags are too long to spread.
+    /// The tags are longer than [`crate::MAX_TAGS`] bytes.
     #[error(transparent)]
     Tags(#[from] TagsTooLong),
-    /// The node must have an identity.
+    /// The node's id is zero.
     #[error("the node's id must not be zero")]
     NoNode,
-    /// The address is taken, or may not be bound.
+    /// The UDP address is in use, or this process may not bind it.
     #[error("cannot bind UDP address {addr}: {source}")]
     Bind {
         /// The address.
         addr: SocketAddr,
-        /// What the system said.
+        /// The error of the operating system.
         source: io::Error,
     },
-    /// The system refused something else that we need.
+    /// Another call to the operating system failed.
     #[error("cannot start the membership thread: {0}")]
     System(#[from] io::Error),
 }
 
 impl Config {
-    /// A node of this cluster that listens on loopback, at a port of the system's choice, and knows nobody.
+    /// Returns the settings of a node that listens on loopback, at a port that the system chooses, and has no seeds.
     #[must_use]
     pub fn loopback(node: NodeId, incarnation: Incarnation, cluster: impl Into<String>, link: SocketAddr) -> Self {
         Self {
@@ -88,15 +95,16 @@ impl Config {
             seeds: Vec::new(),
             timing: Timing::default(),
             tags: BTreeMap::new(),
+            keyring: None,
             insecure: false,
         }
     }
 
-    /// Checks everything that can be checked without the system.
+    /// Checks everything that can be checked without the operating system.
     ///
     /// # Errors
     ///
-    /// The first thing that is wrong.
+    /// The first invalid setting.
     pub fn validate(&self) -> Result<(), StartError> {
         if self.node == NodeId(0) {
             return Err(StartError::NoNode);
@@ -106,7 +114,7 @@ impl Config {
         let own = [("bind", Some(self.bind)), ("advertised", self.advertise), ("link", Some(self.link))];
         let own = own.into_iter().filter_map(|(what, addr)| Some((what, addr?)));
         for (what, addr) in own.chain(seeds) {
-            if !self.insecure && !addr.ip().is_loopback() {
+            if !self.may_leave() && !addr.ip().is_loopback() {
                 return Err(StartError::NotLoopback { what, addr });
             }
         }
@@ -117,7 +125,12 @@ impl Config {
         Ok(())
     }
 
-    /// What others are told, once the port is known.
+    /// Returns true if datagrams may leave this machine.
+    pub(crate) fn may_leave(&self) -> bool {
+        self.insecure || self.keyring.is_some()
+    }
+
+    /// Returns the gossip address that other nodes are told, when the bound address is known.
     pub(crate) fn advertised(&self, bound: SocketAddr) -> SocketAddr {
         match self.advertise {
             Some(addr) if addr.port() == 0 => SocketAddr::new(addr.ip(), bound.port()),

@@ -1,13 +1,13 @@
-//! Who a member is, to foca.
+//! The identity of a member in foca.
 //!
-//! The table of members is keyed by the node, so a node may come back at another address. Two identities of one node
-//! are told apart by the run of the process first (`incarnation`) and by how often that run had to take its name anew
-//! (`bump`) after it. Sessions hang on `(node, incarnation)`; a changed `bump` is not a restart.
+//! foca's member table has the node as its key, so a node may return with another address. Two identities of one node
+//! differ first in the number of the process (`incarnation`), then in how often that process had to renew its identity
+//! (`bump`). Sessions belong to `(node, incarnation)`; a changed `bump` is not a restart.
 //!
 //! # Invariants
 //!
-//! * The order of identities of one node is total and agrees with equality; foca would flip-flop for ever between two
-//!   unequal identities of which neither wins.
+//! * The order of the identities of one node is total and agrees with equality. If neither of two unequal identities
+//!   won, foca would switch between them for ever.
 //! * `incarnation` changes only when the process restarts, `bump` only in `renew`.
 
 use std::net::SocketAddr;
@@ -15,18 +15,18 @@ use std::net::SocketAddr;
 use protocol::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// One name that a member bears.
+/// The identity of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// The node.
     pub(crate) node: NodeId,
-    /// The run of its process.
+    /// The number of its process.
     pub(crate) incarnation: Incarnation,
-    /// How often this run was declared down and came back.
+    /// Number of times that this process was declared down and joined again.
     pub(crate) bump: u32,
-    /// Where its gossip is heard.
+    /// Its UDP address for gossip.
     pub(crate) addr: SocketAddr,
-    /// Where its links are accepted.
+    /// The address at which it accepts links.
     pub(crate) link: SocketAddr,
 }
 
@@ -54,7 +54,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// An identity drawn from so few values that equal and nearly equal ones are common.
+    /// Returns a random identity. There are so few possible values that equal and similar identities are common.
     pub(crate) fn drawn(rng: &mut SmallRng) -> Identity {
         let addr = |rng: &mut SmallRng| match rng.random_range(0..3u8) {
             0 => SocketAddr::from(([127, 0, 0, 1], rng.random_range(1..3))),

@@ -1,12 +1,12 @@
-//! Who is here: SWIM gossip over UDP.
+//! Cluster membership and failure detection: SWIM gossip over UDP.
 //!
-//! Every node probes random others, suspects who does not answer, and spreads what it learned on the back of its
-//! probes. The cost per node does not grow with the cluster, and everybody knows of a crash within a second or two. This
-//! is a hint and never a right: it brings elections forward and chooses places; quorums decide.
+//! Every node probes random other nodes, suspects a node that does not answer, and attaches its news to the probes. The
+//! cost per node does not grow with the cluster, and all nodes know of a crash within one or two seconds. The result is
+//! a hint. It can start an election early and helps to choose places for work, but only a quorum decides about rights.
 //!
-//! [`Membership`] is the door: a handle to a thread that owns the socket and the timers. The thread is thin; what must
-//! happen is decided in [`engine`], which a simulator drives as well. foca is the core of the protocol, and this is the
-//! only crate that knows it.
+//! [`Membership`] is the handle to a thread that owns the socket and the timers. The thread makes no decisions. They
+//! are made in [`engine`], which a simulator can drive as well. The library foca implements the core of the protocol,
+//! and this is the only crate that uses it.
 
 mod membership;
 
@@ -16,10 +16,13 @@ mod stats;
 mod timing;
 
 pub mod engine;
+mod sealing;
 mod udp;
 
-mod board;
+mod broadcasts;
 mod codec;
+#[cfg(test)]
+mod forms;
 mod identity;
 mod packet;
 

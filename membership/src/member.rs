@@ -1,11 +1,11 @@
-//! Members, and how the picture of them changes.
+//! Members of the cluster as one node sees them, and the events that change this view.
 //!
-//! The picture is a hint. It triggers work and chooses places; it never decides who holds a right.
+//! The view is a hint. It triggers work and helps to choose places, but it never decides who holds a right.
 //!
 //! # Invariants
 //!
-//! * A [`View`] to which the events after it are applied equals the view of that moment (`Event::apply` does it).
-//! * There is at most one member per node.
+//! * `Event::apply` keeps a [`View`] up to date: a view to which all later events are applied equals the present view.
+//! * A view has at most one member per node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use protocol::{Epoch, Incarnation, Nanos, NodeId};
 
-/// What other nodes must know of a node: its label, its HTTP address, its slots. Encoded, at most [`MAX_TAGS`] bytes.
+/// Facts about a node that gossip carries to all others: its label, its HTTP address, its slots. Encoded, at most
+/// [`MAX_TAGS`] bytes.
 pub type Tags = BTreeMap<String, String>;
 
 /// The longest encoding of a node's tags, in bytes.
@@ -25,114 +26,117 @@ pub const MAX_TAGS: usize = 512;
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// The run of its process.
+    /// The number of its process.
     pub incarnation: Incarnation,
-    /// Where its gossip is heard.
+    /// Its UDP address for gossip.
     pub addr: SocketAddr,
-    /// Where its links are accepted.
+    /// The address at which it accepts links.
     pub link: SocketAddr,
-    /// How it is.
+    /// Its state.
     pub state: MemberState,
-    /// Since when it is so, on the clock of this membership (see `Membership::now`).
+    /// The time of the last change of `state`, on the clock of this membership (see `Membership::now`).
     pub since: Nanos,
-    /// What it says of itself. Empty until its tags have arrived, which an [`Event::TagsChanged`] tells.
+    /// Its tags. Empty until they have arrived, which an [`Event::TagsChanged`] reports.
     pub tags: Arc<Tags>,
-    /// How long its last answer to a direct probe of ours took.
+    /// Round-trip time of the last direct probe from this node that the member answered.
     pub rtt: Option<Duration>,
 }
 
-/// How a member is.
+/// The state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MemberState {
-    /// It answers.
+    /// The member answers probes.
     Alive,
-    /// Somebody misses its answer; it has not been declared down.
+    /// A node got no answer from the member, but the member has not been declared down.
     Suspect,
-    /// It was declared down and did not say that it leaves.
+    /// The member was declared down without a leave message.
     Unreachable,
-    /// It said that it leaves.
+    /// The member sent a leave message.
     Left,
 }
 
 impl MemberState {
-    /// Whether the member still counts as present.
+    /// Returns true if the member is alive or only suspected.
     #[must_use]
     pub fn is_active(self) -> bool {
         matches!(self, Self::Alive | Self::Suspect)
     }
 }
 
-/// The whole picture at one moment.
+/// All members at one moment, as this node sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// Grows with every event; equal versions are equal pictures, but for round-trip times.
+    /// Grows with every event. Two views with the same version differ at most in round-trip times.
     pub version: u64,
     /// This node itself.
     pub me: Member,
-    /// The others, including those that are down or left and not yet forgotten.
+    /// The other members, including those that are down or have left and are not yet forgotten.
     pub members: BTreeMap<NodeId, Member>,
-    /// The last word heard about who is master, by the highest epoch. A hint: the epoch check decides.
+    /// The master with the highest epoch that this node has heard of. This is a hint: only a check of the epoch is
+    /// decisive.
     pub master: Option<(Epoch, NodeId)>,
-    /// Whether any other member is there.
+    /// True if at least one other member is active.
     pub is_connected: bool,
-    /// Whether another process with this node's identity was met; this one then has fallen silent.
+    /// True if another process with this node's identity was seen.
     pub is_duplicate: bool,
 }
 
 impl View {
-    /// The other members that are alive or merely suspected.
+    /// Returns the other members that are alive or only suspected.
     pub fn active(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| member.state.is_active())
     }
 }
 
-/// What changed.
+/// A change of the view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The whole picture: the first event, and again whenever the reader was so slow that events had to be dropped.
+    /// The whole view. It is the first event, and it comes again if a slow reader has missed events.
     Snapshot(Arc<View>),
-    /// A member unknown until now.
+    /// A member that was not known before.
     Joined(Member),
-    /// Somebody misses this member's answer.
+    /// A node got no answer from this member.
     Suspected(NodeId),
-    /// The suspect answered.
+    /// The suspected member is alive.
     Refuted(NodeId),
-    /// The member was declared down. It may be dead, cut off, or merely slow.
+    /// The member was declared down. It may be dead, disconnected or only slow.
     Failed(Member),
-    /// The member left of its own will.
+    /// The member sent a leave message.
     Left(Member),
-    /// The member runs in a new process: every session of the old one is over.
+    /// The member has restarted. Every session of the old process has ended.
     Restarted {
-        /// The run that is over.
+        /// The incarnation of the old process.
         old: Incarnation,
         /// The member as it is now.
         new: Member,
     },
-    /// A member that had been declared down is back in the same process.
+    /// A member that was down or had left is active again in the same process, or an alive member has a new address.
     Rejoined(Member),
-    /// The tags of an active member arrived or changed; it may be this node itself.
+    /// The tags of an active member arrived or changed. The member may be this node itself.
     TagsChanged(Member),
-    /// The member was down or left for so long that it is no longer listed.
+    /// The member was down or had left for so long that it is no longer listed.
     Forgotten(NodeId),
-    /// Somebody announced a master of a higher epoch than was known here.
+    /// A master was announced whose epoch is higher than that of the known master.
     Master {
         /// Its epoch.
         epoch: Epoch,
         /// The master.
         node: NodeId,
     },
-    /// No other member is left.
+    /// No other member is active.
     Isolated,
-    /// The first other member is there.
+    /// The first other member is active.
     Connected,
-    /// Another process bears this node's identity, in a later run. This one stops taking part.
+    /// Another process uses this node's identity with a higher incarnation. Either it runs on a copy of the data
+    /// folder, or the other nodes have given up this process. The event is repeated while messages of the other process
+    /// arrive.
     DuplicateNode(NodeId),
-    /// Others had declared this node down; it took a new name and joins again. Its incarnation is unchanged.
+    /// Other nodes had declared this node down. It joins again under a renewed identity, with the same incarnation.
     SelfDeclaredDown,
 }
 
 impl Event {
-    /// Brings a view that was right before this event up to date.
+    /// Applies this event to a view that was up to date before the event.
     pub fn apply(&self, view: &mut View) {
         match self {
             Self::Snapshot(whole) => {

@@ -1,8 +1,8 @@
-//! The handle to a running membership.
+//! [`Membership`], the handle to a running membership.
 //!
 //! # Invariants
 //!
-//! * The thread and its port live as long as a handle does, or until the farewell is over.
+//! * The thread runs and its port stays bound until the last handle is dropped or the node has left.
 //! * The stream of events begins with a snapshot.
 
 use std::collections::BTreeMap;
@@ -19,11 +19,14 @@ use tokio::sync::{mpsc, oneshot};
 use crate::config::{Config, StartError};
 use crate::engine::{CheckedTags, Engine, Setup, TagsTooLong};
 use crate::member::{Event, View};
+use crate::sealing::Sealing;
 use crate::stats::Stats;
 use crate::udp::{Command, Driver, Shown, wake_address};
 
-/// A running membership. Cheap to clone; when the last handle is dropped it falls silent without a farewell, and the
-/// others will take that for a crash. [`Membership::leave`] says farewell.
+/// A handle to a running membership. It is cheap to clone.
+///
+/// When the last handle is dropped, the node stops without a leave message, and the others take that for a crash.
+/// [`Membership::leave`] is the graceful shutdown.
 ///
 /// ```
 /// use membership::{Config, Event, Membership};
@@ -48,7 +51,7 @@ pub struct Membership {
     inner: Arc<Inner>,
 }
 
-/// What happens to the members, in order, beginning with a snapshot. Ends when the membership does.
+/// The events of a membership, in order, beginning with a snapshot. The stream ends when the membership ends.
 #[derive(Debug)]
 pub struct EventStream {
     events: mpsc::Receiver<Event>,
@@ -66,11 +69,11 @@ struct Inner {
 }
 
 impl Membership {
-    /// Binds the socket and starts to look for the others.
+    /// Binds the socket and starts to contact the seeds.
     ///
     /// # Errors
     ///
-    /// [`StartError`] if the settings are wrong or the system refuses.
+    /// [`StartError`] if a setting is invalid or the operating system refuses a call.
     pub fn start(config: Config) -> Result<(Self, EventStream), StartError> {
         config.validate()?;
         let tags = CheckedTags::try_from(config.tags.clone())?;
@@ -79,7 +82,8 @@ impl Membership {
         let addr = config.advertised(bound);
         let waker = waker(bound)?;
         let clock = Instant::now();
-        let Config { node, incarnation, cluster, link, seeds, timing, insecure, .. } = config;
+        let insecure = config.may_leave();
+        let Config { node, incarnation, cluster, link, seeds, timing, keyring, .. } = config;
         let seed = rand::random();
         let setup = Setup { node, incarnation, cluster, addr, link, seeds, timing, tags, insecure, seed };
         let engine = Engine::new(setup, Nanos(0));
@@ -87,47 +91,54 @@ impl Membership {
         let (events, stream) = mpsc::channel(EVENTS);
         events.try_send(Event::Snapshot(shown.view())).expect("a fresh queue has room");
         let (commands, orders) = channel();
-        let driver = Driver { socket, engine, clock, commands: orders, events, shown: shown.clone() };
+        let sealing = Sealing::new(keyring, node);
+        let driver = Driver { socket, sealing, engine, clock, commands: orders, events, shown: shown.clone() };
         let thread = std::thread::Builder::new().name("membership".into()).spawn(move || driver.run())?;
         let inner = Inner { addr, clock, commands, shown, waker, thread: Mutex::new(Some(thread)) };
         Ok((Self { inner: Arc::new(inner) }, EventStream { events: stream }))
     }
 
-    /// Where others reach this node's gossip.
+    /// Returns the UDP address at which other nodes reach this node.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.inner.addr
     }
 
-    /// The present picture.
+    /// Returns the present view.
     #[must_use]
     pub fn members(&self) -> Arc<View> {
         self.inner.shown.view()
     }
 
-    /// The clock on which `Member::since` stands.
+    /// Returns the present time on the clock that `Member::since` uses.
     #[must_use]
     pub fn now(&self) -> Nanos {
         Nanos(0) + self.inner.clock.elapsed()
     }
 
-    /// Changes what this node says of itself.
+    /// Replaces the tags of this node.
     ///
     /// # Errors
     ///
-    /// [`TagsTooLong`]: nothing changed.
+    /// [`TagsTooLong`] if the encoded tags exceed [`crate::MAX_TAGS`] bytes. The old tags stay.
     pub fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), TagsTooLong> {
         self.inner.order(Command::Tags(CheckedTags::try_from(tags)?));
         Ok(())
     }
 
-    /// Spreads who is master. A hint to others; the highest epoch stands.
+    /// Replaces the gossip addresses of other nodes that are used to join the cluster. Without
+    /// [`insecure`](Config::insecure), addresses outside loopback are not contacted.
+    pub fn set_seeds(&self, seeds: Vec<SocketAddr>) {
+        self.inner.order(Command::Seeds(seeds));
+    }
+
+    /// Tells the other nodes who is master. This is a hint, and the master with the highest epoch wins.
     pub fn announce_master(&self, epoch: Epoch, node: NodeId) {
         self.inner.order(Command::Master { epoch, node });
     }
 
-    /// Says farewell, so that the others need not wait for us to be missed, and ends. Returns when it is said or the
-    /// time is over.
+    /// Sends leave messages to the other nodes and stops the membership. The others then need no failed probe to
+    /// notice. Returns when the messages are sent, at the latest after `within`.
     pub async fn leave(&self, within: Duration) {
         let (done, is_done) = oneshot::channel();
         self.inner.order(Command::Leave(done));
@@ -136,7 +147,7 @@ impl Membership {
         }
     }
 
-    /// What was counted so far.
+    /// Returns the counters of this membership.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.inner.shown.stats()
@@ -144,12 +155,12 @@ impl Membership {
 }
 
 impl EventStream {
-    /// The next event; `None` when the membership has ended.
+    /// Waits for the next event. Returns `None` when the membership has ended.
     pub async fn next(&mut self) -> Option<Event> {
         self.events.recv().await
     }
 
-    /// The next event if there is one already.
+    /// Returns the next event if there is one already.
     pub fn try_next(&mut self) -> Option<Event> {
         self.events.try_recv().ok()
     }
@@ -157,7 +168,7 @@ impl EventStream {
 
 impl Inner {
     fn order(&self, command: Command) {
-        // If the thread has ended, there is nobody left to obey, and nothing left to do.
+        // Sending fails only if the thread has ended. Then the command is not needed any more.
         if self.commands.send(command).is_ok() {
             let _ = self.waker.send(&[]);
         }
@@ -169,7 +180,8 @@ impl Drop for Inner {
         self.order(Command::Stop);
         let thread = self.thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
-            // It waits for nothing but the datagram that was just sent to it; afterwards the port is free.
+            // The datagram that `order` has just sent wakes the thread, so this wait is short. Afterwards the port is
+            // free.
             let _ = thread.join();
         }
     }
@@ -177,7 +189,7 @@ impl Drop for Inner {
 
 fn bind(addr: SocketAddr) -> std::io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, None)?;
-    // Room for the answers of a large cluster that all come at once. If the system grants less, less must do.
+    // Room for the answers of a large cluster that arrive at the same time. A smaller buffer works too.
     let _ = socket.set_recv_buffer_size(1 << 20);
     socket.bind(&addr.into())?;
     Ok(socket.into())
@@ -191,5 +203,5 @@ fn waker(bound: SocketAddr) -> std::io::Result<UdpSocket> {
     Ok(waker)
 }
 
-/// How many events may wait for their reader before they are replaced by a snapshot.
+/// Capacity of the event queue. When it is full, further events are dropped, and the reader gets a snapshot later.
 const EVENTS: usize = 1024;

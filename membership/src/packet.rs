@@ -1,15 +1,15 @@
-//! What a datagram looks like on the wire.
+//! Format of the datagrams.
 //!
-//! Every datagram opens with our envelope: two magic bytes, the version, the hash of the cluster's name, and the kind
-//! of what follows: either a packet of foca, or a [`Message`] of our own. The cluster's name is there so that two
-//! clusters that came to share addresses do not merge; it keeps neighbours apart, it does not keep attackers out. That
-//! is what sealing will do: the datagram then is encrypted as a whole behind the envelope, for which [`SEAL_ROOM`] is
-//! kept free, and everything after `open` stays as it is.
+//! Every datagram begins with an envelope: two magic bytes, the version, the hash of the cluster's name, and the kind
+//! of the content. The content is a packet of foca or a [`Message`] of this crate.
+//!
+//! The hash keeps two clusters apart that share addresses by accident. It is no protection against attackers. For that,
+//! a node with a secret encrypts the whole datagram (see `sealing`). [`SEAL_ROOM`] is reserved for it.
 //!
 //! # Invariants
 //!
 //! * No datagram is longer than [`MAX_DATAGRAM`].
-//! * Arbitrary bytes never panic and never allocate more than the datagram's own size allows.
+//! * Arbitrary bytes never cause a panic, and never an allocation that is larger than the datagram allows.
 
 use bytes::Bytes;
 use protocol::NodeId;
@@ -18,25 +18,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::Identity;
 
-/// What nodes say to each other beside foca's own packets.
+/// A message between nodes, in addition to foca's own packets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// Push-pull: everything the sender knows, in as many datagrams as that takes. Also the hello to a seed, which foca
-    /// cannot greet before it knows who is there. If lost, the next round says it again; a repetition changes nothing.
+    /// Push-pull: the whole member table of the sender, in one or more datagrams. A node also sends it to a seed as its
+    /// first message, because foca can only contact members that it knows. If lost, the next round repeats it. A
+    /// repetition changes nothing.
     Sync(Sync),
-    /// The receiver bears a name that somebody holds to be down: it must take a new one to be heard there. If lost, it
-    /// is said again with the next push-pull; a repetition names an identity that is no longer borne, and is ignored.
+    /// Tells the receiver that its identity was declared down, so that it renews the identity. If lost, the next
+    /// push-pull leads to the same message. A repetition names an old identity and is ignored.
     SeenDown {
-        /// The name that is down.
+        /// The identity that is down.
         name: Identity,
     },
-    /// Asks for the tags of these nodes. If lost, it is asked again; a repetition costs a second answer.
+    /// Asks for the tags of these nodes. If lost, the node asks again. A repetition costs a second answer.
     WantTags {
-        /// Whose tags.
+        /// The nodes that the tags describe.
         nodes: Vec<NodeId>,
     },
-    /// Items that also spread as broadcasts: an answer to [`Message::WantTags`], or the last word of a node that leaves.
-    /// If lost, gossip brings the same; a repetition is recognised by its version.
+    /// Items that gossip carries too: the answer to [`Message::WantTags`], or a leave message. If lost, gossip delivers
+    /// the same items. A repetition is recognised by its version.
     Items {
         /// The items, each encoded on its own.
         items: Vec<Bytes>,
@@ -46,59 +47,59 @@ pub(crate) enum Message {
 /// One datagram of a push-pull.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sync {
-    /// Who speaks.
+    /// The sender.
     pub(crate) from: Identity,
-    /// The speaker's own refutation counter.
+    /// The sender's own refutation counter.
     pub(crate) generation: u16,
-    /// Whether the receiver should answer with all it knows.
+    /// True if the receiver should answer with its own table.
     pub(crate) wants_reply: bool,
-    /// The speaker's tags and the last word about the master, as broadcast items.
+    /// The sender's tags and the current master, as broadcast items.
     pub(crate) items: Vec<Bytes>,
-    /// Members the speaker knows of.
+    /// Members that the sender knows.
     pub(crate) entries: Vec<Entry>,
 }
 
-/// What somebody knows of a member.
+/// A member as the sender of a push-pull sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// Its name.
+    /// Its identity.
     pub(crate) id: Identity,
     /// Its refutation counter.
     pub(crate) generation: u16,
-    /// How it is.
+    /// Its state.
     pub(crate) state: EntryState,
-    /// The version of its tags that the speaker holds; zero if none.
+    /// The version of its tags that the sender holds, or zero.
     pub(crate) tags_version: u64,
 }
 
-/// How a member is, on the wire.
+/// The state of a member in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum EntryState {
-    /// It answers.
+    /// The member answers probes.
     Alive,
-    /// Somebody misses its answer.
+    /// A node got no answer from the member.
     Suspect,
-    /// It was declared down.
+    /// The member was declared down.
     Down,
-    /// It said that it leaves.
+    /// The member sent a leave message.
     Left,
 }
 
-/// What follows the envelope.
+/// The content of a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Opened<'a> {
     /// A packet of foca.
     Gossip(&'a [u8]),
-    /// A message of ours.
+    /// A message of this crate.
     Message(Message),
 }
 
-/// Why a datagram was not opened.
+/// The reason why a datagram was dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// Not one of ours, or of another version.
+    /// The datagram has another format or version, or cannot be decoded.
     Malformed,
-    /// From a cluster of another name.
+    /// The datagram has another cluster name.
     Foreign,
 }
 
@@ -107,7 +108,7 @@ pub(crate) fn wrap_gossip(cluster: u64, packet: &[u8]) -> Vec<u8> {
     wrap(cluster, GOSSIP, packet)
 }
 
-/// Puts a message of ours into its envelope.
+/// Puts a message of this crate into its envelope.
 ///
 /// # Errors
 ///
@@ -116,11 +117,11 @@ pub(crate) fn wrap_message(cluster: u64, message: &Message) -> Result<Vec<u8>, W
     Ok(wrap(cluster, MESSAGE, &wire::encode(message, MAX_BODY)?))
 }
 
-/// Opens a datagram of the cluster with this hash.
+/// Checks the envelope of a datagram and returns the content. `cluster` is the hash of the cluster's name.
 ///
 /// # Errors
 ///
-/// [`Refused`], to be counted.
+/// [`Refused`], which the caller counts.
 pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<Opened<'_>, Refused> {
     if datagram.len() > MAX_DATAGRAM {
         return Err(Refused::Malformed);
@@ -144,7 +145,8 @@ pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<Opened<'_>, Refused>
     }
 }
 
-/// The hash by which datagrams name their cluster: FNV-1a, chosen because it can never change under us.
+/// Returns the hash of a cluster's name: FNV-1a. All versions of the program must compute the same hash, and this
+/// algorithm never changes.
 pub(crate) fn cluster_hash(name: &str) -> u64 {
     name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
@@ -164,16 +166,18 @@ const VERSION: u8 = 1;
 const GOSSIP: u8 = 0;
 const MESSAGE: u8 = 1;
 
-/// Magic, version, cluster, kind.
+/// Length of the envelope in bytes: magic, version, cluster, kind.
 const ENVELOPE: usize = 2 + 1 + 8 + 1;
 
-/// The longest datagram: below the MTU of any path we expect, with IPv6 and UDP headers.
+/// Maximum length of a datagram in bytes. With IPv6 and UDP headers, it is below the MTU of all expected paths.
 pub(crate) const MAX_DATAGRAM: usize = 1400;
 
-/// Bytes kept free for the nonce and tag of a sealed datagram.
+/// Bytes that are reserved for the header and tag of an encrypted datagram.
 pub(crate) const SEAL_ROOM: usize = 48;
 
-/// The longest content of a datagram.
+const _: () = assert!(security::OVERHEAD <= SEAL_ROOM);
+
+/// Maximum length of the content of a datagram, in bytes.
 pub(crate) const MAX_BODY: usize = MAX_DATAGRAM - ENVELOPE - SEAL_ROOM;
 
 #[cfg(test)]

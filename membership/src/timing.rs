@@ -1,41 +1,43 @@
-//! How fast failures are noticed, and what that costs.
+//! Timers of the failure detector.
 //!
-//! The values were measured in a simulation of foca under loss and stalls: `LAN` lets everybody know of a crash in
-//! 1.4 s on average (five nodes) for ten packets a second per node, and raises no false alarm at 10 % loss or when a
-//! node stalls for a second. Halving them doubles the cost and halves the stall that is forgiven.
+//! The values were measured in a simulation of foca with packet loss and stalls. With `LAN` and five nodes, all nodes
+//! know of a crash after 1.4 s on average. This costs ten packets per second and node. There is no false alarm at 10 %
+//! loss or when a node stalls for one second. Half the values double the cost and halve the stall that is tolerated.
 //!
 //! # Invariants
 //!
-//! * A probe is over before the next one begins.
-//! * Everything is sent at least fifteen times before it is forgotten: with foca's own formula small clusters lose news.
+//! * A direct probe times out before the next probe begins, so that there is time for the indirect one.
+//! * Every piece of news is sent at least fifteen times before it is dropped. With foca's own formula, small clusters
+//!   lose news.
 
 use std::time::Duration;
 
 /// The timers of the failure detector. Every node of a cluster should use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How often one random member is probed.
+    /// Time between two probes. Each one goes to a random member.
     pub probe_period: Duration,
-    /// How long a direct probe may take before others are asked to probe too.
+    /// Time limit of a direct probe. After it, other members are asked to probe too.
     pub probe_rtt: Duration,
-    /// How long a suspect has to refute.
+    /// Time for a suspected member to refute the suspicion.
     pub suspicion: Duration,
-    /// How often news is passed on.
+    /// Time between two rounds of gossip.
     pub gossip: Duration,
-    /// To how many members at a time.
+    /// Number of members that get each round of gossip.
     pub fanout: usize,
-    /// How often a node that nobody answers tries again to join.
+    /// Time between two attempts to join, as long as no node answers.
     pub rejoin: Duration,
-    /// How often whole tables are compared with a random member.
+    /// Time between two comparisons of the whole member table with a random member.
     pub sync: Duration,
-    /// How often one member that is down, or a seed that is not there, is tried.
+    /// Time between two attempts to reach a member that is down or a seed without an active member.
     pub sync_down: Duration,
-    /// How long a member that is down or left is remembered.
+    /// Time until a member that is down or has left is forgotten.
     pub forget: Duration,
 }
 
 impl Timing {
-    /// For tests and experiments on one machine: a crash is known in 0.7 s; a stall of a second is taken for a crash.
+    /// For tests and experiments on one machine. A crash is known after 0.7 s, but a stall of one second counts as a
+    /// crash.
     pub const DEV: Self = Self {
         probe_period: Duration::from_millis(100),
         probe_rtt: Duration::from_millis(33),
@@ -45,7 +47,7 @@ impl Timing {
         sync_down: Duration::from_millis(2500),
         ..Self::LAN
     };
-    /// The default: one data centre.
+    /// The default, for one data centre.
     pub const LAN: Self = Self {
         probe_period: Duration::from_millis(200),
         probe_rtt: Duration::from_millis(66),
@@ -57,7 +59,7 @@ impl Timing {
         sync_down: Duration::from_secs(5),
         forget: Duration::from_secs(24 * 3600),
     };
-    /// Several data centres.
+    /// For several data centres.
     pub const WAN: Self = Self {
         probe_period: Duration::from_secs(5),
         probe_rtt: Duration::from_secs(3),
@@ -70,11 +72,11 @@ impl Timing {
         ..Self::LAN
     };
 
-    /// Checks the invariants of this module and says in words which one fails.
+    /// Checks that the timers fit together.
     ///
     /// # Errors
     ///
-    /// The sentence to show to whoever set the values.
+    /// A message that describes the problem.
     pub fn validate(&self) -> Result<(), String> {
         let all = [self.probe_rtt, self.suspicion, self.gossip, self.rejoin, self.sync, self.sync_down, self.forget];
         if all.iter().any(Duration::is_zero) || self.fanout == 0 {

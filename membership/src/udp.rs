@@ -1,13 +1,15 @@
 //! The thread that owns the socket and the timers.
 //!
-//! A thread of its own, because a failure detector that waits behind other work suspects everybody. It decides nothing:
-//! it carries datagrams and time into the engine and what follows out of it.
+//! The failure detector has a thread of its own. If it had to wait behind other work, it would suspect all other
+//! members. The thread makes no decisions. It passes datagrams and the time to the engine, and carries out the
+//! resulting effects.
 //!
 //! # Invariants
 //!
-//! * Datagrams that have arrived are handled before timers, so that a process that stood still sees its answers first.
+//! * Datagrams that have arrived are handled before timers. So a process that was stalled sees the answers to its
+//!   probes first.
 //! * The view is published before the events that led to it are queued.
-//! * Nothing here waits for a reader: a full event queue drops events and sends a snapshot when there is room again.
+//! * The thread never waits for a reader. If the event queue is full, it drops events and sends a snapshot later.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -21,21 +23,24 @@ use tracing::debug;
 
 use crate::engine::{CheckedTags, Effects, Engine, Input};
 use crate::member::{Event, View};
+use crate::sealing::Sealing;
 use crate::stats::Stats;
 
-/// What the handle asks of the thread.
+/// A command from a handle to the thread.
 pub(crate) enum Command {
-    /// Say this of the node.
+    /// Replace the tags of this node.
     Tags(CheckedTags),
-    /// Spread who is master.
+    /// Replace the seeds.
+    Seeds(Vec<SocketAddr>),
+    /// Tell the other nodes who is master.
     Master { epoch: Epoch, node: NodeId },
-    /// Say farewell, end, and then tell.
+    /// Send leave messages, end the thread, and then notify the sender of the command.
     Leave(oneshot::Sender<()>),
-    /// End without a word, as a crash would.
+    /// End without a leave message, as after a crash.
     Stop,
 }
 
-/// What the thread shows to the handles.
+/// The view and the counters that the thread publishes for the handles.
 #[derive(Debug)]
 pub(crate) struct Shown {
     view: RwLock<Arc<View>>,
@@ -56,9 +61,10 @@ impl Shown {
     }
 }
 
-/// The thread's whole world.
+/// The state of the thread.
 pub(crate) struct Driver {
     pub(crate) socket: UdpSocket,
+    pub(crate) sealing: Sealing,
     pub(crate) engine: Engine,
     pub(crate) clock: Instant,
     pub(crate) commands: Receiver<Command>,
@@ -67,7 +73,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Runs until the farewell is over or nobody holds a handle any more.
+    /// Runs until the leave messages are sent or the last handle is dropped.
     pub(crate) fn run(mut self) {
         let mut effects = Effects::default();
         let mut queue = Queue::new(self.events.clone());
@@ -83,18 +89,19 @@ impl Driver {
                 break;
             }
         }
-        // The port is free before anybody is told so.
+        // The port must be free before the callers of `leave` continue.
         drop(self.socket);
         for done in waiting {
             let _ = done.send(());
         }
     }
 
-    /// Waits for a datagram until the next deadline, then takes all that have arrived, within a bound.
+    /// Waits for a datagram until the next deadline. Then handles all datagrams that have arrived, at most
+    /// [`DRAINED_AT_ONCE`].
     fn receive(&mut self, buffer: &mut [u8], effects: &mut Effects) {
         let wait = self.engine.next_deadline().since(self.now()).min(LONGEST_WAIT);
         if !wait.is_zero() {
-            // A zero time-out would mean to wait for ever.
+            // The timeout must not be zero: the standard library refuses it.
             let is_set = self.socket.set_read_timeout(Some(wait.max(SHORTEST_WAIT))).is_ok();
             if !is_set || !self.receive_one(buffer, effects) {
                 return;
@@ -115,24 +122,26 @@ impl Driver {
 
     fn receive_one(&mut self, buffer: &mut [u8], effects: &mut Effects) -> bool {
         match self.socket.recv_from(buffer) {
-            // Empty datagrams are how handles wake us.
+            // Handles send empty datagrams to wake this thread.
             Ok((0, _)) => true,
             Ok((length, from)) => {
-                let bytes = &buffer[..length];
-                self.engine.step(self.now(), Input::Datagram { from: canonical(from), bytes }, effects);
+                let from = canonical(from);
+                if let Some(bytes) = self.sealing.open(from, &mut buffer[..length]) {
+                    self.engine.step(self.now(), Input::Datagram { from, bytes }, effects);
+                }
                 true
             }
             Err(error) => self.on_error(&error),
         }
     }
 
-    /// Whether to try again at once after this error.
+    /// Returns true if the caller should receive again at once after this error.
     fn on_error(&self, error: &io::Error) -> bool {
         match error.kind() {
             io::ErrorKind::Interrupted => true,
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => false,
             _ => {
-                // The network is in trouble, which may last. Timers go on; this loop must not spin.
+                // A network error may last. The pause keeps this loop from spinning, and the timers still run.
                 debug!(%error, "the gossip socket cannot receive");
                 std::thread::sleep(TROUBLE_PAUSE);
                 false
@@ -140,11 +149,12 @@ impl Driver {
         }
     }
 
-    /// Does what the handles asked for. True if the thread should end at once.
+    /// Carries out the commands of the handles. Returns true if the thread should end at once.
     fn obey(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut Effects) -> bool {
         loop {
             let input = match self.commands.try_recv() {
                 Ok(Command::Tags(tags)) => Input::Tags(tags),
+                Ok(Command::Seeds(seeds)) => Input::Seeds(seeds),
                 Ok(Command::Master { epoch, node }) => Input::Master { epoch, node },
                 Ok(Command::Leave(done)) => {
                     waiting.push(done);
@@ -159,7 +169,7 @@ impl Driver {
 
     fn send(&mut self, effects: &mut Effects, queue: &mut Queue) {
         for (to, datagram) in effects.sends.drain(..) {
-            if self.socket.send_to(&datagram, to).is_err() {
+            if self.socket.send_to(&self.sealing.seal(datagram), to).is_err() {
                 queue.unsent += 1;
             }
         }
@@ -170,12 +180,13 @@ impl Driver {
             *self.shown.view.write().unwrap_or_else(PoisonError::into_inner) = view;
         }
         for event in effects.events.drain(..) {
-            // Whoever reads the events logs what they mean; this is for finding out what went on beneath.
+            // The reader of the events logs what they mean. This line is for debugging the membership itself.
             debug!(?event, "membership");
             queue.push(event);
         }
         queue.catch_up(&self.shown);
-        let stats = Stats { dropped_events: queue.dropped, unsent: queue.unsent, ..self.engine.stats() };
+        let unsealed = self.sealing.dropped();
+        let stats = Stats { unsealed, dropped_events: queue.dropped, unsent: queue.unsent, ..self.engine.stats() };
         *self.shown.stats.write().unwrap_or_else(PoisonError::into_inner) = stats;
     }
 
@@ -184,7 +195,7 @@ impl Driver {
     }
 }
 
-/// The way to the reader of the events.
+/// The queue of events for the reader, with counters for losses.
 struct Queue {
     events: mpsc::Sender<Event>,
     is_behind: bool,
@@ -206,7 +217,7 @@ impl Queue {
         }
     }
 
-    /// Gives a reader that missed events the whole picture, once there is room for it.
+    /// Sends a snapshot to a reader that has missed events, as soon as the queue has room.
     fn catch_up(&mut self, shown: &Shown) {
         if self.is_behind && self.events.try_send(Event::Snapshot(shown.view())).is_ok() {
             self.is_behind = false;
@@ -214,12 +225,12 @@ impl Queue {
     }
 }
 
-/// An IPv4 peer of an IPv6 socket under the address that everybody else knows it by.
+/// Converts an IPv4-mapped IPv6 address to the IPv4 address under which the other nodes know the peer.
 fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
-/// Where an empty datagram must go to wake the thread that listens here.
+/// Returns the address to which a handle sends empty datagrams, to wake the thread that listens at `bound`.
 pub(crate) fn wake_address(bound: SocketAddr) -> SocketAddr {
     match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, bound.port())),
@@ -228,19 +239,19 @@ pub(crate) fn wake_address(bound: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Longer than any datagram of ours, so that a longer one is seen to be too long.
+/// Size of the receive buffer in bytes. It is larger than the longest valid datagram, so that a longer one is detected.
 const BUFFER: usize = 2048;
 
-/// How many datagrams are handled before timers get their turn.
+/// Maximum number of datagrams that are handled before the timers.
 const DRAINED_AT_ONCE: usize = 512;
 
-/// The longest sleep: what a command waits for if the datagram that should wake us is lost.
+/// Maximum time to wait for a datagram. A command waits this long if the datagram that should wake the thread is lost.
 const LONGEST_WAIT: Duration = Duration::from_millis(500);
 
-/// The shortest sleep.
+/// Minimum time to wait for a datagram.
 const SHORTEST_WAIT: Duration = Duration::from_micros(100);
 
-/// How long to let a socket be that cannot receive.
+/// Pause after an error of the socket.
 const TROUBLE_PAUSE: Duration = Duration::from_millis(5);
 
 #[cfg(test)]

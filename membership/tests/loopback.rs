@@ -1,11 +1,14 @@
-//! Memberships on real sockets of this machine.
+//! Tests of memberships with real UDP sockets on loopback.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
 use std::time::Duration;
 
-use membership::{Config, Event, EventStream, MemberState, Membership, StartError, Timing};
+use membership::{Config, Event, EventStream, MemberState, Membership, StartError, Timing, View};
 use protocol::{Epoch, Incarnation, NodeId};
+use security::{Files, Keyring, Secret};
 
 fn link(node: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 10_000 + u16::try_from(node).unwrap()))
@@ -83,8 +86,21 @@ async fn three_nodes_see_each_other_with_links_and_tags() {
 }
 
 #[tokio::test]
+async fn a_node_whose_peers_have_moved_joins_them_at_their_new_addresses() {
+    let (a, mut events) = Membership::start(config(1, 1, &[])).unwrap();
+    let (b, _) = Membership::start(config(2, 1, &[&a])).unwrap();
+    joined(&mut events, 2).await;
+    drop(b);
+    until(&mut events, |event| matches!(event, Event::Isolated).then_some(())).await;
+    // It does not know any other node, as after the loss of its data.
+    let (moved, _) = Membership::start(config(3, 1, &[])).unwrap();
+    a.set_seeds(vec![a.local_addr(), moved.local_addr()]);
+    joined(&mut events, 3).await;
+}
+
+#[tokio::test]
 async fn a_dropped_node_has_failed_and_a_leaving_one_has_left() {
-    // A machine that stands still for a moment lets nobody fail who is about to leave.
+    // With this suspicion time, a short stall of the machine does not make a node fail before it leaves.
     let timing = Timing { suspicion: Duration::from_secs(3), ..Timing::DEV };
     let patient = |node, seeds: &[&Membership]| Config { timing, ..config(node, 1, seeds) };
     let (a, mut events) = Membership::start(patient(1, &[])).unwrap();
@@ -167,13 +183,38 @@ async fn another_cluster_at_the_same_address_does_not_merge() {
     assert!(a.members().members.is_empty() && stranger.members().members.is_empty());
 }
 
+/// Returns the keys that follow from a new secret.
+fn keyring() -> Arc<Keyring> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, &**Secret::generate().to_text()).unwrap();
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+    Keyring::open("photos", Files { secret: file.path().to_owned(), tls: None }).unwrap()
+}
+
+#[tokio::test]
+async fn nodes_with_a_secret_hear_only_each_other() {
+    let ours = keyring();
+    let secure = |node, seeds: &[&Membership]| Config { keyring: Some(ours.clone()), ..config(node, 1, seeds) };
+    let (a, _) = Membership::start(secure(1, &[])).unwrap();
+    let (b, _) = Membership::start(secure(2, &[&a])).unwrap();
+    let (open, _) = Membership::start(config(3, 1, &[&a])).unwrap();
+    let other = Config { keyring: Some(keyring()), ..config(4, 1, &[&a, &open]) };
+    let (other, _) = Membership::start(other).unwrap();
+    holds(|| a.members().active().count() == 1 && b.members().active().count() == 1).await;
+    let refused = a.stats().unsealed;
+    holds(|| a.stats().unsealed > refused + 2 && open.stats().unsealed > 2).await;
+    assert!(open.members().members.is_empty() && other.members().members.is_empty());
+    assert_eq!(a.members().members.len(), 1);
+    assert_eq!(a.stats().malformed + a.stats().foreign, 0, "nothing of a stranger is decoded");
+}
+
 #[tokio::test]
 async fn noise_is_counted_and_changes_nothing() {
     let (a, _) = Membership::start(config(1, 1, &[])).unwrap();
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     for length in 1..200 {
         socket.send_to(&vec![b'T'; length], a.local_addr()).unwrap();
-        // A few at a time: the kernel drops what a slow reader has no room for.
+        // The datagrams are sent in small groups, because the kernel drops those that do not fit the receive buffer.
         if length % 20 == 0 {
             holds(|| a.stats().malformed == length as u64).await;
         }
@@ -183,22 +224,26 @@ async fn noise_is_counted_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_second_run_of_a_node_silences_the_first() {
+async fn a_later_run_elsewhere_is_heard_when_the_earlier_one_is_gone() {
     let (a, _) = Membership::start(config(1, 1, &[])).unwrap();
-    let (_old, mut events) = Membership::start(config(2, 1, &[&a])).unwrap();
+    let (old, mut events) = Membership::start(config(2, 1, &[&a])).unwrap();
     joined(&mut events, 1).await;
-    let (new, _) = Membership::start(config(2, 2, &[&a])).unwrap();
+    let run = |view: &View| view.members.get(&NodeId(2)).map(|member| (member.incarnation, member.state));
+    holds(|| run(&a.members()) == Some((Incarnation(1), MemberState::Alive))).await;
+    let (new, _) = Membership::start(config(2, 2, &[&a, &old])).unwrap();
     until(&mut events, |event| matches!(event, Event::DuplicateNode(NodeId(2))).then_some(())).await;
-    holds(|| new.members().members.get(&NodeId(1)).is_some_and(|member| member.state == MemberState::Alive)).await;
-    holds(|| a.members().members.get(&NodeId(2)).is_some_and(|member| member.incarnation == Incarnation(2))).await;
-    assert!(!new.members().is_duplicate);
+    assert_eq!(run(&a.members()), Some((Incarnation(1), MemberState::Alive)), "the earlier run stays");
+    assert!(new.members().members.is_empty(), "nobody answers a copy");
+    drop((old, events));
+    holds(|| run(&a.members()) == Some((Incarnation(2), MemberState::Alive))).await;
+    holds(|| new.members().members.contains_key(&NodeId(1))).await;
 }
 
 #[tokio::test]
 async fn wrong_settings_are_refused_in_words() {
     let outside = SocketAddr::from(([192, 0, 2, 1], 7400));
     let error = Membership::start(Config { seeds: vec![outside], ..config(1, 1, &[]) }).unwrap_err();
-    assert!(error.to_string().contains("outside loopback"), "{error}");
+    assert!(error.to_string().contains("192.0.2.1:7400 is not a loopback address"), "{error}");
     let (a, _) = Membership::start(config(1, 1, &[])).unwrap();
     let error = Membership::start(Config { bind: a.local_addr(), ..config(2, 1, &[]) }).unwrap_err();
     assert!(matches!(error, StartError::Bind { .. }), "{error}");

@@ -1,7 +1,7 @@
-//! How a node is described before it starts.
+//! Settings of a node before it starts.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,27 +11,32 @@ use protocol::Profile;
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::state::Offer;
 use protocol::state::limits::{MAX_KIND, MAX_KINDS, MAX_LABELS};
+use protocol::version::{Build, Version};
+use security::TlsFiles;
 
 use crate::builtin::exec::{self, ExecHandler};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::StartError;
+use crate::http::protection;
 use crate::node::{Node, Plan};
+use crate::parse::{self, NAME_MAX};
 use crate::task::{RawHandler, TaskHandler, Typed};
+use crate::{joining, secrets, start, task_logs};
 
-/// A node about to start. Made by [`Node::builder`].
+/// Settings of a node that is about to start. Created by [`Node::builder`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let list = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"]; // the same on every node
 /// let node = Node::builder("orders")
-///     .data_dir("./data-1")       // nothing that was acknowledged is lost with the process
+///     .data_dir("./data-1")       // acknowledged writes survive a crash
 ///     .listen("127.0.0.1:7001")   // for the other nodes
-///     .http("127.0.0.1:8001")     // for people, scripts and `tenure`
+///     .http("127.0.0.1:8001")     // for users, scripts and `tenure`
 ///     .join(list)
 ///     .label("name", "n1")
-///     .slots(8)                   // so many attempts at once
-///     .profile(Profile::LAN)      // one word for all timers
+///     .slots(8)                   // number of attempts that may run at once
+///     .profile(Profile::LAN)      // selects all timers
 ///     .start()
 ///     .await?;
 /// # drop(node);
@@ -43,7 +48,9 @@ pub struct Builder {
     cluster: String,
     storage: Storage,
     listen: String,
+    advertise: Option<String>,
     http: Option<String>,
+    advertise_http: Option<String>,
     join: Vec<String>,
     voters: Option<u8>,
     labels: BTreeMap<String, String>,
@@ -51,16 +58,24 @@ pub struct Builder {
     profile: Profile,
     handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     exec: Option<Wrapping>,
+    secret: Option<PathBuf>,
+    certificates: Option<TlsFiles>,
+    join_token: Option<PathBuf>,
     is_insecure: bool,
     replace_after: Duration,
     compaction: Compaction,
+    build: Build,
+    is_https: bool,
+    needs_token: bool,
+    http_socket: Option<PathBuf>,
+    task_logs: task_logs::Limits,
 }
 
-/// Whether commands are wrapped so that they end with this process.
+/// The way in which commands are started. A wrapped command ends with this process.
 enum Wrapping {
-    /// This process is the binary `tenure`, which can be its own wrapper.
+    /// Wrapped: this process is the binary `tenure`, which can also be the wrapper.
     Own,
-    /// It is not.
+    /// Not wrapped: this process is another program.
     None,
 }
 
@@ -72,7 +87,9 @@ impl Builder {
             cluster,
             storage: Storage::Folder("tenure-data".into()),
             listen: "127.0.0.1:0".into(),
+            advertise: None,
             http: None,
+            advertise_http: None,
             join: Vec::new(),
             voters: None,
             labels: BTreeMap::new(),
@@ -80,13 +97,28 @@ impl Builder {
             profile: Profile::LAN,
             handlers: builtin.collect(),
             exec: None,
+            secret: None,
+            certificates: None,
+            join_token: None,
             is_insecure: false,
             replace_after: REPLACE_AFTER,
             compaction: Compaction::default(),
+            build: build(),
+            is_https: false,
+            needs_token: false,
+            http_socket: None,
+            task_logs: task_logs::Limits::default(),
         }
     }
 
-    /// Remembers in this folder (`tenure-data` unless told otherwise).
+    /// Lets the node speak another newest cluster version than this build does. Only for tests of upgrades.
+    #[doc(hidden)]
+    pub fn speaks(mut self, version: Version) -> Self {
+        self.build.speaks = version;
+        self
+    }
+
+    /// Stores the node's data in this folder. The default is `tenure-data`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -100,8 +132,11 @@ impl Builder {
         self
     }
 
-    /// Remembers nothing: the node is another one after a restart, and what only such nodes held is lost with them. Where all voters
-    /// remember, such a node votes only if it is promoted by name.
+    /// Stores nothing on disk. After a restart, the node has a new identity. Data that only such nodes held is lost
+    /// when they stop.
+    ///
+    /// If all voters store their data on disk, an ephemeral node becomes a voter only if an operator promotes it by
+    /// name.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -115,7 +150,7 @@ impl Builder {
         self
     }
 
-    /// Where other nodes reach this one, over TCP and UDP. Port 0 (which it is unless told otherwise) picks a free one.
+    /// Sets the address at which other nodes reach this node, over TCP and UDP. Port 0, the default, picks a free port.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -129,7 +164,25 @@ impl Builder {
         self
     }
 
-    /// Serves HTTP at this address; port 0 picks a free one. Without this, no HTTP.
+    /// Tells the other nodes to reach this one at this address, over TCP and UDP, if it is not the one of
+    /// [`Builder::listen`]. A node in a container or behind NAT needs this. Port 0 stands for the port of `listen`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("0.0.0.0:7001").advertise("10.0.0.7:7001").insecure().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.advertise = Some(address.into());
+        self
+    }
+
+    /// Serves HTTP at this address. Port 0 picks a free port. By default, the node does not serve HTTP.
+    ///
+    /// Every process of this machine can use a loopback address. At other addresses, the node speaks HTTPS, and clients
+    /// need a token ([`Client::create_token`](crate::Client::create_token)). This needs [`Builder::secret_file`].
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -143,8 +196,25 @@ impl Builder {
         self
     }
 
-    /// The addresses of the first nodes, the same list in the same order on every node, this one included. Without it, the
-    /// node is a cluster of its own.
+    /// Tells the other nodes that this one serves HTTP at this address. The default is the address of
+    /// [`Builder::http`], or the host of [`Builder::advertise`] if the server listens at all addresses of the machine.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").http("127.0.0.1:8001").advertise_http("10.0.0.7:80").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn advertise_http(mut self, address: impl Into<String>) -> Self {
+        self.advertise_http = Some(address.into());
+        self
+    }
+
+    /// Sets the join list: the addresses of the first nodes, including this one. Every node gets the same list in the
+    /// same order. Without a list, the node forms a cluster of its own.
+    ///
+    /// One string may hold several addresses, separated by commas or blanks, as in an environment variable.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -155,11 +225,12 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     pub fn join<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
-        self.join = addresses.into_iter().map(Into::into).collect();
+        self.join = crate::address::listed(addresses.into_iter().map(Into::into));
         self
     }
 
-    /// How many of the listed nodes vote (all up to seven, unless told otherwise). Only read when the cluster is founded.
+    /// Sets the number of listed nodes that are voters. The default is all, up to seven. The value is used only when
+    /// the cluster is created.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -174,7 +245,7 @@ impl Builder {
         self
     }
 
-    /// A word about this node, for tasks that need it. The label `name` is its name for people.
+    /// Adds a label to this node. Tasks can require a label. The label `name` is the node's name, for display.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -190,7 +261,7 @@ impl Builder {
         self
     }
 
-    /// How many attempts may run here at once (one per processor, unless told otherwise).
+    /// Sets the number of attempts that may run on this node at once. The default is one per processor.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -204,7 +275,7 @@ impl Builder {
         self
     }
 
-    /// All timers: `Profile::DEV`, `Profile::LAN` (unless told otherwise) or `Profile::WAN`.
+    /// Selects all timers: `Profile::DEV`, `Profile::LAN` (the default) or `Profile::WAN`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -218,7 +289,7 @@ impl Builder {
         self
     }
 
-    /// Runs tasks of this kind: of a function with [`#[task]`](macro@crate::task), which is named here.
+    /// Runs tasks of this kind. `H` is the name of a function with [`#[task]`](macro@crate::task).
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -286,7 +357,8 @@ impl Builder {
         self
     }
 
-    /// Runs commands of this machine as tasks of kind `exec`: whoever can submit a task can then run anything here.
+    /// Allows tasks of kind `exec`, which run commands on this machine. Every client that can submit a task can then
+    /// run any command here.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -302,13 +374,77 @@ impl Builder {
         self
     }
 
-    /// The same in the binary, where commands end with the node however that ends.
-    pub(crate) fn allow_exec_wrapped(mut self) -> Self {
+    /// Allows commands in the binary `tenure`. They end with the node, even if it crashes.
+    #[doc(hidden)]
+    pub fn allow_exec_wrapped(mut self) -> Self {
         self.exec = Some(Wrapping::Own);
         self
     }
 
-    /// Allows addresses outside this machine although nothing is encrypted yet, and answers HTTP for every host name.
+    /// Encrypts all traffic between nodes, with the secret in this file. Only processes with the same secret can join.
+    /// `tenure secret new > orders.secret` creates the file. Copy it to every machine.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("10.0.0.7:7001").secret_file("orders.secret").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// [`Node::reload_secret`] reads the file again. Clients in other processes use [`Client::connect_with_secret`].
+    ///
+    /// [`Client::connect_with_secret`]: crate::Client::connect_with_secret
+    pub fn secret_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.secret = Some(file.into());
+        self
+    }
+
+    /// Uses certificates of your organisation for the connections between nodes, instead of those that follow from the
+    /// secret. The files are in PEM format. Gossip still needs [`Builder::secret_file`].
+    ///
+    /// Every certificate of the authority is accepted, so the authority must serve this cluster only. A certificate with
+    /// the URI `tenure://CLUSTER/NODE?role=member` is accepted only from that node.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = Node::builder("orders").listen("10.0.0.7:7001").secret_file("orders.secret");
+    /// let node = builder.certificates("node.pem", "node.key", "authority.pem").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn certificates(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+        authority: impl Into<PathBuf>,
+    ) -> Self {
+        let (certificate, key, authority) = (certificate.into(), key.into(), authority.into());
+        self.certificates = Some(TlsFiles { certificate, key, authority });
+        self
+    }
+
+    /// Joins a cluster as a worker, without its secret. The file has the line that `tenure join-token new` prints on a
+    /// member. The worker stores its credentials in the data folder, so a restart needs no token.
+    ///
+    /// A worker runs tasks and can use the cluster, but it holds no log and never votes. `tenure node remove` ends it
+    /// at once.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("10.0.0.9:7001").join_token_file("worker.token").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn join_token_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.join_token = Some(file.into());
+        self
+    }
+
+    /// Allows addresses outside this machine although traffic is not encrypted, and accepts HTTP requests for every host
+    /// name. With a secret, this concerns only HTTP.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -322,7 +458,7 @@ impl Builder {
         self
     }
 
-    /// How long a voter may be silent before another member takes its place (five minutes unless told otherwise).
+    /// Sets the time after which another member replaces a voter that does not answer. The default is five minutes.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -337,9 +473,12 @@ impl Builder {
         self
     }
 
-    /// Writes a snapshot after so many entries of the log (10,000 unless told otherwise, and in any case after 4 MiB of
-    /// them), and forgets the log behind it but for a rest: a node that was away for longer is sent the state instead. Few
-    /// entries cost much writing; many cost room, and time at the next start. At least 10.
+    /// Sets the number of log entries after which the node writes a snapshot. The default is 10,000, the minimum is 10.
+    /// A snapshot also follows after 4 MiB of entries. Both limits are higher if the state is large.
+    ///
+    /// The node then deletes most of the log before the snapshot. A node that was away for longer receives the snapshot
+    /// instead of the entries. A small number causes more writes. A large number needs more disk space, and more time
+    /// at the next start.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -353,30 +492,114 @@ impl Builder {
         self
     }
 
-    /// Starts the node. It works when this returns; whether it is in a cluster by then, [`Node::ready`] tells.
+    /// Sets how much output of tasks this node keeps, in bytes: of one attempt, and of all attempts together. The defaults
+    /// are 64 MiB and 1 GiB. The oldest output is removed first. With 0, the node keeps none.
+    ///
+    /// The output is in the data folder. An ephemeral node keeps at most 4 MiB and 64 MiB, in memory. See
+    /// [`TaskCx::log`](crate::TaskCx::log).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").task_logs(16 << 20, 256 << 20).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn task_logs(mut self, attempt: u64, all: u64) -> Self {
+        self.task_logs = task_logs::Limits { attempt, node: all };
+        self
+    }
+
+    /// Makes clients of [`Builder::http`] use a token on loopback, too. So other users of this machine have no access. This
+    /// needs [`Builder::secret_file`], because these users could otherwise connect like another node.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = Node::builder("orders").http("127.0.0.1:8001").secret_file("orders.secret");
+    /// let node = builder.require_token().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn require_token(mut self) -> Self {
+        self.needs_token = true;
+        self
+    }
+
+    /// Serves HTTPS instead of HTTP at a loopback address, too. This needs [`Builder::secret_file`].
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").http("127.0.0.1:8001").https().secret_file("orders.secret").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn https(mut self) -> Self {
+        self.is_https = true;
+        self
+    }
+
+    /// Serves HTTP at a Unix socket, too. Only root and the user of this process can use it. They need no token, and may
+    /// do everything. This needs [`Builder::http`].
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = Node::builder("orders").http("127.0.0.1:8001").secret_file("orders.secret");
+    /// let node = builder.require_token().http_socket("/run/orders/http.sock").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn http_socket(mut self, path: impl Into<PathBuf>) -> Self {
+        self.http_socket = Some(path.into());
+        self
+    }
+
+    /// Starts the node. The node is running when this returns, but may not be in a cluster yet. [`Node::ready`] waits
+    /// for that.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
     /// let node = Node::builder("orders").ephemeral().start().await?;
-    /// node.ready().await; // it is in a cluster, which has a master
+    /// node.ready().await; // waits until the node is in a cluster with a master
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// [`StartError`]: nothing runs.
+    /// [`StartError`] if the node did not start. Nothing is left running.
     pub async fn start(self) -> Result<Node, StartError> {
         let plan = self.plan().map_err(StartError::new)?;
         Node::start(plan).await
     }
 
-    /// Checks what can be checked without starting anything, and takes the HTTP port.
+    /// Returns true if this node joins with a token, or has done so before.
+    fn is_worker(&self) -> Result<bool, Diagnostic> {
+        let folder = match &self.storage {
+            Storage::Folder(folder) if joining::is_worker(folder) => Some(folder),
+            Storage::Folder(_) | Storage::Memory => None,
+        };
+        match (&self.secret, folder, &self.join_token) {
+            (Some(_), _, Some(_)) => {
+                Err(Diagnostic::new(Code::Config, "a node joins with the secret of the cluster or with a join token")
+                    .hint("leave out --secret, or --join-token"))
+            }
+            (Some(_), Some(folder), None) => {
+                let why = format!("the data folder {} belongs to a worker without the secret", folder.display());
+                Err(Diagnostic::new(Code::DataFolder, why)
+                    .hint("choose another folder with --data, or leave out --secret"))
+            }
+            (None, folder, token) => Ok(folder.is_some() || token.is_some()),
+            (Some(_), None, None) => Ok(false),
+        }
+    }
+
+    /// Checks the settings as far as possible without starting anything, and binds the HTTP port.
     fn plan(mut self) -> Result<Plan, Diagnostic> {
         let wrong = |message: String| Diagnostic::new(Code::Config, message);
-        if self.cluster.is_empty() || self.cluster.len() > NAME_MAX {
-            return Err(wrong(format!("a cluster's name has 1 to {NAME_MAX} bytes, not {}", self.cluster.len())));
-        }
+        parse::cluster(&self.cluster).map_err(wrong)?;
         if self.slots > SLOTS_MAX {
             return Err(wrong(format!("{} slots are more than the {SLOTS_MAX} allowed", self.slots)));
         }
@@ -385,7 +608,7 @@ impl Builder {
                 "the join list has {} addresses; at most {JOIN_MAX} are allowed",
                 self.join.len()
             ))
-            .hint("it names the first nodes; later ones join through any of them"));
+            .hint("list only the first nodes; later ones can join through any of them"));
         }
         if let Some((address, why)) = self.join.iter().find_map(|at| Some((at, crate::address::check(at).err()?))) {
             return Err(
@@ -394,24 +617,40 @@ impl Builder {
         }
         if self.compaction.entries < SNAPSHOT_EVERY_MIN {
             return Err(wrong(format!(
-                "a snapshot after {} entries is one too often: at least {SNAPSHOT_EVERY_MIN} are allowed",
+                "a snapshot after every {} entries is too frequent; the minimum is {SNAPSHOT_EVERY_MIN}",
                 self.compaction.entries
             )));
         }
         self.profile.validate().map_err(|why| wrong(format!("inconsistent profile: {why}")))?;
+        let is_worker = self.is_worker()?;
+        let keyring = secrets::open(&self.cluster, self.secret.take(), self.certificates.take())?;
         let listen = resolve("listen", &self.listen)?;
-        let http = match &self.http {
-            Some(address) => Some(bind_http(resolve("http", address)?, self.is_insecure)?),
-            None => None,
-        };
+        if keyring.is_none() && !is_worker && !self.is_insecure && !listen.ip().is_loopback() {
+            let why = format!("{listen} is not a loopback address, and traffic is not encrypted without a secret");
+            return Err(start::not_loopback(&why));
+        }
+        if self.needs_token && keyring.is_none() && !is_worker && !self.is_insecure {
+            return Err(wrong("tokens do not protect a node without a secret".to_owned())
+                .cause(format!("every user of this machine could connect to {listen}, like another node"))
+                .hint("create a secret with `tenure secret new > FILE`, and name the file with --secret"));
+        }
+        let advertise = self.advertise.as_deref().map(|address| resolve("advertise", address)).transpose()?;
+        // Without this check, the node would first write its data folder.
+        let reached = advertise.unwrap_or(listen);
+        if reached.ip().is_unspecified() {
+            return Err(start::not_reachable(reached));
+        }
+        let advertise_http =
+            self.advertise_http.as_deref().map(|address| resolve("advertise-http", address)).transpose()?;
+        let http = self.http_settings(keyring.is_some())?;
         if let Some(wrapping) = &self.exec {
-            let own = http.as_ref().and_then(|listener| listener.local_addr().ok());
+            let own = http.as_ref().and_then(protection::Settings::reached_at);
             let folder = match &self.storage {
                 Storage::Folder(data) => Some(data.join("effects")),
                 Storage::Memory => None,
             };
             let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, folder)
-                .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare for commands: {error}")))?;
+                .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
             self.handlers.insert(exec::KIND.to_owned(), Arc::new(handler));
         }
         let name = self.labels.remove("name").unwrap_or_default();
@@ -429,16 +668,46 @@ impl Builder {
             cluster: self.cluster,
             storage: self.storage,
             listen,
+            advertise,
             http,
+            advertise_http,
             join: self.join,
             voters: self.voters,
             offer,
             profile: self.profile,
             handlers: self.handlers,
+            keyring,
+            join_token: self.join_token,
             is_insecure: self.is_insecure,
             replace_after: self.replace_after,
             compaction: self.compaction,
+            build: self.build,
+            task_logs: self.task_logs,
         })
+    }
+
+    /// Binds the HTTP port, and checks that the node can protect it. Returns `None` if the node does not serve HTTP.
+    fn http_settings(&self, has_secret: bool) -> Result<Option<protection::Settings>, Diagnostic> {
+        let Some(address) = &self.http else {
+            return match self.http_socket {
+                Some(_) => Err(Diagnostic::new(Code::Config, "a node with a Unix socket also needs an HTTP address")
+                    .hint("add a loopback address with --http")),
+                None => Ok(None),
+            };
+        };
+        if self.is_https && !has_secret {
+            return Err(protection::no_certificate());
+        }
+        let listener = protection::bind(resolve("http", address)?, self.is_insecure || has_secret)?;
+        let own = [Some(&self.listen), self.advertise.as_ref(), self.http.as_ref(), self.advertise_http.as_ref()];
+        Ok(Some(protection::Settings {
+            socket: self.http_socket.clone(),
+            addresses: own.into_iter().flatten().chain(&self.join).cloned().collect(),
+            is_https: self.is_https,
+            needs_token: self.needs_token,
+            is_insecure: self.is_insecure,
+            ..protection::Settings::new(listener)
+        }))
     }
 }
 
@@ -452,11 +721,18 @@ impl std::fmt::Debug for Builder {
     }
 }
 
-/// Refuses an offer that the cluster would refuse, in words.
+/// Returns the build of this crate.
+pub(crate) fn build() -> Build {
+    Build { speaks: Version::NEWEST, release: env!("CARGO_PKG_VERSION").to_owned() }
+}
+
+/// Returns an error message if the cluster would refuse this offer.
 fn check_words(offer: &Offer) -> Result<(), String> {
     let (labels, kinds) = (offer.labels.len(), offer.kinds.len());
-    if labels > MAX_LABELS {
-        return Err(format!("{labels} labels are more than the {MAX_LABELS} allowed"));
+    // The node adds a label that announces its build.
+    let most = MAX_LABELS - 1;
+    if labels > most {
+        return Err(format!("{labels} labels are more than the {most} allowed"));
     }
     if kinds > MAX_KINDS {
         return Err(format!("{kinds} kinds of task are more than the {MAX_KINDS} allowed"));
@@ -479,7 +755,7 @@ fn check_words(offer: &Offer) -> Result<(), String> {
     Ok(())
 }
 
-/// The beginning of a word that may be long.
+/// Returns the beginning of a long string, for messages.
 fn excerpt(word: &str) -> String {
     if word.chars().count() <= NAME_MAX {
         word.to_owned()
@@ -488,44 +764,29 @@ fn excerpt(word: &str) -> String {
     }
 }
 
-/// The first address behind a name, `host:port`.
+/// Resolves `host:port` to the first address of the name.
 fn resolve(what: &str, text: &str) -> Result<SocketAddr, Diagnostic> {
-    let wrong = |why: String| {
-        Diagnostic::new(Code::Config, format!("the {what} address `{text}` cannot be used: {why}")).hint(WRITE_ADDRESS)
+    let wrong = |why: String, hint: &str| {
+        Diagnostic::new(Code::Config, format!("the {what} address `{text}` cannot be used: {why}")).hint(hint)
     };
-    let mut found = text.to_socket_addrs().map_err(|error| wrong(error.to_string()))?;
-    found.next().ok_or_else(|| wrong("the name has no address".to_owned()))
+    parse::address(text).map_err(|why| wrong(why, WRITE_ADDRESS))?;
+    let mut found = text.to_socket_addrs().map_err(|error| wrong(error.to_string(), CORRECT_NAME))?;
+    found.next().ok_or_else(|| wrong("the name has no address".to_owned(), CORRECT_NAME))
 }
 
-fn bind_http(address: SocketAddr, is_insecure: bool) -> Result<TcpListener, Diagnostic> {
-    if !is_insecure && !address.ip().is_loopback() {
-        return Err(Diagnostic::new(
-            Code::Config,
-            format!("the http address {address} can be reached from outside this machine"),
-        )
-        .cause("HTTP is neither encrypted nor does it ask who you are")
-        .hint("use a loopback address, or say --insecure if you mean it"));
-    }
-    TcpListener::bind(address).map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            Diagnostic::new(Code::PortInUse, format!("cannot serve HTTP at {address}: the address is in use"))
-                .hint("does a node run there already? `tenure status` tells; or choose another address with --http")
-        }
-        _ => Diagnostic::new(Code::Config, format!("cannot serve HTTP at {address}: {error}")),
-    })
-}
-
-/// What to do about an address that makes no sense.
+/// Hint for an invalid address.
 pub(crate) const WRITE_ADDRESS: &str = "write HOST:PORT, for example 127.0.0.1:7400";
 
-/// More than this is a mistake.
+/// Hint for a name without an address.
+const CORRECT_NAME: &str = "correct the name, or add it to DNS or /etc/hosts";
+
+/// A larger number is a mistake.
 const SLOTS_MAX: u32 = 4096;
 
-/// A snapshot writes the whole state: after fewer entries than this a node would do little else.
-pub(crate) const SNAPSHOT_EVERY_MIN: u64 = 10;
+/// Minimum for [`Builder::snapshot_every`]. A snapshot writes the whole state, so with fewer entries a node would do
+/// little else.
+#[doc(hidden)]
+pub const SNAPSHOT_EVERY_MIN: u64 = 10;
 
-/// The join list is asked as a whole before a cluster is founded.
+/// Maximum length of the join list. All its addresses are asked before a cluster is created.
 const JOIN_MAX: usize = 64;
-
-/// A name has to fit into a table, and into what gossip carries.
-const NAME_MAX: usize = 64;

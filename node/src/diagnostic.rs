@@ -1,19 +1,21 @@
-//! One shape for everything that goes wrong where people or programs see it.
+//! Error reports for users and programs, in one form for the command line and HTTP.
 //!
-//! A [`Diagnostic`] says what failed, why, and what to do about it, and carries a [`Code`] that programs compare. The command
-//! line renders it as text (`error: … hint: … code: …`), HTTP as a problem document of RFC 9457, and the command line
-//! reads that document back into the same value: a person sees the same words whichever side found the error.
+//! A [`Diagnostic`] describes the failure, its causes and a remedy, and carries a [`Code`] that programs compare. The
+//! command line prints it as text (`error: … hint: … code: …`). HTTP sends it as a problem document (RFC 9457), which
+//! the command line converts back into the same value. So users see the same text, whether the node or the command line
+//! found the error.
 //!
 //! # Invariants
 //!
-//! * The code alone decides the exit code and the HTTP status, except that "maybe done" is always 504.
-//! * Nothing here is longer than a screen: causes are bounded.
+//! * The code alone determines the exit code and the HTTP status, with one exception: the status is always 504 if the
+//!   request may have been executed.
+//! * A diagnostic fits on a screen, because the number of causes is limited.
 
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-/// What failed, why, and what to do.
+/// An error report: the failure, its causes and a remedy.
 ///
 /// ```
 /// use tenure::prelude::*;
@@ -30,21 +32,21 @@ use serde_json::{Value, json};
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// For programs.
+    /// The kind of failure, for programs.
     pub code: Code,
-    /// What failed, in lower case, without a full stop.
+    /// The failure, in lower case and without a full stop.
     pub message: String,
-    /// Why: one line per cause, for example one per address that was tried.
+    /// The causes, one per line, for example one for each address that was tried.
     pub causes: Vec<String>,
-    /// What to do about it.
+    /// A remedy.
     pub hint: Option<String>,
-    /// Whether it may have been done nevertheless.
+    /// True if the request may have been executed in spite of the failure.
     pub maybe_applied: bool,
-    /// Who is master, as far as the answering node knows.
+    /// The master, if the answering node knows it.
     pub master: Option<String>,
 }
 
-/// The kinds of failure that programs tell apart.
+/// The kind of a failure, for programs.
 ///
 /// ```
 /// use tenure::diagnostic::Code;
@@ -53,77 +55,81 @@ pub struct Diagnostic {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Code {
-    /// The command line or request makes no sense.
+    /// The command line or the request is invalid.
     Usage,
     /// The body is not JSON.
     MalformedJson,
     /// The body is larger than allowed.
     TooLarge,
-    /// The values make no sense, and never will.
+    /// The values are invalid. A retry would fail, too.
     Invalid,
     /// No live node has a handler for this kind of task.
     UnknownKind,
-    /// No such task, key or route.
+    /// There is no such task, key or route.
     NotFound,
-    /// The session that was named does not live: it ended, or never was.
+    /// There is no such session: it has ended, or never existed.
     NoSession,
-    /// The route exists, but not with this method.
+    /// The route does not support this method.
     MethodNotAllowed,
-    /// The request comes from a foreign web page or names a foreign host.
+    /// The request comes from another web site or names an unknown host.
     Foreign,
     /// A precondition on a key failed.
     Conflict,
-    /// What is asked for is so long ago that nobody remembers it.
+    /// The requested changes are too old and no longer stored.
     Compacted,
-    /// The right has passed to a later holder.
+    /// The right was granted to a later holder.
     Fenced,
     /// The task has ended already.
     Ended,
-    /// Somebody else holds the right, or is in line for it.
+    /// Another session holds the right or waits for it.
     Held,
     /// The right was lost.
     Lost,
-    /// The outcome is known and will not change.
+    /// The outcome is recorded and will not change.
     Settled,
-    /// No majority of voters answers, or there is no master at the moment.
+    /// A majority of the voters does not answer, or there is no master at the moment.
     NoQuorum,
-    /// Too much is under way.
+    /// Too many calls or tasks are in progress.
     Busy,
-    /// The cluster is full.
+    /// A limit of the cluster is reached.
     Quota,
-    /// No answer in time.
+    /// There was no answer in time.
     Deadline,
     /// The client's session ended.
     SessionExpired,
-    /// No node was reached at all.
+    /// No node could be reached.
     Unreachable,
-    /// The task failed, was cancelled or got lost.
+    /// The task failed, was cancelled or was lost.
     TaskFailed,
-    /// The user's `--timeout` ran out.
+    /// The time limit of the user (`--timeout`) has expired.
     Timeout,
-    /// The user interrupted it.
+    /// The user interrupted the command.
     Interrupted,
-    /// The address is taken.
+    /// The address is in use.
     PortInUse,
     /// The data folder cannot be used.
     DataFolder,
-    /// This node and the cluster it meets do not belong together.
+    /// This node belongs to another cluster than the one that it reached.
     WrongCluster,
-    /// The configuration is refused.
+    /// The configuration is invalid.
     Config,
-    /// The node stopped itself.
+    /// The node stopped because of an error.
     Fatal,
-    /// Our own mistake.
+    /// A bug in Tenure.
     Internal,
+    /// The request has no valid token.
+    Unauthorized,
+    /// The token does not allow the request.
+    Forbidden,
 }
 
 impl Diagnostic {
-    /// A failure with a message and nothing else.
+    /// Creates a diagnostic with a message and no further details.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// let full = Diagnostic::new(Code::Quota, "the shelf is full");
+    /// let full = Diagnostic::new(Code::Quota, "512 MiB are in use");
     /// assert_eq!((full.status(), full.code.exit()), (507, 6));
     /// ```
     #[must_use]
@@ -131,13 +137,13 @@ impl Diagnostic {
         Self { code, message: message.into(), causes: Vec::new(), hint: None, maybe_applied: false, master: None }
     }
 
-    /// Adds a cause. Beyond 16 they are dropped.
+    /// Adds a cause. At most 16 causes are kept.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// let closed = Diagnostic::new(Code::Unreachable, "no shop was reached").cause("harbour  no answer");
-    /// assert_eq!(closed.causes, ["harbour  no answer"]);
+    /// let closed = Diagnostic::new(Code::Unreachable, "no node was reached").cause("127.0.0.1:7480  no answer");
+    /// assert_eq!(closed.causes, ["127.0.0.1:7480  no answer"]);
     /// ```
     #[must_use]
     pub fn cause(mut self, cause: impl Into<String>) -> Self {
@@ -147,13 +153,13 @@ impl Diagnostic {
         self
     }
 
-    /// Says what to do.
+    /// Sets the remedy.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// let full = Diagnostic::new(Code::Quota, "the shelf is full").hint("sell something first");
-    /// assert_eq!(full.hint.as_deref(), Some("sell something first"));
+    /// let full = Diagnostic::new(Code::Quota, "512 MiB are in use").hint("delete some keys");
+    /// assert_eq!(full.hint.as_deref(), Some("delete some keys"));
     /// ```
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -161,13 +167,13 @@ impl Diagnostic {
         self
     }
 
-    /// Says whether it may have been done.
+    /// Sets whether the request may have been executed.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// let silence = Diagnostic::new(Code::Deadline, "the shop did not answer").maybe_applied(true);
-    /// assert!(!silence.is_retryable(), "it may have been sold");
+    /// let silence = Diagnostic::new(Code::Deadline, "the master did not answer").maybe_applied(true);
+    /// assert!(!silence.is_retryable(), "it may have been executed");
     /// ```
     #[must_use]
     pub fn maybe_applied(mut self, maybe: bool) -> Self {
@@ -175,7 +181,7 @@ impl Diagnostic {
         self
     }
 
-    /// Says who is master.
+    /// Sets the master.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
@@ -189,14 +195,14 @@ impl Diagnostic {
         self
     }
 
-    /// The lines for a terminal; `paint` may add colour to a word.
+    /// Returns the text for a terminal. `paint` may add colour to a word.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// let full = Diagnostic::new(Code::Quota, "the shelf is full").hint("sell something first");
+    /// let full = Diagnostic::new(Code::Quota, "512 MiB are in use").hint("delete some keys");
     /// let text = full.render(|_tone, word| word.to_uppercase());
-    /// assert_eq!(text, "ERROR: the shelf is full\nHINT: sell something first\nCODE: quota (exit 6)\n");
+    /// assert_eq!(text, "ERROR: 512 MiB are in use\nHINT: delete some keys\nCODE: quota (exit 6)\n");
     /// ```
     #[must_use]
     pub fn render(&self, paint: impl Fn(Tone, &str) -> String) -> String {
@@ -205,7 +211,7 @@ impl Diagnostic {
             let _ = writeln!(out, "  {cause}");
         }
         if self.maybe_applied {
-            let _ = writeln!(out, "{} it may have been done nevertheless", paint(Tone::Hint, "note:"));
+            let _ = writeln!(out, "{} the request may have been executed nevertheless", paint(Tone::Hint, "note:"));
         }
         if let Some(hint) = &self.hint {
             let _ = writeln!(out, "{} {hint}", paint(Tone::Hint, "hint:"));
@@ -214,7 +220,7 @@ impl Diagnostic {
         out
     }
 
-    /// The HTTP status.
+    /// Returns the HTTP status.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
@@ -228,26 +234,27 @@ impl Diagnostic {
         if self.maybe_applied { 504 } else { self.code.status() }
     }
 
-    /// Whether the same request may succeed later. What may have been done is not repeated blindly.
+    /// Returns true if the same request may succeed later. It is false if the request may have been executed, because a
+    /// retry could repeat it.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// assert!(Diagnostic::new(Code::Busy, "too much is under way").is_retryable());
-    /// assert!(!Diagnostic::new(Code::Conflict, "the price is another one").is_retryable());
+    /// assert!(Diagnostic::new(Code::Busy, "too many calls are in progress").is_retryable());
+    /// assert!(!Diagnostic::new(Code::Conflict, "the key is at revision 7").is_retryable());
     /// ```
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.code.is_retryable() && !self.maybe_applied
     }
 
-    /// The problem document.
+    /// Returns the problem document.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// let full = Diagnostic::new(Code::Quota, "the shelf is full").to_problem();
-    /// assert_eq!((&full["status"], &full["detail"]), (&507.into(), &"the shelf is full".into()));
+    /// let full = Diagnostic::new(Code::Quota, "512 MiB are in use").to_problem();
+    /// assert_eq!((&full["status"], &full["detail"]), (&507.into(), &"512 MiB are in use".into()));
     /// ```
     #[must_use]
     pub fn to_problem(&self) -> Value {
@@ -265,12 +272,12 @@ impl Diagnostic {
         })
     }
 
-    /// Reads a problem document; whatever else came with an error status becomes an internal error that quotes it.
+    /// Reads a problem document. Any other body becomes an internal error that quotes it.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
     ///
-    /// let full = Diagnostic::new(Code::Quota, "the shelf is full");
+    /// let full = Diagnostic::new(Code::Quota, "512 MiB are in use");
     /// let body = full.to_problem().to_string();
     /// assert_eq!(Diagnostic::from_problem(507, body.as_bytes()), full);
     /// assert_eq!(Diagnostic::from_problem(502, b"<html>").code, Code::Internal);
@@ -278,7 +285,7 @@ impl Diagnostic {
     #[must_use]
     pub fn from_problem(status: u16, body: &[u8]) -> Self {
         let Ok(problem) = serde_json::from_slice::<Value>(body) else {
-            let quote: String = String::from_utf8_lossy(body).chars().take(200).collect();
+            let quote: String = String::from_utf8_lossy(body).chars().take(QUOTE_MAX).collect();
             return Self::new(Code::Internal, format!("the node answered {status}: {quote}"));
         };
         let text = |key: &str| problem.get(key).and_then(Value::as_str).map(str::to_owned);
@@ -295,25 +302,28 @@ impl Diagnostic {
     }
 }
 
-/// What a word in a rendered diagnostic stands for.
+/// Maximum length of a quoted answer, in characters. It is enough for the full answer of `/readyz`.
+const QUOTE_MAX: usize = 1000;
+
+/// The role of a word in a printed diagnostic, which determines its colour.
 ///
 /// ```
 /// use tenure::diagnostic::{Code, Diagnostic, Tone};
 ///
-/// let full = Diagnostic::new(Code::Quota, "the shelf is full");
+/// let full = Diagnostic::new(Code::Quota, "512 MiB are in use");
 /// let red = |tone, word: &str| if tone == Tone::Error { format!("\x1b[31m{word}\x1b[0m") } else { word.to_owned() };
-/// assert!(full.render(red).starts_with("\x1b[31merror:\x1b[0m the shelf is full"));
+/// assert!(full.render(red).starts_with("\x1b[31merror:\x1b[0m 512 MiB are in use"));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
     /// The word `error:`.
     Error,
-    /// The words that introduce advice.
+    /// The words `note:`, `hint:` and `code:`.
     Hint,
 }
 
 impl Code {
-    /// The name that programs compare.
+    /// Returns the name that programs compare.
     ///
     /// ```
     /// # use tenure::diagnostic::Code;
@@ -324,7 +334,7 @@ impl Code {
         self.facts().0
     }
 
-    /// The HTTP status of a failure that is certainly without effect.
+    /// Returns the HTTP status of a failure that certainly had no effect.
     ///
     /// ```
     /// # use tenure::diagnostic::Code;
@@ -335,7 +345,7 @@ impl Code {
         self.facts().1
     }
 
-    /// The exit code of the command line.
+    /// Returns the exit code of the command line.
     ///
     /// ```
     /// # use tenure::diagnostic::Code;
@@ -346,7 +356,7 @@ impl Code {
         self.facts().2
     }
 
-    /// A few words for people.
+    /// Returns a short title.
     ///
     /// ```
     /// # use tenure::diagnostic::Code;
@@ -357,7 +367,7 @@ impl Code {
         self.facts().3
     }
 
-    /// Whether waiting may help.
+    /// Returns true if a later retry may succeed.
     ///
     /// ```
     /// # use tenure::diagnostic::Code;
@@ -368,12 +378,12 @@ impl Code {
         matches!(self, Self::NoQuorum | Self::Busy | Self::Deadline | Self::SessionExpired | Self::Unreachable)
     }
 
-    /// The code of this name.
+    /// Returns the code with this name.
     ///
     /// ```
     /// # use tenure::diagnostic::Code;
     /// assert_eq!(Code::parse("fenced"), Some(Code::Fenced));
-    /// assert_eq!(Code::parse("out-of-tea"), None);
+    /// assert_eq!(Code::parse("unknown-code"), None);
     /// ```
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
@@ -382,43 +392,45 @@ impl Code {
 
     fn facts(self) -> (&'static str, u16, u8, &'static str) {
         match self {
-            Self::Usage => ("usage", 400, 2, "The request makes no sense"),
-            Self::MalformedJson => ("malformed-json", 400, 2, "The body is not the JSON that was expected"),
+            Self::Usage => ("usage", 400, 2, "Invalid request"),
+            Self::MalformedJson => ("malformed-json", 400, 2, "Invalid JSON"),
             Self::TooLarge => ("too-large", 413, 2, "Larger than allowed"),
-            Self::Invalid => ("invalid", 422, 2, "The values make no sense"),
+            Self::Invalid => ("invalid", 422, 2, "Invalid values"),
             Self::UnknownKind => ("unknown-kind", 422, 2, "No node runs this kind of task"),
             Self::NotFound => ("not-found", 404, 5, "Not found"),
-            Self::NoSession => ("no-session", 404, 5, "The session does not live"),
-            Self::MethodNotAllowed => ("method-not-allowed", 405, 2, "Not with this method"),
-            Self::Foreign => ("foreign", 403, 2, "Refused for its origin"),
+            Self::NoSession => ("no-session", 404, 5, "No such session"),
+            Self::MethodNotAllowed => ("method-not-allowed", 405, 2, "Method not allowed"),
+            Self::Foreign => ("foreign", 403, 2, "Origin or host not allowed"),
             Self::Conflict => ("conflict", 412, 6, "The precondition does not hold"),
-            Self::Compacted => ("compacted", 410, 6, "Forgotten"),
+            Self::Compacted => ("compacted", 410, 6, "No longer stored"),
             Self::Fenced => ("fenced", 409, 6, "Replaced by a later holder"),
             Self::Ended => ("ended", 409, 6, "The task has ended already"),
-            Self::Held => ("held", 409, 6, "Somebody else holds it"),
+            Self::Held => ("held", 409, 6, "The right is not free"),
             Self::Lost => ("lost", 409, 75, "The right was lost"),
-            Self::Settled => ("settled", 409, 6, "It is settled already"),
+            Self::Settled => ("settled", 409, 6, "The outcome is recorded already"),
             Self::NoQuorum => ("no-quorum", 503, 4, "No quorum"),
-            Self::Busy => ("busy", 503, 4, "Too much is under way"),
+            Self::Busy => ("busy", 503, 4, "Too many calls or tasks in progress"),
             Self::Quota => ("quota", 507, 6, "The cluster is full"),
             Self::Deadline => ("deadline", 504, 4, "No answer in time"),
             Self::SessionExpired => ("session-expired", 503, 4, "The session has expired"),
             Self::Unreachable => ("unreachable", 502, 3, "No node was reached"),
             Self::TaskFailed => ("task-failed", 200, 1, "The task did not succeed"),
-            Self::Timeout => ("timeout", 504, 124, "The time ran out"),
+            Self::Timeout => ("timeout", 504, 124, "The time limit has expired"),
             Self::Interrupted => ("interrupted", 503, 130, "Interrupted"),
-            Self::PortInUse => ("port-in-use", 500, 1, "The address is taken"),
+            Self::PortInUse => ("port-in-use", 500, 1, "The address is in use"),
             Self::DataFolder => ("data-folder", 500, 1, "The data folder cannot be used"),
             Self::WrongCluster => ("wrong-cluster", 500, 1, "Another cluster"),
-            Self::Config => ("config", 500, 2, "The configuration is refused"),
-            Self::Fatal => ("fatal", 500, 1, "The node stopped itself"),
-            Self::Internal => ("internal", 500, 1, "Our mistake"),
+            Self::Config => ("config", 500, 2, "Invalid configuration"),
+            Self::Fatal => ("fatal", 500, 1, "The node stopped because of an error"),
+            Self::Internal => ("internal", 500, 1, "Internal error"),
+            Self::Unauthorized => ("unauthorized", 401, 77, "No valid token"),
+            Self::Forbidden => ("forbidden", 403, 77, "Not allowed with this token"),
         }
     }
 }
 
-/// Every code, for the way back from its name.
-const CODES: [Code; 31] = [
+/// All codes, for [`Code::parse`].
+const CODES: [Code; 33] = [
     Code::Usage,
     Code::MalformedJson,
     Code::TooLarge,
@@ -450,9 +462,11 @@ const CODES: [Code; 31] = [
     Code::Config,
     Code::Fatal,
     Code::Internal,
+    Code::Unauthorized,
+    Code::Forbidden,
 ];
 
-/// More causes than this are a list, not an explanation.
+/// Maximum number of causes. A longer list would explain nothing.
 const CAUSES_MAX: usize = 16;
 
 #[cfg(test)]

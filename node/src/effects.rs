@@ -1,4 +1,4 @@
-//! Effects: what an attempt writes together with its result.
+//! Task effects: changes of keys and counters that are written together with the result of an attempt.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,9 +10,10 @@ use protocol::wire::MAX_VALUE;
 
 use crate::task::TaskError;
 
-/// What an attempt writes together with its result: keys and counters of the cluster, changed in the very step that records the
-/// result, and only then. A task has at most one recorded result, so they are changed **exactly once**, however many attempts ran,
-/// died, or came too late.
+/// Changes of keys and counters that an attempt writes together with its result.
+///
+/// They take effect in the same step that records the result, and only then. At most one result per task is recorded.
+/// So the changes happen **exactly once**, even if several attempts ran, died or came too late.
 ///
 /// ```
 /// use tenure::prelude::*;
@@ -21,26 +22,27 @@ use crate::task::TaskError;
 /// async fn resize(cx: &TaskCx, image: String) -> Result<(), TaskError> {
 ///     let thumb = image.to_uppercase(); // the work
 ///     cx.effects().put(format!("thumbs/{image}"), thumb)?.add("resized", 1)?;
-///     Ok(()) // the key is set and the counter goes up when this is recorded
+///     Ok(()) // the key and the counter change when this result is recorded
 /// }
 /// ```
 ///
-/// Nothing is written before that: another attempt, a reader and the attempt itself see the old values. An attempt that fails, is
-/// cancelled or was replaced writes nothing. A key that is set stays, whatever time it had to live.
+/// Before that, nothing is written. Other attempts, readers and the attempt itself see the old values. An attempt that
+/// fails, is cancelled or was replaced writes nothing. A key that is set has no time to live, even if it had one
+/// before.
 ///
-/// An effect that the cluster refuses when it records the result fails the **task** for good, and none of its effects is done:
-/// because the cluster is full, the key belongs to a session, or a counter would leave the 64 bits. Another attempt would come to the
-/// same. What can be known before is said at once, see [`EffectError`].
+/// The cluster may refuse an effect when it records the result: the cluster is full, the key belongs to a session, or a
+/// counter would exceed 64 bits. Then the **task** fails without a retry, and none of its effects is written. Errors
+/// that can be detected earlier are returned at once, see [`EffectError`].
 #[derive(Debug)]
 pub struct Effects {
-    /// Nothing: the attempt has ended.
+    /// `None` after the attempt has ended.
     gathered: Mutex<Option<Vec<TaskEffect>>>,
 }
 
-/// Why an effect was not taken. The effects before it stay.
+/// The reason why an effect was refused. Earlier effects of the attempt are kept.
 ///
-/// As an error of a handler it is [final](TaskError::fatal): another attempt would come to the same. Like [`TaskError`] it is
-/// deliberately no error type itself, as otherwise `?` would make a failure of it that is tried again.
+/// As the error of a handler, it is [permanent](TaskError::fatal), because another attempt would fail, too. Like
+/// [`TaskError`], it does not implement `Error`. Otherwise `?` would turn it into a retryable failure.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -54,33 +56,35 @@ pub struct Effects {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EffectError {
-    /// So many effects are there already.
+    /// The attempt has the maximum number of effects already.
     TooMany {
-        /// How many one attempt may have.
+        /// The maximum number of effects of one attempt.
         limit: usize,
     },
-    /// All effects together would have so many bytes, keys and a little for each included. The result counts too, at the end.
+    /// All effects of the attempt would be too large together. The size includes the keys and a small overhead for
+    /// each. The result counts, too, when it is recorded.
     TooLarge {
-        /// What it would be.
+        /// The size with this effect, in bytes.
         len: usize,
-        /// What is allowed.
+        /// The maximum size, in bytes.
         limit: usize,
     },
     /// The name of a key or counter is empty or too long.
     Name {
-        /// How many bytes it has.
+        /// Its length, in bytes.
         len: usize,
-        /// How many it may have.
+        /// The maximum length, in bytes.
         limit: usize,
     },
-    /// The key is written by an effect already: one of a step cannot follow another.
+    /// Another effect of this attempt writes the same key. All effects happen in one step, so one cannot follow
+    /// another.
     Twice(String),
-    /// The attempt has ended: its result is on its way, or it was dropped.
+    /// The attempt has ended: its result is being recorded, or the attempt was dropped.
     Ended,
 }
 
 impl Effects {
-    /// Sets a key for good, whatever is there; at most 1 MiB, all effects of the attempt together.
+    /// Sets a key, whatever its current value is. All effects of an attempt together may have 1 MiB.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -96,7 +100,7 @@ impl Effects {
         self.gather(TaskEffect::Put { key: key.into(), value: value.into() })
     }
 
-    /// Removes a key. That it is not there is no failure.
+    /// Removes a key. A missing key is no error.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -128,7 +132,7 @@ impl Effects {
         self.gather(TaskEffect::Add { counter: counter.as_ref().into(), by })
     }
 
-    /// All of them; no more are taken.
+    /// Returns all effects. Later ones are refused.
     pub(crate) fn take(&self) -> Vec<TaskEffect> {
         self.lock().take().unwrap_or_default()
     }
@@ -155,7 +159,7 @@ impl Effects {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Vec<TaskEffect>>> {
-        // Nothing that holds the lock can panic.
+        // No code can panic while it holds this lock.
         self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,124 +1,142 @@
-//! What can go wrong, named by what the caller can do.
+//! Errors, grouped by the reaction that the caller can choose.
 //!
 //! # Invariants
 //!
-//! * [`Error::maybe_applied`] is false only if it was certainly not done.
+//! * [`Error::maybe_applied`] returns false only if the call certainly had no effect.
 
+use std::fmt;
 use std::time::Duration;
 
-use protocol::client::{CallError, Denied};
-use protocol::state::Refused;
+use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
+use protocol::replica::WAITING_MAX;
+use protocol::state::limits::{
+    MAX_BATCH, MAX_CLAIM_VALUE, MAX_KEY, MAX_KIND, MAX_LABELS, MAX_REPLY_BYTES, MAX_STEPS, MAX_TRANSACTION_READ,
+};
+use protocol::state::{Refused, Room, Submitted};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
 use crate::diagnostic::{Code, Diagnostic};
 
-/// Why a call to the cluster has no answer.
+/// The reason why a call to the cluster failed.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// match client.counter("orders").add(1).await {
 ///     Ok(sum) => println!("{sum} orders"),
-///     Err(error) if error.maybe_applied() => println!("nobody knows: look, or add under a key with `once`"),
-///     Err(error) if error.is_retryable() => println!("certainly not done, and it may work later: {error}"),
+///     Err(error) if error.maybe_applied() => println!("maybe counted: check, or add under a key with `once`"),
+///     Err(error) if error.is_retryable() => println!("not counted, and a retry may succeed: {error}"),
 ///     Err(error) => return Err(error),
 /// }
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Nobody who can answer was reached in time: no quorum, or no master at the moment. Calls are retried inside their
-    /// deadline already.
+    /// No node could answer in time: there was no quorum or no master. The client has already retried the call until
+    /// its deadline.
     #[error("no answer within {waited:.1?}: no quorum, or no master at the moment")]
     NoQuorum {
-        /// Whether it may have been done.
+        /// True if the call may have been executed.
         maybe_applied: bool,
-        /// How long.
+        /// The time that the client waited.
         waited: Duration,
-        /// Who was master last, as far as is known.
+        /// The last known master.
         master: Option<NodeId>,
     },
-    /// No node lets this client in: it was given another cluster's name, or nodes of another cluster.
-    #[error("no node lets this client in: {0}")]
+    /// No node accepted this client: the cluster's name is wrong, or the addresses belong to another cluster.
+    #[error("no node accepts this client: {0}")]
     NotLetIn(String),
-    /// The precondition does not hold.
+    /// The precondition of the write does not hold.
     #[error("conflict: the key is at revision {current}")]
     Conflict {
-        /// What is there; zero if nothing is.
+        /// The current revision of the key; zero if there is no such key.
         current: Revision,
     },
-    /// Changes so long ago are not remembered any more: look at what is, and watch on from there.
-    #[error("changes up to revision {oldest} are forgotten")]
+    /// The changes after the given revision are no longer stored. Read the current keys, and watch from their revision.
+    #[error("changes up to revision {oldest} are no longer stored")]
     Compacted {
-        /// Watch after this revision or a later one.
+        /// The oldest revision after which a watch can begin.
         oldest: Revision,
     },
-    /// The client's session ended while the call was under way.
+    /// The client's session ended while the call was in progress.
     #[error("the session has expired")]
     SessionExpired {
-        /// Whether it may have been done.
+        /// True if the call may have been executed.
         maybe_applied: bool,
     },
-    /// The session that was named does not live: it ended, or never was.
+    /// There is no such session: it has ended, or never existed.
     #[error("there is no session {0}")]
     NoSession(SessionId),
-    /// No such task or key.
+    /// There is no such task or key.
     #[error("not found")]
     NotFound,
     /// The task has ended already.
     #[error("the task has ended already")]
     Ended,
-    /// The right is not free, or others are in line for it.
-    #[error("somebody else holds it, under fence {fence}")]
+    /// The right is not free, or other clients wait for it.
+    #[error("the right is not free: its newest fence is {fence}")]
     Held {
-        /// The newest grant; zero if nobody holds it.
+        /// The fence of the newest grant; zero if the right has no holder.
         fence: Fence,
     },
-    /// The right is not held under this claim, any more or yet.
+    /// The right is not held under this claim: it was not granted yet, or it has ended.
     #[error("the right is not held: its newest fence is {current}")]
     NotHeld {
-        /// The newest grant; zero if nobody holds it.
+        /// The fence of the newest grant; zero if the right has no holder.
         current: Fence,
     },
-    /// The once is settled: its outcome is known and will not change.
-    #[error("it is settled already")]
+    /// The `Once` is settled: its outcome is recorded and will not change.
+    #[error("the outcome is recorded already")]
     Settled,
-    /// Too many calls under way, or too many tasks that have not ended: wait for some of them.
-    #[error("too much is under way")]
+    /// Too many calls are in progress, or too many tasks have not ended. Wait for some of them.
+    /// [`Client::explain`](crate::Client::explain) says how many there are.
+    #[error("too many calls or tasks are in progress: {}", limits_of_calls())]
     Busy,
-    /// Larger than allowed: store it elsewhere and pass a reference.
-    #[error("{len} bytes exceed the limit of {limit}")]
+    /// The request or a part of it is larger than allowed. Store large values elsewhere and send a reference.
+    #[error("{len} {} exceed the limit of {limit}", unit(*limit))]
     TooLarge {
-        /// What it is.
+        /// The actual size, in bytes, or the number of tasks, labels or steps.
         len: u64,
-        /// What is allowed.
+        /// The greatest allowed one.
         limit: u64,
     },
-    /// The values make no sense, and never will.
+    /// The values are invalid. A retry would fail, too.
     #[error("{0}")]
     Invalid(String),
-    /// The cluster is full, in words.
+    /// A limit of the cluster is reached. The text says which one.
     #[error("{0}")]
     Quota(String),
     /// The task ended without a result.
     #[error("the task {0}")]
     Task(TaskEnd),
-    /// A value does not have the expected form.
+    /// A value could not be encoded or decoded.
     #[error("{0}")]
     Codec(String),
+    /// Only the first tasks of a long list are recorded. The next task failed with the error `why`, and
+    /// [`Error::maybe_applied`] refers to that task.
+    #[error("only the first {} tasks are recorded: {why}", recorded.len())]
+    Partly {
+        /// The tasks that are recorded, in order.
+        recorded: Vec<Submitted>,
+        /// The reason why the other tasks are not recorded.
+        why: Box<Error>,
+    },
+    /// The client may not do this. The text says which role is needed, or which names are allowed.
+    #[error("{0}")]
+    Denied(String),
 }
 
-/// How a task ended without a result.
+/// The way in which a task ended without a result.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// # use tenure::TaskEnd;
 /// match client.task(TaskId(42)).result().await {
-///     Err(Error::Task(TaskEnd::Lost)) => println!("its worker vanished, and it may run only once"),
-///     Err(Error::Task(end)) => println!("it {end}"),
+///     Err(Error::Task(TaskEnd::Lost)) => println!("its worker was lost, and it must not run twice"),
+///     Err(Error::Task(end)) => println!("the task {end}"),
 ///     other => drop(other?),
 /// }
 /// # Ok(()) }
@@ -126,33 +144,34 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TaskEnd {
-    /// Its attempts failed.
+    /// The task failed, and no retry follows.
     #[error("failed: {0}")]
     Failed(String),
-    /// Somebody ended it.
+    /// A client cancelled the task.
     #[error("was cancelled: {0}")]
     Cancelled(String),
-    /// It was allowed to run only once and its worker vanished: it may or may not have run.
-    #[error("is lost: it was allowed to run once, and its worker vanished")]
+    /// The task may run only once, and its worker vanished. It may or may not have run.
+    #[error("is lost: its worker was lost, and it must not run twice")]
     Lost,
 }
 
-/// Why a node did not start, or a client did not connect.
+/// The reason why a node did not start, or a client did not connect.
 ///
 /// ```
 /// # use tenure::prelude::*;
 /// # #[tokio::main] async fn main() {
 /// let error = Node::builder("orders").ephemeral().listen("no address").start().await.expect_err("it cannot listen there");
-/// println!("{error}");                        // what failed, and why
-/// println!("{:?}", error.diagnostic().hint);  // what to do
+/// println!("{error}");                        // the failure
+/// println!("{:?}", error.diagnostic().hint);  // the remedy
+/// println!("{error:?}");                      // everything, as printed for an error that `main` returns
 /// # }
 /// ```
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[error("{}", .0.message)]
 pub struct StartError(pub(crate) Box<Diagnostic>);
 
 impl Error {
-    /// Whether it may have been done nevertheless.
+    /// Returns true if the call may have been executed in spite of the error.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -166,11 +185,12 @@ impl Error {
     pub fn maybe_applied(&self) -> bool {
         match self {
             Self::NoQuorum { maybe_applied, .. } | Self::SessionExpired { maybe_applied } => *maybe_applied,
+            Self::Partly { why, .. } => why.maybe_applied(),
             _ => false,
         }
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns true if the same call may succeed later.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -187,8 +207,8 @@ impl Error {
         matches!(self, Self::NoQuorum { .. } | Self::SessionExpired { .. } | Self::Busy)
     }
 
-    /// How long to wait before the same call is made again, if that may help and repeats nothing: nothing else than what HTTP says in
-    /// `Retry-After`.
+    /// Returns the time to wait before a retry. Returns `None` if a retry cannot help or could execute the call twice.
+    /// HTTP sends the same value in `Retry-After`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -211,7 +231,7 @@ impl StartError {
         Self(Box::new(diagnostic))
     }
 
-    /// What failed, why, and what to do.
+    /// Returns the full description: the failure, its causes and a hint.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -224,6 +244,26 @@ impl StartError {
     #[must_use]
     pub fn diagnostic(&self) -> &Diagnostic {
         &self.0
+    }
+}
+
+/// Prints a readable message, because `main` shows a returned error with `Debug`.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let note = if self.maybe_applied() { "; the call may have been executed nevertheless" } else { "" };
+        write!(f, "{self}{note}")
+    }
+}
+
+/// Prints a readable message, because `main` shows a returned error with `Debug`.
+impl fmt::Debug for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Diagnostic { message, causes, hint, .. } = self.diagnostic();
+        f.write_str(message)?;
+        causes.iter().try_for_each(|cause| write!(f, "\n  {cause}"))?;
+        let Some(hint) = hint else { return Ok(()) };
+        let hint = METHODS.iter().fold(hint.clone(), |hint, (flag, method)| hint.replace(flag, method));
+        write!(f, "\nhint: {hint}")
     }
 }
 
@@ -256,7 +296,8 @@ impl From<Refused> for Error {
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },
             Refused::Settled => Self::Settled,
-            // Only a client that dropped an answer asks so; to its caller that answer is unknown.
+            // The cluster refuses a call as stale only after the client has dropped its answer. So the caller does not
+            // know the outcome.
             Refused::Stale(_) => Self::SessionExpired { maybe_applied: true },
         }
     }
@@ -281,29 +322,101 @@ impl From<Error> for Diagnostic {
             Error::Invalid(_) | Error::Codec(_) => Code::Invalid,
             Error::Quota(_) => Code::Quota,
             Error::Task(_) => Code::TaskFailed,
+            Error::Partly { why, .. } => Self::from((**why).clone()).code,
+            Error::Denied(_) => Code::Forbidden,
         };
         let diagnostic = Self::new(code, error.to_string()).maybe_applied(error.maybe_applied());
         match error {
             Error::NoQuorum { master, maybe_applied, .. } => {
                 diagnostic.master(master.map(|node| node.to_string())).hint(if maybe_applied {
-                    "read before you repeat it, or repeat it with the same Idempotency-Key"
+                    "check the result before you try again, or retry with the same Idempotency-Key"
                 } else {
-                    "it was not done; try again when a majority of the voters is back"
+                    "the request was not executed; try again when a majority of the voters answers"
                 })
             }
-            Error::TooLarge { .. } => diagnostic.hint("store it elsewhere and pass a reference"),
-            Error::Compacted { .. } => {
-                diagnostic.hint("list the keys again and watch on from the revision of the list")
+            Error::TooLarge { limit, .. } if limit >= MAX_CLAIM_VALUE as u64 => {
+                diagnostic.hint("store it elsewhere and pass a reference")
             }
-            Error::NoSession(_) => diagnostic.hint("what it owned is gone: open another one, and claim again"),
-            Error::Busy => diagnostic.hint("wait for some of the calls or tasks under way"),
-            Error::Conflict { .. } => diagnostic.hint("read the key again and decide on what is there now"),
+            Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
+            Error::NoSession(_) => diagnostic.hint("its keys and rights ended with it; open a new session"),
+            Error::Busy => diagnostic.hint("try again when some of them have ended"),
+            Error::Conflict { current } if current.0 == 0 => {
+                diagnostic.hint("revision 0 means that there is no such key")
+            }
+            Error::Conflict { .. } => diagnostic.hint("read the key again before you retry"),
             _ => diagnostic,
         }
     }
 }
 
-/// An election takes less, and so does a queue.
+/// Returns the limits of calls, for users. [`full`] describes a cluster without room for further tasks.
+fn limits_of_calls() -> String {
+    let (calls, writes, replies) = (grouped(CALLS_MAX as u64), WAITING_MAX >> 20, MAX_REPLY_BYTES >> 20);
+    format!(
+        "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that find no room; the master takes \
+         {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them"
+    )
+}
+
+/// Returns the unit of a limit. The cluster reports only numbers, but each limit of another unit has its own.
+fn unit(limit: u64) -> &'static str {
+    match usize::try_from(limit) {
+        Ok(MAX_KEY) => "bytes of a key or name",
+        Ok(MAX_KIND) => "bytes of a kind, name or label",
+        Ok(MAX_TRANSACTION_READ) => "bytes that a transaction reads",
+        Ok(MAX_STEPS) => "conditions or steps of a transaction",
+        Ok(MAX_LABELS) => "labels",
+        Ok(MAX_BATCH) => "tasks in one submission",
+        _ => "bytes",
+    }
+}
+
+/// Returns the report about a submission that found no room, while `waiting` tasks wait. `None` if there is room, so
+/// the submission failed for another reason.
+pub(crate) fn full(room: &Room, waiting: u64) -> Option<Diagnostic> {
+    if room.backlog + LARGE_SUBMISSION < room.backlog_limit {
+        return None;
+    }
+    let mib = |bytes: u64| grouped(bytes.div_ceil(1024 * 1024));
+    let (waiting, taken, limit) = (grouped(waiting), mib(room.backlog), mib(room.backlog_limit));
+    let message = format!("the cluster is full: {waiting} tasks wait and take {taken} of {limit} MiB");
+    Some(Diagnostic::new(Code::Busy, message).hint(
+        "try again when some of them have ended; more workers help, `tenure task purge` removes waiting tasks, and \
+         `tenure quota` makes room for more",
+    ))
+}
+
+/// Returns a number with commas between groups of three digits: `1,048,576`.
+fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (place, digit) in digits.chars().enumerate() {
+        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// Room that a large submission needs, in bytes. If less is left, the cluster counts as full.
+const LARGE_SUBMISSION: u64 = 4 * 1024 * 1024;
+
+/// Flags of `tenure node` that appear in hints, with the equivalent methods of [`Builder`](crate::Builder).
+const METHODS: [(&str, &str); 10] = [
+    ("`tenure node --secret NAME.secret …`", "`secret_file(..)`"),
+    ("--secret", "`secret_file(..)`"),
+    ("--listen", "`listen(..)`"),
+    ("--advertise", "`advertise(..)`"),
+    ("--http-socket", "`http_socket(..)`"),
+    ("--http", "`http(..)`"),
+    ("--data", "`data_dir(..)`"),
+    ("--join", "`join(..)`"),
+    ("--insecure", "`insecure()`"),
+    ("--cluster", "the name in `Node::builder(..)`"),
+];
+
+/// An election takes less time than this, and so does a full queue of calls.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -315,6 +428,44 @@ mod tests {
         let error = |maybe_applied| Error::NoQuorum { maybe_applied, waited: RETRY_AFTER, master: None };
         assert_eq!((error(false).retry_after(), error(true).retry_after()), (Some(RETRY_AFTER), None));
         assert_eq!(Error::NotFound.retry_after(), None);
+    }
+
+    #[test]
+    fn an_error_that_main_returns_reads_like_a_message() {
+        let taken = Diagnostic::new(Code::PortInUse, "cannot listen at 127.0.0.1:7001: the address is in use")
+            .cause("another process has it")
+            .hint("choose another address with --listen");
+        let shown = format!("{:?}", Box::<dyn std::error::Error>::from(StartError::new(taken)));
+        assert_eq!(
+            shown,
+            "cannot listen at 127.0.0.1:7001: the address is in use\n  another process has it\n\
+             hint: choose another address with `listen(..)`"
+        );
+        let unknown = Error::SessionExpired { maybe_applied: true };
+        assert_eq!(format!("{unknown:?}"), "the session has expired; the call may have been executed nevertheless");
+    }
+
+    #[test]
+    fn a_full_cluster_is_described_with_its_figures() {
+        let mib = |count: u64| count * 1024 * 1024;
+        let room = Room { taken: mib(460), backlog: mib(448) - 7, backlog_limit: mib(448), ..Room::default() };
+        let why = full(&room, 1_048_576).expect("there is no room");
+        assert_eq!(why.message, "the cluster is full: 1,048,576 tasks wait and take 448 of 448 MiB");
+        assert_eq!((why.code, why.is_retryable()), (Code::Busy, true));
+        assert_eq!(full(&Room { backlog: mib(400), ..room }, 7), None, "there is room");
+        assert_eq!([0, 999, 1_000, 12_345_678].map(grouped), ["0", "999", "1,000", "12,345,678"]);
+    }
+
+    #[test]
+    fn a_refusal_names_the_limit_and_its_value() {
+        let busy = Error::Busy.to_string();
+        for limit in ["65,536 calls", "512 submissions", "8 MiB of waiting writes", "64 MiB of replies"] {
+            assert!(busy.contains(limit), "{busy}");
+        }
+        let large = |len, limit: usize| Error::TooLarge { len, limit: limit as u64 }.to_string();
+        assert_eq!(large(513, MAX_KEY), "513 bytes of a key or name exceed the limit of 512");
+        assert_eq!(large(65, MAX_LABELS), "65 labels exceed the limit of 64");
+        assert_eq!(large(1_048_577, protocol::wire::MAX_VALUE), "1048577 bytes exceed the limit of 1048576");
     }
 
     #[test]

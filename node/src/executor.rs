@@ -1,74 +1,158 @@
-//! Runs the attempts that the worker grants, on the application's own runtime.
+//! Runs the attempts that the worker was granted, on the application's runtime.
 //!
-//! The worker machine decides which attempt runs and when its right ends; this file only starts handlers and stops them.
+//! The worker state machine decides which attempt runs and when it loses its right to run. This file only starts and
+//! stops handlers.
 //!
 //! # Invariants
 //!
-//! * Every attempt that ends by itself is reported exactly once; a panic is a failure like any other.
-//! * An attempt whose right ended sees its cancellation first and is dropped a moment later. A success that it still reached
-//!   is reported (the log judges it), a failure is not: it was not the handler's.
-//! * No attempt outlives the node: when the control plane is gone, all of them are stopped like one whose right has ended.
-//! * Nothing here blocks the caller, which is the control plane.
+//! * Every attempt that ends by itself is reported exactly once. A panic is a failure like any other.
+//! * An attempt that lost its right to run is first cancelled and dropped a moment later. If it still succeeds, the
+//!   success is reported, and the log decides on it. A failure is not reported, because the cancellation caused it.
+//! * A command gets more time, unless another node may begin the task by then. During a graceful shutdown no other node
+//!   may begin it, because the worker keeps the attempt until it has ended here.
+//! * An attempt that exceeds its time limit is stopped in the same way and counts as failed. Its return value is stored
+//!   as its output.
+//! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
+//! * No function here blocks the caller, which is the control plane.
 
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::Fence;
+use protocol::access::attached_to;
 use protocol::state::Outcome;
 use protocol::wire::MAX_VALUE;
-use protocol::worker::{GRACE, Run};
+use protocol::worker::{AbortCause, GRACE, Run};
 use tokio::runtime::Handle;
+use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use crate::task::{RawHandler, TaskCx, TaskError};
+use crate::attached::Attachments;
+use crate::client::Client;
+use crate::http_workers::HttpWorkers;
+use crate::reports::Reports;
+use crate::task::{Ending, RawHandler, TaskCx, TaskError};
+use crate::task_logs::TaskLogs;
 
-/// The handlers of a node, and the attempts that run.
+/// The handlers of a node and its running attempts.
 pub(crate) struct Handlers {
     cluster: String,
     by_kind: BTreeMap<String, Arc<dyn RawHandler>>,
     runtime: Handle,
     running: Arc<Running>,
-    /// The parent of every attempt's.
+    /// The parent of the cancellation tokens of all attempts.
     cancel: CancellationToken,
+    client: ClientPlace,
+    /// Watches the clients of attached tasks.
+    attachments: Option<Arc<Attachments>>,
+    /// The programs that run all other kinds.
+    http_workers: Option<Arc<HttpWorkers>>,
+    /// Stores the output of the attempts.
+    logs: Option<TaskLogs>,
 }
 
-type Running = Mutex<HashMap<Fence, CancellationToken>>;
+/// The client for the handlers. It is set when the node is running, and attempts wait for it.
+pub(crate) type ClientPlace = Arc<SetOnce<Client>>;
+
+type Running = Mutex<HashMap<Fence, Stop>>;
+
+/// The signals that stop an attempt.
+#[derive(Clone)]
+struct Stop {
+    ending: Ending,
+    /// Cancelled if another node may begin the task. The attempt then ends within [`GRACE`], even if it was given more
+    /// time before.
+    at_once: CancellationToken,
+}
 
 impl Handlers {
-    /// These handlers, run on `runtime`.
+    /// Creates the executor. Handlers run on `runtime`.
     pub(crate) fn new(cluster: String, by_kind: BTreeMap<String, Arc<dyn RawHandler>>, runtime: Handle) -> Self {
-        Self { cluster, by_kind, runtime, running: Arc::default(), cancel: CancellationToken::new() }
+        let (running, cancel, client) = (Arc::default(), CancellationToken::new(), Arc::new(SetOnce::new()));
+        Self { cluster, by_kind, runtime, running, cancel, client, attachments: None, http_workers: None, logs: None }
     }
 
-    /// Starts an attempt; `finish` is called when it ends by itself.
+    /// Enables tasks that end with their client.
+    pub(crate) fn attached(mut self, attachments: Attachments) -> Self {
+        self.attachments = Some(Arc::new(attachments));
+        self
+    }
+
+    /// Passes attempts of other kinds on to these programs.
+    pub(crate) fn relaying_to(mut self, http_workers: Arc<HttpWorkers>) -> Self {
+        self.http_workers = Some(http_workers);
+        self
+    }
+
+    /// Stores the output of the attempts here.
+    pub(crate) fn logging_to(mut self, logs: TaskLogs) -> Self {
+        self.logs = Some(logs);
+        self
+    }
+
+    /// Returns the place into which the node puts its client.
+    pub(crate) fn client(&self) -> ClientPlace {
+        Arc::clone(&self.client)
+    }
+
+    /// Starts an attempt. `finish` is called when the attempt ends by itself.
     pub(crate) fn start(&self, run: Run, finish: impl FnOnce(Outcome) + Send + 'static) {
-        let Some(handler) = self.by_kind.get(&run.grant.kind).cloned() else {
-            // The worker offers exactly these kinds, so this is a race with nothing: still, say it in words.
+        let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant));
+        let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relay) else {
+            // This should not happen, because the worker offers exactly these kinds.
             finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
             return;
         };
         let fence = run.grant.fence;
         let cancel = self.cancel.child_token();
-        lock(&self.running).insert(fence, cancel.clone());
+        let ending = Ending::from(cancel.clone());
+        let stop = Stop { ending: ending.clone(), at_once: self.cancel.child_token() };
+        let at_once = stop.at_once.clone();
+        lock(&self.running).insert(fence, stop);
         let entry = Entry { fence, running: self.running.clone() };
-        let cx = TaskCx::new(&run, &self.cluster, cancel);
+        let attachments = self.attachments.clone();
+        let owner = run.grant.once_key.as_deref().and_then(attached_to).zip(attachments.clone());
+        let (cluster, client) = (self.cluster.clone(), Arc::clone(&self.client));
+        let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
+        let reports = Reports::new(log.unwrap_or_default());
+        let until_end = reports.until_end();
         self.runtime.spawn(async move {
-            let outcome = attend(handler, &cx, run.grant.payload).await;
+            // The client is missing only if the node has stopped. Then the outcome cannot be reported.
+            let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
+            let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports);
+            let work = attend(handler, &cx, run.grant.payload, run.grant.timeout, at_once);
+            let end = match owner {
+                Some((session, attachments)) => attachments.run((session, cx.task()), cx.cancelled(), work).await,
+                None => Some(work.await),
+            };
             drop(entry);
-            if let Some(outcome) = outcome {
-                finish(outcome);
+            // The log is complete when the cluster learns of the end.
+            drop(until_end);
+            match (end, attachments) {
+                (Some(End::Reported(outcome)), _) => finish(outcome),
+                (Some(End::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), output),
+                _ => {}
             }
         });
     }
 
-    /// The right of an attempt has ended.
-    pub(crate) fn abort(&self, fence: Fence) {
-        if let Some(cancel) = lock(&self.running).get(&fence) {
-            cancel.cancel();
+    /// Stops an attempt that has lost its right to run.
+    pub(crate) fn abort(&self, fence: Fence, why: AbortCause) {
+        if let Some(Stop { ending, at_once }) = lock(&self.running).get(&fence) {
+            let has_time = match why {
+                AbortCause::Cancelled | AbortCause::TimedOut | AbortCause::Leaving => true,
+                AbortCause::SessionLost => false,
+            };
+            ending.begin(has_time);
+            if !has_time {
+                at_once.cancel();
+            }
         }
     }
 }
@@ -79,30 +163,76 @@ impl Drop for Handlers {
     }
 }
 
-/// Drives the handler to its end, or until shortly after its right ended.
-async fn attend(handler: Arc<dyn RawHandler>, cx: &TaskCx, payload: Bytes) -> Option<Outcome> {
+/// Runs the handler until it returns, or until shortly after it lost its right to run or exceeded its time limit.
+async fn attend(
+    handler: Arc<dyn RawHandler>,
+    cx: &TaskCx,
+    payload: Bytes,
+    limit: Duration,
+    at_once: CancellationToken,
+) -> End {
     let work = AssertUnwindSafe(async { handler.run(cx, payload).await }).catch_unwind();
     let deadline = async {
         cx.cancelled().await;
-        tokio::time::sleep(GRACE).await;
+        let hurry = async {
+            at_once.cancelled().await;
+            tokio::time::sleep(GRACE).await;
+        };
+        tokio::select! {
+            () = tokio::time::sleep(cx.grace()) => {}
+            () = hurry => {}
+        }
     };
-    tokio::select! {
-        biased;
-        result = work => match result {
-            Ok(Ok(output)) if output.len() > MAX_VALUE => Some(failed(TaskError::fatal(format!(
-                "the output has {} bytes, more than the {MAX_VALUE} allowed; store it elsewhere and return a reference",
-                output.len()
-            )))),
-            Ok(Ok(output)) => Some(Outcome::Done { output, effects: cx.effects().take() }),
-            Ok(Err(_)) | Err(_) if cx.is_cancelled() => None,
-            Ok(Err(error)) => Some(failed(error)),
-            Err(panic) => Some(failed(TaskError::retry(format!("the handler panicked: {}", words(&*panic))))),
-        },
-        () = deadline => None,
+    let late = async {
+        tokio::time::sleep(limit).await;
+        // An attempt that was cancelled before is not late.
+        let is_late = !cx.is_cancelled();
+        if is_late {
+            cx.ending().begin(true);
+        }
+        is_late
+    };
+    let (mut has_limit, mut is_late) = (!limit.is_zero(), false);
+    let (mut work, mut deadline, mut late) = (pin!(work), pin!(deadline), pin!(late));
+    let result = loop {
+        tokio::select! {
+            biased;
+            result = &mut work => break Some(result),
+            () = &mut deadline => break None,
+            late = &mut late, if has_limit => (has_limit, is_late) = (false, late),
+        }
+    };
+    if is_late {
+        let output = match result {
+            Some(Ok(Ok(output))) => output,
+            Some(Ok(Err(error))) => error.into_output(),
+            _ => Bytes::new(),
+        };
+        return End::Reported(failed(TaskError::retry(format!("timed out after {limit:?}")).with_output(output)));
     }
+    End::Reported(match result {
+        None => return End::Stopped(Bytes::new()),
+        Some(Ok(Err(error))) if cx.is_cancelled() => return End::Stopped(error.into_output()),
+        Some(Err(_)) if cx.is_cancelled() => return End::Stopped(Bytes::new()),
+        Some(Ok(Ok(output))) if output.len() > MAX_VALUE => failed(TaskError::fatal(format!(
+            "the output has {} bytes, more than the {MAX_VALUE} allowed; store it elsewhere and return a reference",
+            output.len()
+        ))),
+        Some(Ok(Ok(output))) => Outcome::Done { output, effects: cx.take_effects() },
+        Some(Ok(Err(error))) => failed(error),
+        Some(Err(panic)) => failed(TaskError::retry(format!("the handler panicked: {}", words(&*panic)))),
+    })
 }
 
-/// Takes the attempt off the table, however its future ends.
+/// The end of an attempt.
+enum End {
+    /// The attempt ended by itself. The log decides on this outcome.
+    Reported(Outcome),
+    /// The attempt lost its right to run before. This is its output so far.
+    Stopped(Bytes),
+}
+
+/// Removes the attempt from the table when it is dropped.
 struct Entry {
     fence: Fence,
     running: Arc<Running>,
@@ -114,8 +244,8 @@ impl Drop for Entry {
     }
 }
 
-fn lock(running: &Running) -> MutexGuard<'_, HashMap<Fence, CancellationToken>> {
-    // Nothing that holds the lock can panic; if it did, the table would still be whole.
+fn lock(running: &Running) -> MutexGuard<'_, HashMap<Fence, Stop>> {
+    // No code can panic while it holds this lock. Even then, the table would be consistent.
     running.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
@@ -132,23 +262,23 @@ fn words(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
-/// A failure's message is a sentence, not a log.
+/// Maximum length of a failure's message, in characters.
 const MESSAGE_MAX: usize = 8 * 1024;
 
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
-    use std::time::Duration;
 
     use futures_util::future::BoxFuture;
     use protocol::master::Grant;
     use protocol::state::{Delivery, TaskEffect};
+    use protocol::worker::LAST_WORDS;
     use protocol::{Attempt, Epoch, SessionId, TaskId};
-    use tokio::sync::oneshot;
+    use tokio::sync::{Notify, oneshot};
 
     use super::*;
 
-    /// Makes a handler of a closure.
+    /// A handler that calls a closure.
     struct Closure<F>(F);
 
     impl<F> RawHandler for Closure<F>
@@ -165,7 +295,9 @@ mod tests {
         F: Fn(TaskCx, Bytes) -> BoxFuture<'static, Result<Bytes, TaskError>> + Send + Sync + 'static,
     {
         let handler: Arc<dyn RawHandler> = Arc::new(Closure(handler));
-        Handlers::new("test".into(), [("job".to_owned(), handler)].into(), Handle::current())
+        let handlers = Handlers::new("test".into(), [("job".to_owned(), handler)].into(), Handle::current());
+        handlers.client.set(Client::nowhere()).expect("it is set once");
+        handlers
     }
 
     fn run(kind: &str) -> Run {
@@ -184,9 +316,45 @@ mod tests {
         }
     }
 
+    /// Starts an attempt and waits until its handler has notified `begun`.
+    async fn begin(handlers: &Handlers, begun: &Notify) -> oneshot::Receiver<Outcome> {
+        let outcome = start(handlers, "job");
+        begun.notified().await;
+        outcome
+    }
+
+    /// Creates a handler from a closure, and a bell that rings when an attempt has begun.
+    fn ringing<F>(work: F) -> (Handlers, Arc<Notify>)
+    where
+        F: Fn(TaskCx) -> BoxFuture<'static, Result<Bytes, TaskError>> + Send + Sync + 'static,
+    {
+        let begun = Arc::new(Notify::new());
+        let bell = begun.clone();
+        let handlers = handlers(move |cx, _| {
+            let (bell, work) = (bell.clone(), work(cx));
+            async move {
+                bell.notify_one();
+                work.await
+            }
+            .boxed()
+        });
+        (handlers, begun)
+    }
+
     fn start(handlers: &Handlers, kind: &str) -> oneshot::Receiver<Outcome> {
+        start_run(handlers, run(kind))
+    }
+
+    /// Starts an attempt that may run for this long.
+    fn start_limited(handlers: &Handlers, limit: Duration) -> oneshot::Receiver<Outcome> {
+        let mut run = run("job");
+        run.grant.timeout = limit;
+        start_run(handlers, run)
+    }
+
+    fn start_run(handlers: &Handlers, run: Run) -> oneshot::Receiver<Outcome> {
         let (sender, receiver) = oneshot::channel();
-        handlers.start(run(kind), move |outcome| drop(sender.send(outcome)));
+        handlers.start(run, move |outcome| drop(sender.send(outcome)));
         receiver
     }
 
@@ -246,48 +414,98 @@ mod tests {
                 self.0.store(true, Ordering::SeqCst);
             }
         }
-        let dropped = Arc::new(AtomicBool::new(false));
-        let flag = dropped.clone();
+        let (dropped, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(Notify::new()));
+        let (flag, bell) = (dropped.clone(), begun.clone());
         let handlers = handlers(move |_, _| {
-            let told = Told(flag.clone());
+            let (told, bell) = (Told(flag.clone()), bell.clone());
             async move {
                 let _told = told;
+                bell.notify_one();
                 std::future::pending::<()>().await; // ignores its cancellation
                 Ok(Bytes::new())
             }
             .boxed()
         });
-        let outcome = start(&handlers, "job");
-        handlers.abort(Fence(7));
+        let outcome = begin(&handlers, &begun).await;
+        handlers.abort(Fence(7), AbortCause::SessionLost);
         assert!(outcome.await.is_err(), "nothing is reported");
         assert!(dropped.load(Ordering::SeqCst));
     }
 
     #[tokio::test]
-    async fn no_attempt_outlives_what_started_it() {
+    async fn a_command_has_time_to_end_with_its_node_but_not_when_another_node_may_begin() {
+        let (handlers, begun) = ringing(|cx| {
+            cx.need_time(); // as commands do
+            std::future::pending().boxed()
+        });
+        for (causes, has_time) in [
+            (&[AbortCause::Leaving][..], true),
+            (&[AbortCause::SessionLost], false),
+            (&[AbortCause::Leaving, AbortCause::SessionLost], false),
+        ] {
+            let outcome = begin(&handlers, &begun).await;
+            let start = std::time::Instant::now();
+            causes.iter().for_each(|why| handlers.abort(Fence(7), *why));
+            assert!(outcome.await.is_err(), "nothing is reported");
+            assert_eq!(start.elapsed() >= LAST_WORDS, has_time, "{causes:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_attempt_that_runs_too_long_is_told_so_and_keeps_its_output() {
         let handlers = handlers(|cx, _| {
+            async move {
+                cx.cancelled().await;
+                Err(TaskError::fatal("stopped").with_output("half"))
+            }
+            .boxed()
+        });
+        let outcome = start_limited(&handlers, Duration::from_millis(20));
+        let (message, output) = ("timed out after 20ms".to_owned(), Bytes::from_static(b"half"));
+        assert_eq!(outcome.await, Ok(Outcome::Failed { message, retry: true, output }));
+    }
+
+    #[tokio::test]
+    async fn the_time_limit_of_a_cancelled_attempt_is_no_failure() {
+        let (handlers, begun) = ringing(|cx| {
+            async move {
+                cx.cancelled().await;
+                tokio::time::sleep(Duration::from_millis(1200)).await;
+                Err(TaskError::fatal("stopped"))
+            }
+            .boxed()
+        });
+        let outcome = start_limited(&handlers, Duration::from_secs(1));
+        begun.notified().await;
+        handlers.abort(Fence(7), AbortCause::Cancelled);
+        assert!(outcome.await.is_err(), "nothing is reported");
+    }
+
+    #[tokio::test]
+    async fn no_attempt_outlives_what_started_it() {
+        let (handlers, begun) = ringing(|cx| {
             async move {
                 cx.cancelled().await;
                 std::future::pending().await // ignores it
             }
             .boxed()
         });
-        let outcome = start(&handlers, "job");
+        let outcome = begin(&handlers, &begun).await;
         drop(handlers);
         assert!(outcome.await.is_err(), "the handler is dropped, and nothing is reported");
     }
 
     #[tokio::test]
     async fn a_success_reached_in_spite_of_the_cancellation_is_still_reported() {
-        let handlers = handlers(|cx, _| {
+        let (handlers, begun) = ringing(|cx| {
             async move {
                 cx.cancelled().await;
                 Ok(Bytes::from_static(b"done"))
             }
             .boxed()
         });
-        let outcome = start(&handlers, "job");
-        handlers.abort(Fence(7));
+        let outcome = begin(&handlers, &begun).await;
+        handlers.abort(Fence(7), AbortCause::Cancelled);
         assert_eq!(outcome.await, Ok(Outcome::done(Bytes::from_static(b"done"))));
     }
 

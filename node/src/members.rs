@@ -1,9 +1,9 @@
-//! Who is here, now and as it changes.
+//! The members that a node sees by gossip, as a snapshot and as a stream of changes.
 //!
 //! # Invariants
 //!
-//! * A stream begins with a snapshot, and what follows brings that up to date: nothing is skipped. A reader so slow that events had to
-//!   be dropped gets a new snapshot.
+//! * A stream begins with a snapshot and then reports every change. A reader that is too slow gets a new snapshot
+//!   instead of the events that were dropped.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -17,35 +17,40 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::gossip;
-use crate::site::Member;
+use crate::node_access::Member;
 
-/// Whom a node sees by gossip, itself included: [`snapshot`](Members::snapshot) shows it at once, and as a stream it tells what changes.
-/// It is a hint: no right rests on it.
+/// The members that a node sees by gossip, itself included.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
 /// use tenure::MemberEvent;
-/// # async fn example(node: Node) {
-/// println!("{} nodes now", node.members().snapshot().len());
-/// let mut members = node.members();
-/// while let Some(event) = members.next().await {
-///     match event {
-///         MemberEvent::Snapshot(all) => println!("{} nodes are here", all.len()),
-///         MemberEvent::Up(member) => println!("{} is here", member.name),
-///         MemberEvent::Suspect(member) => println!("{} missed a probe", member.name),
-///         MemberEvent::Down(member) => println!("{} does not answer any more", member.name),
-///         MemberEvent::Left(member) => println!("{} said goodbye", member.name),
-///         _ => {} // it says something else of itself, or is listed no more
+/// use tenure::prelude::*;
+///
+/// async fn follow(node: &Node) {
+///     let mut members = node.members();
+///     println!("{} nodes now", members.snapshot().len());
+///     while let Some(event) = members.next().await {
+///         match event {
+///             MemberEvent::Snapshot(all) => println!("{} nodes", all.len()),
+///             MemberEvent::Up(member) => println!("{} is alive", member.name),
+///             MemberEvent::Suspect(member) => println!("{} missed a probe", member.name),
+///             MemberEvent::Down(member) => println!("{} does not answer any more", member.name),
+///             MemberEvent::Left(member) => println!("{} left the cluster", member.name),
+///             _ => {} // the member's data changed, or it is no longer listed
+///         }
 ///     }
 /// }
-/// # }
 /// ```
+///
+/// Created by [`Node::members`](crate::Node::members). [`snapshot`](Members::snapshot) returns the current list, and
+/// the stream reports changes. The list is a hint and may be out of date. No lock or other right depends on it.
+///
+/// [`Client::members`](crate::Client::members) reports the nodes that have a session, also outside a node.
 pub struct Members {
     membership: Membership,
     events: Pin<Box<dyn Stream<Item = MemberEvent> + Send>>,
 }
 
-/// What happened to a member.
+/// A change of a member.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -53,37 +58,38 @@ pub struct Members {
 /// # use tenure::MemberEvent;
 /// let mut members = node.members();
 /// if let Some(MemberEvent::Snapshot(all)) = members.next().await {
-///     println!("{} nodes are here", all.len());
+///     println!("{} nodes", all.len());
 /// }
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum MemberEvent {
-    /// All of them as they are: the first event, and again whenever the reader was too slow to be told each change.
+    /// The current list of all members. It is the first event, and follows again when the reader was too slow for
+    /// single changes.
     Snapshot(Vec<Member>),
-    /// It is here: for the first time, in a new process, again after it was down, or after it was suspected in vain.
+    /// The member is alive: it is new, has restarted, answers again, or has refuted a suspicion.
     Up(Member),
-    /// It missed a probe.
+    /// The member missed a probe.
     Suspect(Member),
-    /// It does not answer. It may be dead, cut off, or merely slow.
+    /// The member does not answer. It may be dead, disconnected, or only slow.
     Down(Member),
-    /// It said goodbye.
+    /// The member left the cluster with a leave message.
     Left(Member),
-    /// It says something else of itself: its name, where it serves HTTP, or what it is to the log.
+    /// The member changed its name, its HTTP address or its role in the log.
     Changed(Member),
-    /// It was down or had left for so long that it is not listed any more.
+    /// The member was down or had left for so long that it is not listed any more.
     Forgotten(NodeId),
 }
 
-/// What gossip told a node, for all who listen.
+/// Distributes the membership events of a node to all its [`Members`] streams.
 pub(crate) struct Sightings {
     view: Mutex<View>,
     events: broadcast::Sender<MemberEvent>,
 }
 
 impl Members {
-    /// Whom the node sees now, itself first.
+    /// Returns the members that the node sees, itself first.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -98,7 +104,8 @@ impl Members {
         gossip::members(&self.membership)
     }
 
-    /// The next event; `None` when the node has stopped. Cancellation safe: what was not returned is returned by the next call.
+    /// Returns the next event, or `None` when the node has stopped. Cancellation safe: the next call returns an event
+    /// that was not returned.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -129,29 +136,29 @@ impl std::fmt::Debug for Members {
 }
 
 impl Sightings {
-    /// Begins with what membership knows.
+    /// Begins with the current member list.
     pub(crate) fn new(membership: &Membership) -> Self {
         Self { view: Mutex::new(View::clone(&membership.members())), events: broadcast::Sender::new(EVENTS) }
     }
 
-    /// Something happened.
+    /// Applies an event and sends it to all streams.
     pub(crate) fn note(&self, event: &Event) {
         let mut view = self.lock();
         event.apply(&mut view);
         if let Some(event) = told(event, &view) {
-            // Nobody may be listening.
+            // There may be no stream.
             let _ = self.events.send(event);
         }
     }
 
-    /// Everything from now on, beginning with a snapshot.
+    /// Returns a new stream, which begins with a snapshot.
     pub(crate) fn members(self: &Arc<Self>, membership: &Membership) -> Members {
         let state = Listening { sightings: Arc::downgrade(self), ready: VecDeque::new(), events: None };
         let events = futures_util::stream::unfold(state, Listening::next);
         Members { membership: membership.clone(), events: Box::pin(events) }
     }
 
-    /// What is, and what happens from then on.
+    /// Returns a snapshot, and a receiver for all later events.
     fn listen(&self) -> (MemberEvent, broadcast::Receiver<MemberEvent>) {
         let view = self.lock();
         (MemberEvent::Snapshot(gossip::rows(&view)), self.events.subscribe())
@@ -162,7 +169,7 @@ impl Sightings {
     }
 }
 
-/// A stream under way. It does not keep the node's side alive, so that it ends with the node.
+/// The state of a stream. It holds the [`Sightings`] weakly, so that the stream ends with the node.
 struct Listening {
     sightings: std::sync::Weak<Sightings>,
     ready: VecDeque<MemberEvent>,
@@ -192,7 +199,7 @@ impl Listening {
     }
 }
 
-/// What an event means to an application, in a view that knows of it.
+/// Converts a membership event for the application. `view` already contains the change.
 fn told(event: &Event, view: &View) -> Option<MemberEvent> {
     let listed = |node: &NodeId| view.members.get(node).map(gossip::row);
     Some(match event {
@@ -204,7 +211,7 @@ fn told(event: &Event, view: &View) -> Option<MemberEvent> {
         Event::Suspected(node) => MemberEvent::Suspect(listed(node)?),
         Event::Failed(member) => MemberEvent::Down(gossip::row(member)),
         Event::Left(member) => MemberEvent::Left(gossip::row(member)),
-        // Tags of a member that is down are no news of it.
+        // A change of tags is ignored if the member is down.
         Event::TagsChanged(member) if member.state == MemberState::Alive || member.state == MemberState::Suspect => {
             MemberEvent::Changed(gossip::row(member))
         }
@@ -218,7 +225,7 @@ fn told(event: &Event, view: &View) -> Option<MemberEvent> {
     })
 }
 
-/// How many events a reader may be behind before it gets a snapshot instead.
+/// Number of events that a reader may be behind before it gets a new snapshot.
 const EVENTS: usize = 256;
 
 #[cfg(test)]

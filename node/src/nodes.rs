@@ -1,9 +1,9 @@
-//! Which nodes take part, by the log, now and as it changes.
+//! The nodes that have a session in the cluster, as a stream of changes.
 //!
 //! # Invariants
 //!
-//! * A stream begins with a snapshot, and what follows brings that up to date. What was so for a moment only may be passed over; what is told
-//!   was so.
+//! * A stream begins with a snapshot, and the later events bring it up to date. A state that lasted only for a moment
+//!   may be skipped. Every reported state was true.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -15,12 +15,12 @@ use protocol::state::{NodeView, Query};
 
 use crate::client::{Client, nodes};
 use crate::error::Error;
-use crate::recipes::place::long;
+use crate::recipes::claim::long;
 
-/// The nodes that have a session, as a stream that begins with all of them and tells what changes. Made by [`Client::members`], in a node or
-/// outside of all.
+/// A stream of the nodes that have a session. It begins with all of them and then reports changes. Created by
+/// [`Client::members`], inside a node or in another process.
 ///
-/// While there is no quorum nothing is told; the stream goes on by itself.
+/// Without a quorum, there are no events. The stream continues when the quorum is back.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -30,10 +30,10 @@ use crate::recipes::place::long;
 /// let mut members = client.members();
 /// while let Some(event) = members.next().await {
 ///     match event? {
-///         NodeEvent::Snapshot(all) => println!("{} nodes take part", all.len()),
-///         NodeEvent::Up(node) => println!("{} takes part, in run {}", node.offer.label, node.incarnation),
+///         NodeEvent::Snapshot(all) => println!("{} nodes have a session", all.len()),
+///         NodeEvent::Up(node) => println!("{} is up, incarnation {}", node.offer.label, node.incarnation),
 ///         NodeEvent::Changed(node) => println!("{} has {} slots now", node.offer.label, node.offer.slots),
-///         NodeEvent::Down(node) => println!("{} is given no work any more", node.offer.label),
+///         NodeEvent::Down(node) => println!("{} gets no more tasks", node.offer.label),
 ///         _ => {}
 ///     }
 /// }
@@ -44,27 +44,28 @@ pub struct NodeSessions {
     events: Pin<Box<dyn Stream<Item = Result<NodeEvent, Error>> + Send>>,
 }
 
-/// What happened to the session of a node.
+/// A change of a node's session.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// # use tenure::NodeEvent;
 /// if let Some(NodeEvent::Snapshot(all)) = client.members().next().await.transpose()? {
-///     println!("{} nodes take part", all.len());
+///     println!("{} nodes have a session", all.len());
 /// }
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeEvent {
-    /// All of them as they are: the first event.
+    /// All nodes that have a session. This is the first event.
     Snapshot(Vec<NodeView>),
-    /// It began. A node that is back in another process has another one.
+    /// The node opened a session. After a restart, the node opens a new one.
     Up(NodeView),
-    /// The node offers something else: other labels, slots or kinds of task.
+    /// The node's offer changed: its labels, slots or kinds of task.
     Changed(NodeView),
-    /// It ended: the node said goodbye, is back in another process, or was silent for too long. Its attempts are over.
+    /// The node's session ended: the node shut down, restarted, or did not answer for too long. Its attempts have
+    /// ended, too.
     Down(NodeView),
 }
 
@@ -74,7 +75,8 @@ impl NodeSessions {
         Self { events: Box::pin(futures_util::stream::unfold(Some(following), Following::next)) }
     }
 
-    /// The next event; `None` after an error. Cancellation safe: what was not returned is returned by the next call.
+    /// Returns the next event, or `None` after an error. Cancellation safe: the next call returns an event that was not
+    /// returned.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -104,10 +106,10 @@ impl std::fmt::Debug for NodeSessions {
     }
 }
 
-/// A stream under way.
+/// The state of a stream.
 struct Following {
     client: Client,
-    /// What was told, once something was.
+    /// The last list that was reported; `None` before the first one.
     known: Option<Vec<NodeView>>,
     ready: VecDeque<NodeEvent>,
 }
@@ -138,7 +140,7 @@ impl Following {
     }
 }
 
-/// What leads from one list to another: first the sessions that ended, then the rest.
+/// Returns the events that lead from one list to the other. Sessions that ended come first.
 fn differences(before: Vec<NodeView>, now: Vec<NodeView>) -> impl Iterator<Item = NodeEvent> {
     let by_session = |views: Vec<NodeView>| -> BTreeMap<SessionId, NodeView> {
         views.into_iter().map(|view| (view.session, view)).collect()

@@ -1,26 +1,28 @@
-//! Ports that nobody uses.
+//! Search for free ports.
 //!
-//! A node is found by one port: that of its links, and for UDP that of its gossip. A node of a cluster that is started as a whole has to be
-//! told its own address and those of its peers before it starts, and comes back under the same address after a crash. So these ports lie
-//! outside the range from which the kernel takes the ports of outgoing connections: a connection of some other program cannot sit on one
-//! while the node is away.
+//! A node has one port number: TCP for its links and UDP for its gossip. If a whole cluster is started at once, each
+//! node needs all addresses before it starts, and keeps its address after a crash. Therefore these ports lie outside
+//! the range that the kernel uses for outgoing connections. Otherwise a connection of another program could take the
+//! port while the node is down.
 //!
 //! # Invariants
 //!
-//! * A port handed out is free for TCP and UDP as long as it is held. After that another program may be faster: starting a cluster is
-//!   tried again with other ports then.
+//! * A returned port is free for TCP and UDP while it is held. Afterwards, another program may take it. The start of a
+//!   cluster is then repeated with other ports.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+#[cfg(any(feature = "cli", test))]
+use std::net::Ipv4Addr;
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
-/// A port that nobody else can take.
+/// A reserved port, which no other program can take.
 pub(crate) struct Held {
     pub(crate) address: SocketAddr,
     pub(crate) datagrams: UdpSocket,
     _stream: TcpListener,
 }
 
-/// Finds a free port and holds it.
+/// Finds a free port and reserves it.
 pub(crate) fn hold(ip: IpAddr) -> io::Result<Held> {
     let low = ephemeral_low().clamp(FIRST + 1000, 60_000);
     for _ in 0..TRIES {
@@ -33,13 +35,14 @@ pub(crate) fn hold(ip: IpAddr) -> io::Result<Held> {
 }
 
 /// Finds `count` loopback addresses with different free ports.
+#[cfg(any(feature = "cli", test))]
 pub(crate) fn free(count: usize) -> io::Result<Vec<SocketAddr>> {
-    // Held until all are found, so that none is found twice.
+    // All ports stay reserved until the last one is found, so that none is found twice.
     let held: Vec<Held> = (0..count).map(|_| hold(Ipv4Addr::LOCALHOST.into())).collect::<io::Result<_>>()?;
     Ok(held.iter().map(|held| held.address).collect())
 }
 
-/// Where the ports of outgoing connections begin.
+/// Returns the first port of the range for outgoing connections.
 fn ephemeral_low() -> u16 {
     std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")
         .ok()

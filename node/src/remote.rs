@@ -1,6 +1,7 @@
-//! A client without a node: an outside process linked to the nodes it was told of.
+//! Client connections from processes that are not nodes.
 
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,15 +11,16 @@ use futures_util::future::BoxFuture;
 use protocol::client::{CallError, Work};
 use protocol::state::{Answer, OpenSession};
 use protocol::{Profile, SessionId};
+use security::Keyring;
 
 use crate::builder::WRITE_ADDRESS;
 use crate::client::{self, Backend, Client};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::{Error, StartError};
-use crate::start;
-use crate::witness::Witnesses;
+use crate::process_watch::{Look, WatchClient};
+use crate::{secrets, start};
 
-/// How an outside process reaches a cluster. See [`Client::connect_with`].
+/// Settings for a client outside the cluster's nodes. See [`Client::connect_with`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -28,7 +30,7 @@ use crate::witness::Witnesses;
 ///     cluster: "orders".into(),
 ///     nodes: vec!["10.0.0.7:7001".into(), "10.0.0.8:7001".into()],
 ///     profile: Profile::WAN,
-///     insecure: true, // beyond this machine, and not encrypted
+///     insecure: true, // allows other machines; traffic is not encrypted
 /// };
 /// let client = Client::connect_with(settings).await?;
 /// # drop(client);
@@ -38,18 +40,20 @@ use crate::witness::Witnesses;
 pub struct ClientSettings {
     /// The cluster's name.
     pub cluster: String,
-    /// Where nodes listen for links: one that answers is enough, more survive the loss of it.
+    /// The addresses at which nodes listen for links. One reachable node is enough. With several, the client survives
+    /// the loss of a node.
     pub nodes: Vec<String>,
     /// The timers of the cluster.
     pub profile: Profile,
-    /// Allows addresses outside this machine although nothing is encrypted yet.
+    /// Allows addresses outside this machine although traffic is not encrypted.
     pub insecure: bool,
 }
 
 impl Client {
-    /// Connects an outside process to a cluster through its nodes (their `listen` addresses, not HTTP).
+    /// Connects a process that is not a node to a cluster. `nodes` are the `listen` addresses of nodes, not their HTTP
+    /// addresses.
     ///
-    /// Returns before a link is up: the first call waits for one, within its time-out.
+    /// The function returns before a connection exists. The first call waits for one, within its timeout.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -62,7 +66,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`StartError`] if an address makes no sense or the system refuses.
+    /// [`StartError`] if an address is invalid or the operating system refuses a resource.
     pub async fn connect<A: Into<String>>(
         cluster: impl Into<String>,
         nodes: impl IntoIterator<Item = A>,
@@ -72,7 +76,7 @@ impl Client {
             .await
     }
 
-    /// Connects with other timers, or beyond this machine.
+    /// Connects with other timers, or to nodes on other machines.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -89,23 +93,60 @@ impl Client {
     ///
     /// See [`Client::connect`].
     pub async fn connect_with(settings: ClientSettings) -> Result<Self, StartError> {
+        Self::open(settings, None).await
+    }
+
+    /// Connects to nodes that have a secret. `file` is a copy of their file ([`Builder::secret_file`]).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use tenure::ClientSettings;
+    /// let nodes = vec!["10.0.0.7:7001".into()];
+    /// let settings = ClientSettings { cluster: "orders".into(), nodes, profile: Profile::LAN, insecure: false };
+    /// let client = Client::connect_with_secret(settings, "orders.secret").await?;
+    /// # drop(client);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::connect`]. Also if the file cannot be used.
+    ///
+    /// [`Builder::secret_file`]: crate::Builder::secret_file
+    pub async fn connect_with_secret(settings: ClientSettings, file: impl Into<PathBuf>) -> Result<Self, StartError> {
+        let keyring = secrets::open(&settings.cluster, Some(file.into()), None).map_err(StartError::new)?;
+        Self::open(settings, keyring).await
+    }
+
+    /// Connects a client. The future is boxed here, because each program would otherwise compile this code once more.
+    fn open(settings: ClientSettings, keyring: Option<Arc<Keyring>>) -> BoxFuture<'static, Result<Self, StartError>> {
+        Self::begin(settings, keyring).boxed()
+    }
+
+    async fn begin(settings: ClientSettings, keyring: Option<Arc<Keyring>>) -> Result<Self, StartError> {
         let ClientSettings { cluster, nodes, profile, insecure } = settings;
+        let nodes = crate::address::listed(nodes);
         let nodes = tokio::task::spawn_blocking(move || resolve(&nodes))
             .await
             .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "looking up names failed")))
             .map_err(StartError::new)?;
-        let remote =
-            Remote::connect(RemoteSettings { cluster, nodes, profile, insecure }).await.map_err(start::host)?;
-        let remote = Arc::new(remote);
-        let witnesses = Witnesses::new(&remote);
-        Ok(Self::new(Arc::new(Outside { remote, witnesses }), profile))
+        let settings = RemoteSettings { cluster, nodes, profile, keyring, insecure };
+        let remote = Arc::new(Remote::connect(settings).await.map_err(start::node_runtime)?);
+        let linked = Arc::downgrade(&remote);
+        let watch_client = WatchClient::new(move || {
+            let peers = linked.upgrade()?.peers().into_iter().map(|(node, _)| node).collect();
+            Some(Look { peers, own: None })
+        });
+        Ok(Self::new(Arc::new(Outside { remote, watch_client }), profile))
     }
 }
 
-/// Calls go to the client machine of this process, which lives as long as the last clone of the client.
+/// Backend that passes calls to the client state machine of this process. It lives as long as the last clone of the
+/// client.
 struct Outside {
     remote: Arc<Remote>,
-    witnesses: Witnesses,
+    watch_client: WatchClient,
 }
 
 impl Backend for Outside {
@@ -116,7 +157,7 @@ impl Backend for Outside {
     fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
         async move {
             let kept = client::kept(self.explain(self.remote.client().keep(opening, timeout).await)?)?;
-            self.witnesses.name(kept.id, kept.standing.clone());
+            self.watch_client.name(kept.id, kept.validity.clone());
             Ok(kept)
         }
         .boxed()
@@ -129,12 +170,16 @@ impl Backend for Outside {
     fn host(&self) -> Option<protocol::state::Host> {
         None
     }
+
+    fn calls(&self) -> usize {
+        self.remote.client().calls()
+    }
 }
 
 impl Outside {
     fn explain<T>(&self, result: Result<T, CallError>) -> Result<T, Error> {
         match (result.map_err(Error::from), self.remote.refusal()) {
-            // Nobody was ever linked, and that is why: the wait would have been in vain for ever.
+            // No node has ever accepted this client, so the client could wait forever. The refusal is the better error.
             (Err(Error::NoQuorum { maybe_applied: false, .. }), Some(why)) => Err(Error::NotLetIn(why)),
             (result, _) => result,
         }

@@ -1,10 +1,11 @@
-//! Sessions: what this process owns in the cluster, for as long as it lives.
+//! Client sessions. A session owns keys and rights in the cluster, and they end with it.
 //!
 //! # Invariants
 //!
-//! * A session is over for its owner before anybody else can be given what it owned, as long as clocks keep their bound: its end is
-//!   counted from the moment at which its last renewal was asked for, by a clock that also counts while the machine sleeps.
-//! * What cannot be renewed in time is lost; a session that is over never comes back.
+//! * A session ends for its owner before the cluster gives its rights to another session, if clocks keep their error
+//!   bound. The owner counts the time from the moment at which it sent the last successful renewal, with a clock that
+//!   also runs while the machine sleeps.
+//! * A session that is not renewed in time is lost. An ended session never becomes valid again.
 
 use std::future::IntoFuture;
 use std::pin::pin;
@@ -15,37 +16,42 @@ use std::time::Duration;
 use actors::Clock;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{Guarding, Loss, Standing};
+use protocol::client::{GuardPolicy, Loss, Validity};
 use protocol::state::{About, Answer, ClientEnd, OpenSession, Operation};
 use protocol::{ClaimId, SessionId};
 use tokio::sync::watch;
 
-use crate::claims::{Claims, Watched};
+use crate::claim_watch::{ClaimWatch, Watched};
 use crate::client::{Client, unexpected};
 use crate::error::Error;
 
-/// A session of this process. Clones are the same session; it is ended when it is [closed](Session::close), or in the background when
-/// the last clone is dropped.
+/// A session of this process, which owns keys and rights in the cluster.
 ///
 /// ```no_run
-/// # use std::time::Duration;
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let session = client.session(Duration::from_secs(6)).label("indexer").await?;
-/// tokio::select! {
-///     why = session.lost() => println!("everything it owned is gone: {why}"),
-///     () = tokio::time::sleep(Duration::from_secs(60)) => session.close().await?,
+/// use std::time::Duration;
+/// use tenure::prelude::*;
+///
+/// async fn index(client: Client) -> Result<(), Error> {
+///     let session = client.session(Duration::from_secs(6)).label("indexer").await?;
+///     client.kv().put("workers/w1", "here").ephemeral(&session).await?; // removed when the session ends
+///     tokio::select! {
+///         why = session.lost() => println!("everything it owned is gone: {why}"),
+///         () = tokio::time::sleep(Duration::from_secs(60)) => session.close().await?,
+///     }
+///     Ok(())
 /// }
-/// # Ok(())
-/// # }
 /// ```
+///
+/// Created by [`Client::session`], and renewed in the background. Clones share the same session. It ends with
+/// [`close`](Session::close), or in the background when the last clone is dropped.
 #[must_use = "a session ends when it is dropped"]
 #[derive(Clone)]
 pub struct Session {
     inside: Arc<Inside>,
 }
 
-/// Opens a session when it is awaited. Dropping the future ends a session that was opened nevertheless.
+/// A session that is about to be opened. Await it to open the session. If the future is dropped, a session that was
+/// opened nevertheless is ended.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -64,7 +70,7 @@ pub struct Opening {
     patience: Duration,
 }
 
-/// Why a session is over. Whatever it owned is given to others, now or soon.
+/// The reason why a session ended. The cluster gives everything that it owned to others, at once or soon.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -82,14 +88,14 @@ struct Inside {
     client: Client,
     id: SessionId,
     ttl: Duration,
-    standing: watch::Receiver<Standing>,
+    validity: watch::Receiver<Validity>,
     clock: Clock,
-    claims: OnceLock<Claims>,
+    claim_watch: OnceLock<ClaimWatch>,
 }
 
 impl Client {
-    /// Opens a session that lives for `ttl` without a renewal, and is renewed by itself until it is dropped. A `ttl` of several seconds
-    /// outlives a change of the master.
+    /// Opens a session and renews it in the background until it is dropped. `ttl` is the time for which the session
+    /// stays valid without a renewal. With several seconds, it survives a change of the master.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -102,14 +108,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// When awaited: see [`Error`].
+    /// When awaited; see [`Error`].
     pub fn session(&self, ttl: Duration) -> Opening {
         Opening { client: self.clone(), ttl, label: String::new(), fast_release: false, patience: self.patience() }
     }
 }
 
 impl Opening {
-    /// Its name for people.
+    /// Sets the label of the session, for display.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -124,8 +130,10 @@ impl Opening {
         self
     }
 
-    /// Lets evidence of this node's death end the session at once: others saw its connections close, and its address refuses new ones.
-    /// Only for clients of a node in the same process. Mutual exclusion in time then rests on such refusals being honest; fences do not.
+    /// Allows the cluster to end the session early, on evidence that this node has died: another node saw its
+    /// connections close, and its address refuses new ones. This works only for clients of a node in the same process.
+    ///
+    /// Exclusive access then depends on such refusals being honest. Fences do not depend on it.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -140,7 +148,7 @@ impl Opening {
         self
     }
 
-    /// Gives up after so long, and not with the patience of the client.
+    /// Sets the time limit for opening the session, instead of the client's timeout.
     pub(crate) fn within(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
@@ -161,9 +169,9 @@ impl IntoFuture for Opening {
                 client,
                 id: kept.id,
                 ttl,
-                standing: kept.standing,
+                validity: kept.validity,
                 clock: kept.clock,
-                claims: OnceLock::new(),
+                claim_watch: OnceLock::new(),
             };
             Ok(Session { inside: Arc::new(inside) })
         }
@@ -172,7 +180,7 @@ impl IntoFuture for Opening {
 }
 
 impl Session {
-    /// Its id: whatever it owns shows this.
+    /// Returns the session's id. Keys and rights show the id of their owner.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -186,7 +194,7 @@ impl Session {
         self.inside.id
     }
 
-    /// For how long it lives without a renewal.
+    /// Returns the time for which the session stays valid without a renewal.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -200,7 +208,8 @@ impl Session {
         self.inside.ttl
     }
 
-    /// For how long it certainly lives from now on, if nothing renews it; nothing if it is over.
+    /// Returns the time for which the session is certainly valid without another renewal. It is zero if the session has
+    /// ended.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -211,10 +220,10 @@ impl Session {
     /// ```
     #[must_use]
     pub fn expires_in(&self) -> Duration {
-        self.standing().left(self.clock().now())
+        self.validity().left(self.clock().now())
     }
 
-    /// Whether it is over.
+    /// Returns true if the session has ended.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -229,10 +238,10 @@ impl Session {
         self.expires_in().is_zero()
     }
 
-    /// Waits until it is over, and says why. Cancellation safe.
+    /// Waits until the session has ended, and returns the reason. Cancellation safe.
     ///
-    /// The clock is asked whenever this is polled, so that whatever is polled behind it, in a `select!` that is `biased`, does not go on
-    /// after a sleep of the machine.
+    /// Every poll checks the clock. Therefore a future behind this one in a `biased` `select!` does not continue if the
+    /// session ended while the machine was asleep.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -245,54 +254,55 @@ impl Session {
     /// ```
     pub async fn lost(&self) -> Lost {
         let mut told = pin!(self.told());
-        std::future::poll_fn(|cx| match Guarding::SESSION.step(self.standing(), self.clock().now()) {
+        std::future::poll_fn(|cx| match GuardPolicy::SESSION.step(self.validity(), self.clock().now()) {
             Ok(_) => told.as_mut().poll(cx),
             Err(why) => Poll::Ready(why),
         })
         .await
     }
 
-    /// Waits until it is over, by what the cluster says and by timers.
+    /// Waits until the cluster reports the end of the session or a timer detects it.
     async fn told(&self) -> Lost {
-        let mut standing = self.inside.standing.clone();
+        let mut validity = self.inside.validity.clone();
         loop {
-            let known = *standing.borrow_and_update();
-            let look = match Guarding::SESSION.step(known, self.clock().now()) {
+            let known = *validity.borrow_and_update();
+            let look = match GuardPolicy::SESSION.step(known, self.clock().now()) {
                 Ok(look) => look,
                 Err(why) => return why,
             };
             tokio::select! {
-                changed = standing.changed() => if changed.is_err() && matches!(*standing.borrow(), Standing::Until(_)) {
-                    // The client machine stopped, and with it all renewals.
+                changed = validity.changed() => if changed.is_err() && matches!(*validity.borrow(), Validity::Until(_)) {
+                    // The client state machine has stopped, so nothing renews the session.
                     return Loss::Silence;
                 },
-                // The timer stands still while the machine sleeps, our clock does not: it is asked often.
+                // The timer stops while the machine sleeps, but the session's clock does not. So the clock is checked
+                // often.
                 () = tokio::time::sleep(self.clock().until(look)) => {}
             }
         }
     }
 
-    /// Watches a claim of this session. Must be called within a runtime.
+    /// Watches a claim of this session. Must be called within a Tokio runtime.
     pub(crate) fn watch(&self, claim: ClaimId) -> Watched {
-        let Inside { client, id, claims, .. } = &*self.inside;
-        claims.get_or_init(|| Claims::new(client.clone(), *id)).watch(claim)
+        let Inside { client, id, claim_watch, .. } = &*self.inside;
+        claim_watch.get_or_init(|| ClaimWatch::new(client.clone(), *id)).watch(claim)
     }
 
-    /// Ends it now, and with it everything that it owns.
+    /// Ends the session, and with it everything that it owns.
     ///
-    /// Cancellation: it ends nevertheless.
+    /// If the future is dropped, the session ends nevertheless.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-    /// session.close().await?; // what it owned is gone when this returns
+    /// session.close().await?; // removes its keys and rights, too
     /// # drop(client);
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// See [`Error`]. For this process it is over in any case, and it is renewed no more.
+    /// See [`Error`]. In any case, the session has ended for this process and is not renewed any more.
     pub async fn close(self) -> Result<(), Error> {
         let operation = Operation::EndSession { session: self.id(), cause: ClientEnd::Closed };
         let mut closing = Closing { session: &self, is_done: false };
@@ -305,18 +315,19 @@ impl Session {
         }
     }
 
-    /// How it stands, by its [clock](Self::clock).
-    pub(crate) fn standing(&self) -> Standing {
-        *self.inside.standing.borrow()
+    /// Returns the validity of the session, measured by its [clock](Self::clock).
+    pub(crate) fn validity(&self) -> Validity {
+        *self.inside.validity.borrow()
     }
 
-    /// The clock by which it ends.
+    /// Returns the clock that measures the session's end.
     pub(crate) fn clock(&self) -> &Clock {
         &self.inside.clock
     }
 }
 
-/// The end of a session, as it is asked for. Dropped before it is known to have ended, that is asked for in the background.
+/// A pending request to end a session. If it is dropped before the cluster has confirmed the end, the request continues
+/// in the background.
 struct Closing<'a> {
     session: &'a Session,
     is_done: bool,
@@ -332,7 +343,7 @@ impl Drop for Closing<'_> {
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        if matches!(*self.standing.borrow(), Standing::Until(_)) {
+        if matches!(*self.validity.borrow(), Validity::Until(_)) {
             self.client.backend().end(self.id);
         }
     }
@@ -347,7 +358,7 @@ impl std::fmt::Debug for Session {
     }
 }
 
-/// What a session is called whose owner did not say.
+/// Label of a session without a label.
 const UNLABELLED: &str = "client";
 
 #[cfg(test)]
@@ -361,10 +372,10 @@ mod tests {
     use super::*;
     use crate::client::Backend;
 
-    /// A cluster that opens a session and answers nothing more.
+    /// A cluster that opens a session and executes no other call.
     struct Deaf {
-        standing: watch::Sender<Standing>,
-        /// It says so, instead of nothing.
+        validity: watch::Sender<Validity>,
+        /// Refuses calls with [`Error::Busy`] instead of never answering.
         is_busy: bool,
         ended: Mutex<Vec<SessionId>>,
     }
@@ -375,8 +386,8 @@ mod tests {
         }
 
         fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
-            let standing = self.standing.subscribe();
-            std::future::ready(Ok(KeptSession { id: SessionId(7), standing, clock: Clock::default() })).boxed()
+            let validity = self.validity.subscribe();
+            std::future::ready(Ok(KeptSession { id: SessionId(7), validity, clock: Clock::default() })).boxed()
         }
 
         fn end(&self, session: SessionId) {
@@ -391,8 +402,8 @@ mod tests {
     #[tokio::test]
     async fn a_session_ends_though_nobody_waits_for_that() {
         for (is_busy, closed) in [(false, None), (true, Some(Err(Error::Busy)))] {
-            let standing = watch::Sender::new(Standing::Until(Nanos::NEVER));
-            let deaf = Arc::new(Deaf { standing, is_busy, ended: Mutex::default() });
+            let validity = watch::Sender::new(Validity::Until(Nanos::NEVER));
+            let deaf = Arc::new(Deaf { validity, is_busy, ended: Mutex::default() });
             let client = Client::new(deaf.clone(), Profile::DEV);
             let session = client.session(Duration::from_secs(6)).await.unwrap();
             let clone = session.clone();

@@ -1,6 +1,7 @@
-//! Why a node did not start, in the words of [`Diagnostic`].
+//! Converts the errors of a node's start into a [`Diagnostic`].
 
 use std::io;
+use std::net::SocketAddr;
 
 use actors::links::cluster;
 use actors::store::StoreError;
@@ -8,29 +9,37 @@ use actors::store::StoreError;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::StartError;
 
-/// The system refused a thread.
+/// The operating system refused to start a thread.
 pub(crate) fn thread(error: io::Error) -> StartError {
     StartError::new(Diagnostic::new(Code::Internal, format!("cannot start a thread: {error}")))
 }
 
-/// The system refused what the actors need.
+/// The operating system refused a thread or a timer that the actors need.
 fn system(error: &io::Error) -> StartError {
-    let why = format!("the system refused a thread or a timer: {error}");
-    StartError::new(Diagnostic::new(Code::Internal, why).hint("look at the limits of this process: `ulimit -a`"))
+    let why = format!("cannot create a thread or a timer: {error}");
+    StartError::new(Diagnostic::new(Code::Internal, why).hint("check the limits of this process with `ulimit -a`"))
 }
 
-/// The system has no port for a node that takes any.
+/// No port is free for a node with port 0.
 pub(crate) fn no_port(error: &io::Error) -> StartError {
     let why = format!("no port is free for both TCP and UDP: {error}");
-    StartError::new(Diagnostic::new(Code::PortInUse, why).hint("name one with --listen"))
+    StartError::new(Diagnostic::new(Code::PortInUse, why).hint("choose one with --listen"))
 }
 
 /// The actors did not start.
-pub(crate) fn host(error: actors::StartError) -> StartError {
+pub(crate) fn node_runtime(error: actors::StartError) -> StartError {
     StartError::new(match error {
         actors::StartError::Profile(why) => Diagnostic::new(Code::Config, format!("inconsistent profile: {why}")),
         actors::StartError::Store(error) => store(&error),
         actors::StartError::Links(error) => links(&error),
+        actors::StartError::Copy { at, .. } => Diagnostic::new(Code::DataFolder, error.to_string())
+            .cause("two processes with the same identity could lose acknowledged writes")
+            .hint(format!(
+                "to move the node, stop the process at {at} first; to add a node, use an empty folder and --join {at}"
+            )),
+        actors::StartError::OtherWorker { .. } => {
+            Diagnostic::new(Code::DataFolder, error.to_string()).hint("use an empty data folder and another join token")
+        }
         actors::StartError::System(error) => return system(&error),
     })
 }
@@ -41,9 +50,10 @@ pub(crate) fn membership(error: membership::StartError) -> StartError {
     StartError::new(match &error {
         Error::Bind { addr, source } if source.kind() == io::ErrorKind::AddrInUse => {
             Diagnostic::new(Code::PortInUse, format!("cannot listen at {addr} (UDP): the address is in use"))
-                .hint("does a node run there already? choose another address with --listen")
+                .hint("check if the node runs already, or choose another address with --listen")
         }
         Error::NotLoopback { .. } => not_loopback(&error.to_string()),
+        Error::Unreachable(address) => not_reachable(*address),
         _ => Diagnostic::new(Code::Config, error.to_string()),
     })
 }
@@ -52,34 +62,65 @@ fn store(error: &StoreError) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     match error {
         StoreError::Io { cause, .. } if cause.kind() == io::ErrorKind::PermissionDenied => {
-            diagnostic.hint("check who owns the folder and its mode, or choose another one with --data")
+            diagnostic.hint("check the owner and the mode of the folder, then start again with the same folder")
         }
-        StoreError::Io { .. } => diagnostic.hint("choose another folder with --data"),
+        StoreError::Io { .. } => diagnostic.hint(
+            "check that the path is right and the disk is mounted, then start again with the same folder: it may \
+             hold data",
+        ),
         StoreError::Full { .. } => {
-            diagnostic.hint("free some room and start again: nothing that was acknowledged is lost")
+            diagnostic.hint("free some disk space and start again; no acknowledged write is lost")
         }
-        StoreError::InUse { .. } => diagnostic.hint("stop that process, or choose another folder with --data"),
-        StoreError::Corrupt { .. } => diagnostic
-            .cause("a node that is alone cannot fetch again what its damaged log held")
-            .hint("move tenure.redb and tenure.journal away, and the node begins anew, without its data"),
-        StoreError::Format { found, known, .. } if found < known => diagnostic
-            .cause("an earlier version of this program made it")
-            .hint("start that version again, or another folder with --data"),
+        StoreError::InUse { .. } => {
+            diagnostic.hint("check if this node runs already; for another node, set another folder with --data")
+        }
+        StoreError::Corrupt { .. } => diagnostic.cause("this node knows no other voter that holds the data").hint(
+            "nothing was changed. If other nodes hold the data, start this one with --join and their addresses. If \
+             not, restore a backup of the whole folder, or recover the readable part with `tenure node recover`",
+        ),
+        StoreError::Format { found, known, .. } => other_version(diagnostic, found < known),
+        StoreError::Engine { found, known, .. } => other_version(diagnostic, found < known),
         _ => diagnostic,
     }
+}
+
+/// The data folder was written by another version of this program.
+fn other_version(diagnostic: Diagnostic, is_earlier: bool) -> Diagnostic {
+    let (cause, hint) = if is_earlier {
+        ("an earlier version of this program wrote it", "use that version")
+    } else {
+        ("a later version of this program wrote it; nothing was changed", "use that version or a later one")
+    };
+    diagnostic.cause(cause).hint(hint)
 }
 
 fn links(error: &cluster::StartError) -> Diagnostic {
     match error {
         cluster::StartError::Listen { addr, source } if source.kind() == io::ErrorKind::AddrInUse => {
             Diagnostic::new(Code::PortInUse, format!("cannot listen at {addr}: the address is in use"))
-                .hint("does a node run there already? choose another address with --listen")
+                .hint("check if the node runs already, or choose another address with --listen")
+        }
+        cluster::StartError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrNotAvailable => {
+            Diagnostic::new(Code::Config, error.to_string()).hint(
+                "set --listen to an address of this machine: `ip address` lists them; if other nodes reach it at another \
+                 one, name that with --advertise",
+            )
         }
         cluster::StartError::NotLoopback(_) => not_loopback(&error.to_string()),
         _ => Diagnostic::new(Code::Config, error.to_string()),
     }
 }
 
-fn not_loopback(why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Config, why).hint("use a loopback address, or say --insecure if you mean it")
+/// Other nodes cannot reach this one at the address that they would be told.
+pub(crate) fn not_reachable(address: SocketAddr) -> Diagnostic {
+    Diagnostic::new(Code::Config, membership::StartError::Unreachable(address).to_string())
+        .hint("keep --listen, and add that address with --advertise")
+}
+
+/// An address can be reached from outside this machine, and the node has no secret.
+pub(crate) fn not_loopback(why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Config, why).hint(
+        "run `tenure secret new > NAME.secret`, copy the file to every machine, and use it on each with \
+         `tenure node --secret NAME.secret …`; or add --insecure if you trust the network",
+    )
 }

@@ -1,20 +1,22 @@
-//! Recording a task, and waiting for what becomes of it.
+//! Submission of a task, and the handle that waits for its result.
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use protocol::TaskId;
-use protocol::state::{Delivery, Operation, TaskSpec, TaskState, TaskView};
+use protocol::state::{Delivery, Operation, TaskPlan, TaskSpec, TaskState, TaskView, When};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
 use crate::error::{Error, TaskEnd};
 use crate::task::{self, TaskHandler};
+use crate::timekeeper::unix_time;
 
-/// A task about to be recorded. Awaiting it records it. Made by [`Client::submit`] and [`Client::submit_raw`].
+/// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and
+/// [`Client::submit_raw`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -22,9 +24,9 @@ use crate::task::{self, TaskHandler};
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let handle = client
 ///     .submit_raw("exec", r#"{"command":["true"]}"#)
-///     .key("nightly-2026-11-28")           // the same key again names the same task
+///     .key("nightly-2026-11-28")           // a second submission with this key returns the same task
 ///     .retries(5)
-///     .backoff(Duration::from_millis(200)) // doubles with every further failure
+///     .backoff(Duration::from_millis(200)) // doubles with every further retry
 ///     .await?;
 /// println!("{} is recorded", handle.id());
 /// # Ok(())
@@ -34,17 +36,18 @@ use crate::task::{self, TaskHandler};
 pub struct Submit<T> {
     client: Client,
     spec: Result<TaskSpec, Error>,
+    plan: Option<TaskPlan>,
     decode: Decode<T>,
 }
 
-/// A recorded task.
+/// A handle to a recorded task.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let handle = client.task(TaskId(42));
-/// println!("{:?}", handle.view().await?.state); // as it is now
-/// match handle.result().await {                 // as soon as it has ended, also across a failover
+/// println!("{:?}", handle.view().await?.state); // the current state
+/// match handle.result().await {                 // waits for the end, also across a change of the master
 ///     Ok(bytes) => println!("{} bytes", bytes.len()),
 ///     Err(Error::Task(end)) => println!("the task {end}"),
 ///     Err(error) => return Err(error),
@@ -70,11 +73,13 @@ impl<T> Submit<T> {
     {
         let spec = serde_json::to_vec(input)
             .map(|payload| TaskSpec::new(H::NAME, payload))
-            .map_err(|error| Error::Codec(format!("the input has no JSON form: {error}")));
-        Self { client, spec, decode: from_json }
+            .map_err(|error| Error::Codec(format!("cannot convert the input to JSON: {error}")));
+        Self { client, spec, plan: None, decode: from_json }
     }
 
-    /// A second submission with the same key returns the first one's task, until its record is gone.
+    /// Sets a key that makes repeated submissions safe. A second submission with the same key returns the task of the
+    /// first one, even if the input differs. This holds until the record of the task is deleted: an hour after the
+    /// task's end, or the time set with [`keep`](Self::keep).
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -88,7 +93,8 @@ impl<T> Submit<T> {
         self.with(|spec| spec.once_key = Some(key.into()))
     }
 
-    /// How many failed attempts are followed by another one (three unless told otherwise).
+    /// Sets the number of retries after failed attempts. The default is three. An attempt does not count as failed if
+    /// its worker handed it back or died.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -101,7 +107,7 @@ impl<T> Submit<T> {
         self.with(|spec| spec.retries = retries)
     }
 
-    /// The wait before the first retry; it doubles with every further one.
+    /// Sets the delay before the first retry. The default is one second. The delay doubles with every further retry.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -115,7 +121,7 @@ impl<T> Submit<T> {
         self.with(|spec| spec.backoff = backoff)
     }
 
-    /// How long one attempt may run.
+    /// Sets the time limit of one attempt. By default, there is no limit.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -129,7 +135,7 @@ impl<T> Submit<T> {
         self.with(|spec| spec.timeout = timeout)
     }
 
-    /// Higher goes first.
+    /// Sets the priority. Tasks with a higher priority start first. The default is zero.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -142,7 +148,7 @@ impl<T> Submit<T> {
         self.with(|spec| spec.priority = priority)
     }
 
-    /// Runs it once at most, without retries: it ends *lost* if its worker vanishes.
+    /// Runs the task at most once, without retries. It ends as *lost* if its worker vanishes.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -161,7 +167,7 @@ impl<T> Submit<T> {
         })
     }
 
-    /// Runs only on nodes with this label.
+    /// Runs the task only on nodes with this label.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -174,7 +180,24 @@ impl<T> Submit<T> {
         self.with(|spec| drop(spec.needs.insert(key.into(), value.into())))
     }
 
-    /// For how long the record, and with it the key, is kept after the task ended.
+    /// Sets the tenant. Ready tasks of equal priority are taken in turns between tenants. So a tenant with very many
+    /// tasks does not hold up the others.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("report", "42").tenant("acme").await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
+    pub fn tenant(self, tenant: impl Into<String>) -> Self {
+        self.with(|spec| spec.set_tenant(tenant))
+    }
+
+    /// Sets the time for which the record is kept after the task ended, and with it the output and the key. The default
+    /// is an hour, the minimum ten seconds, the maximum 30 days.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -188,6 +211,129 @@ impl<T> Submit<T> {
         self.with(|spec| spec.keep = keep)
     }
 
+    /// Lets the task start after this time at the earliest. The clock of the cluster counts it, which stands still without a
+    /// master.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let reminder = client.submit_raw("remind", "42").start_in(Duration::from_secs(3600)).await?;
+    /// # drop(reminder);
+    /// # Ok(()) }
+    /// ```
+    pub fn start_in(self, span: Duration) -> Self {
+        self.planned(|plan| plan.start = Some(When::In(span)))
+    }
+
+    /// Lets the task start on this date at the earliest, by the wall clock of the master.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::{Duration, SystemTime};
+    /// let tomorrow = SystemTime::now() + Duration::from_secs(24 * 3600);
+    /// let reminder = client.submit_raw("remind", "42").start_at(tomorrow).await?;
+    /// # drop(reminder);
+    /// # Ok(()) }
+    /// ```
+    pub fn start_at(self, date: SystemTime) -> Self {
+        self.planned(|plan| plan.start = Some(When::At(unix_time(date))))
+    }
+
+    /// Lets the task fail if it has not ended after this time. A worker that still runs it is told to stop, and a later
+    /// result does not count.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let handle = client.submit_raw("report", "42").deadline_in(Duration::from_secs(600)).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn deadline_in(self, span: Duration) -> Self {
+        self.planned(|plan| plan.deadline = Some(When::In(span)))
+    }
+
+    /// Lets the task fail if it has not ended by this date, like [`deadline_in`](Self::deadline_in).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::{Duration, SystemTime};
+    /// let soon = SystemTime::now() + Duration::from_secs(600);
+    /// let handle = client.submit_raw("report", "42").deadline_at(soon).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn deadline_at(self, date: SystemTime) -> Self {
+        self.planned(|plan| plan.deadline = Some(When::At(unix_time(date))))
+    }
+
+    /// Lets the task start when all of these tasks are done, at most 1,000. It fails if one of them ends without a result.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let parts = [client.submit_raw("part", "1").await?.id(), client.submit_raw("part", "2").await?.id()];
+    /// let whole = client.submit_raw("whole", "").after(parts).await?;
+    /// # drop(whole);
+    /// # Ok(()) }
+    /// ```
+    pub fn after(self, tasks: impl IntoIterator<Item = TaskId>) -> Self {
+        self.planned(|plan| plan.after.extend(tasks))
+    }
+
+    /// Lets the task start when all tasks that it waits for have ended, however they end.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let work = client.submit_raw("work", "42").await?;
+    /// let cleanup = client.submit_raw("cleanup", "42").after([work.id()]).any_end().await?;
+    /// # drop(cleanup);
+    /// # Ok(()) }
+    /// ```
+    pub fn any_end(self) -> Self {
+        self.planned(|plan| plan.any_end = true)
+    }
+
+    /// Lets the task run only under the limit with this name, which [`Client::set_limit`] sets. While it waits for
+    /// that, it takes no slot of a worker. Call this again for further limits; a task can name 16. A name without a
+    /// limit has no effect until the limit is set.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let copy = client.submit_raw("copy", "42").limit("ceph").await?;
+    /// # drop(copy);
+    /// # Ok(()) }
+    /// ```
+    pub fn limit(self, name: impl Into<String>) -> Self {
+        self.planned(|plan| {
+            plan.limits.names.insert(name.into());
+        })
+    }
+
+    /// Lets only one task at a time run for this key.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let invoice = client.submit_raw("invoice", "42").one_per("customer-17").await?;
+    /// # drop(invoice);
+    /// # Ok(()) }
+    /// ```
+    pub fn one_per(self, key: impl Into<String>) -> Self {
+        self.planned(|plan| plan.limits.one_per = Some(key.into()))
+    }
+
+    fn planned(mut self, change: impl FnOnce(&mut TaskPlan)) -> Self {
+        change(self.plan.get_or_insert_default());
+        self
+    }
+
     fn with(mut self, change: impl FnOnce(&mut TaskSpec)) -> Self {
         if let Ok(spec) = &mut self.spec {
             change(spec);
@@ -198,7 +344,7 @@ impl<T> Submit<T> {
 
 impl Submit<Bytes> {
     pub(crate) fn raw(client: Client, spec: TaskSpec) -> Self {
-        Self { client, spec: Ok(spec), decode: Ok }
+        Self { client, spec: Ok(spec), plan: None, decode: Ok }
     }
 }
 
@@ -208,8 +354,9 @@ impl<T: 'static> IntoFuture for Submit<T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Self { client, spec, decode } = self;
-            let submitted = client.submit_all(vec![spec?]).await?;
+            let Self { client, spec, plan, decode } = self;
+            let plans = plan.map(|plan| (0, plan)).into_iter().collect();
+            let submitted = client.submit_planned_part(vec![spec?], plans).await?;
             let first = submitted.first().ok_or_else(|| Error::Codec("the cluster recorded no task".into()))?;
             Ok(Handle { client, task: first.task, is_fresh: first.fresh, decode })
         })
@@ -223,7 +370,7 @@ impl Handle<Bytes> {
 }
 
 impl<T> Handle<T> {
-    /// The task's id.
+    /// Returns the task's id.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -237,7 +384,7 @@ impl<T> Handle<T> {
         self.task
     }
 
-    /// Whether this submission made the task, rather than found it by its key.
+    /// Returns true if this submission created the task, and false if its key belonged to an existing one.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -253,8 +400,8 @@ impl<T> Handle<T> {
         self.is_fresh
     }
 
-    /// Waits for the task's end, for as long as it takes, also over changes of the master. Cancellation safe: dropping the
-    /// wait leaves the task alone.
+    /// Waits until the task has ended, without a time limit and across changes of the master. Cancellation safe:
+    /// dropping the future does not affect the task.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -266,7 +413,7 @@ impl<T> Handle<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::Task`] if it ended without a result; see [`Error`]. An absence of quorum does not end the wait.
+    /// [`Error::Task`] if the task ended without a result; see [`Error`]. A missing quorum does not end the wait.
     pub async fn result(&self) -> Result<T, Error> {
         loop {
             match self.client.wait(self.task, SLICE).await {
@@ -278,7 +425,7 @@ impl<T> Handle<T> {
         }
     }
 
-    /// The task as soon as it has ended, or as it is when `patience` runs out.
+    /// Returns the task as soon as it has ended, or its current state after `patience`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -296,7 +443,7 @@ impl<T> Handle<T> {
         self.client.wait(self.task, patience).await
     }
 
-    /// The task as it is now.
+    /// Returns the current state of the task.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -313,7 +460,7 @@ impl<T> Handle<T> {
         self.wait(Duration::ZERO).await
     }
 
-    /// Ends the task if it has not ended.
+    /// Cancels the task if it has not ended.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -324,7 +471,7 @@ impl<T> Handle<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::Ended`] if it has; see [`Error`].
+    /// [`Error::Ended`] if the task has ended already; see [`Error`].
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<(), Error> {
         self.client.write(Operation::Cancel { task: self.task, reason: reason.into() }).await.map(drop)
     }
@@ -343,11 +490,11 @@ impl<T> Handle<T> {
 }
 
 fn from_json<T: DeserializeOwned>(output: Bytes) -> Result<T, Error> {
-    task::decode(&output).map_err(|error| Error::Codec(format!("the output does not fit: {error}")))
+    task::decode(&output).map_err(|error| Error::Codec(format!("cannot decode the output: {error}")))
 }
 
-/// One question waits for this long; then the next one is asked.
+/// Time limit of one query. The next query continues the wait.
 const SLICE: Duration = Duration::from_secs(20);
 
-/// Between questions while nobody can answer.
+/// Pause between two queries while the cluster cannot answer.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! Tasks as an application writes them: an async function with a name, an input and an output.
+//! Tasks in an application: an async function with a name, an input and an output.
 //!
 //! ```
 //! use tenure::prelude::*;
@@ -14,25 +14,32 @@
 //!
 //! # Invariants
 //!
-//! * A handler's result counts only if the log accepts it under the attempt's fence: at most one result per task does.
-//! * What stands in `effects()` is written with that result, or not at all.
-//! * `once_key()` is equal in all attempts of a task, so a sink that remembers keys sees one effect.
+//! * The result of a handler counts only if the log accepts it under the attempt's fence. This happens at most once per
+//!   task.
+//! * The effects in `effects()` are written together with that result, or not at all.
+//! * All attempts of a task have the same `once_key()`, so a system that remembers these keys sees one effect.
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::worker::Run;
+use protocol::worker::{GRACE, LAST_WORDS, Run};
 use protocol::{Attempt, Fence, TaskId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
+use crate::client::Client;
 use crate::effects::Effects;
+use crate::lost_attempt::LostAttempt;
+use crate::reports::Reports;
 
-/// Work that a node can do. A function becomes one by [`#[task]`](macro@crate::task); this is for work that has a state.
+/// A handler for one kind of task.
 ///
 /// ```
 /// use tenure::prelude::*;
@@ -58,24 +65,26 @@ use crate::effects::Effects;
 /// # drop(builder);
 /// ```
 ///
-/// Input and output travel as JSON. Whoever wants the bytes themselves implements [`RawHandler`].
+/// [`#[task]`](macro@crate::task) creates a handler from a function. Implement this trait for a handler that has state.
+///
+/// Input and output are sent as JSON. For plain bytes, implement [`RawHandler`].
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` handles no tasks",
-    note = "a function with `#[task]` is named, and not given: `.task::<greet>()` and `.submit::<greet>(input)`"
+    message = "`{Self}` is not a task handler",
+    note = "write a `#[task]` function as a type parameter: `.task::<greet>()` or `.submit::<greet>(input)`"
 )]
 pub trait TaskHandler: Send + Sync + 'static {
-    /// The kind of task, unique in the cluster.
+    /// The name of the kind of task, unique in the cluster.
     const NAME: &'static str;
-    /// What the submitter gives.
+    /// The input that the submitter sends.
     type Input: DeserializeOwned + Send;
-    /// What the submitter gets.
+    /// The output that the submitter receives.
     type Output: Serialize + Send;
 
     /// Runs one attempt.
     ///
-    /// When the right to run ends (cancelled, timed out, cut off from the cluster, its node stops), [`TaskCx::cancelled`] resolves at once and
-    /// the future is dropped shortly after. A handler that blocks instead should poll [`TaskCx::is_cancelled`]; if it ignores
-    /// that, its result is refused.
+    /// An attempt loses its right to run when it is cancelled, times out, is cut off from the cluster, or when its node
+    /// stops. Then [`TaskCx::cancelled`] resolves at once, and the future is dropped shortly after. A handler that
+    /// blocks should poll [`TaskCx::is_cancelled`]. The cluster refuses the result of a handler that continues.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -94,9 +103,31 @@ pub trait TaskHandler: Send + Sync + 'static {
     /// # }
     /// ```
     fn run(&self, cx: &TaskCx, input: Self::Input) -> impl Future<Output = Result<Self::Output, TaskError>> + Send;
+
+    /// Cleans up after the previous attempt, before [`TaskHandler::run`] is called for the next one. It is not called
+    /// if no attempt may have begun before. By default, it does nothing. If it fails, the attempt fails.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # struct Render;
+    /// # impl TaskHandler for Render {
+    /// #     const NAME: &'static str = "render";
+    /// #     type Input = u64;
+    /// #     type Output = ();
+    /// #     async fn run(&self, _: &TaskCx, _: u64) -> Result<(), TaskError> { Ok(()) }
+    /// async fn recover(&self, cx: &TaskCx, previous: &LostAttempt) -> Result<(), TaskError> {
+    ///     println!("removes what attempt {} left in scratch/{}", previous.number, cx.task());
+    ///     Ok(())
+    /// }
+    /// # }
+    /// ```
+    fn recover(&self, cx: &TaskCx, previous: &LostAttempt) -> impl Future<Output = Result<(), TaskError>> + Send {
+        let _ = (cx, previous);
+        std::future::ready(Ok(()))
+    }
 }
 
-/// A handler that takes and gives bytes as they are.
+/// A handler whose input and output are plain bytes.
 ///
 /// ```
 /// use bytes::Bytes;
@@ -116,39 +147,72 @@ pub trait RawHandler: Send + Sync + 'static {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>>;
 }
 
-/// What a handler knows of the attempt that it runs.
+/// The context of an attempt: its ids, its effects and a client of the cluster.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-/// println!("{} under fence {}, its sinks know it as {}", cx.attempt(), cx.fence(), cx.once_key());
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// #[task]
+/// async fn report(cx: &TaskCx, month: u32) -> Result<(), TaskError> {
+///     println!("{} runs under fence {}", cx.attempt(), cx.fence());
+///     cx.effects().put(format!("reports/{month}"), "done")?; // written together with the result
+///     Ok(())
+/// }
 /// ```
 #[derive(Clone, Debug)]
 pub struct TaskCx {
     attempt: Attempt,
     fence: Fence,
     once_key: String,
-    cancel: CancellationToken,
+    ending: Ending,
     effects: Arc<Effects>,
+    client: Client,
+    reports: Reports,
+    /// The runtime on which the handler was started.
+    runtime: Option<Handle>,
 }
 
-/// Why an attempt did not succeed.
-///
-/// Any error type becomes a failure that is worth another attempt, so `?` works; what cannot get better is
-/// [`TaskError::fatal`]. It is deliberately no error type itself, as otherwise that conversion would be ambiguous.
+/// The signal that an attempt has lost its right to run.
+#[derive(Clone, Debug)]
+pub(crate) struct Ending {
+    cancel: CancellationToken,
+    /// True if the handler then has [`LAST_WORDS`] to end, instead of only [`GRACE`].
+    has_time: Arc<AtomicBool>,
+    /// True if the handler has asked for the longer time.
+    needs_time: Arc<AtomicBool>,
+}
+
+impl From<CancellationToken> for Ending {
+    fn from(cancel: CancellationToken) -> Self {
+        Self { cancel, has_time: Arc::default(), needs_time: Arc::default() }
+    }
+}
+
+impl Ending {
+    /// Cancels the attempt. The handler gets more time if no other attempt waits for its end.
+    pub(crate) fn begin(&self, has_time: bool) {
+        self.has_time.store(has_time, Ordering::SeqCst);
+        self.cancel.cancel();
+    }
+}
+
+/// The failure of an attempt.
 ///
 /// ```
 /// use tenure::TaskError;
 ///
 /// fn parse(text: &str) -> Result<u32, TaskError> {
 ///     if text.is_empty() {
-///         return Err(TaskError::fatal("nothing to parse")); // it will not get better
+///         return Err(TaskError::fatal("nothing to parse")); // permanent: a retry would fail, too
 ///     }
-///     Ok(text.parse()?) // a failure that is worth another attempt
+///     Ok(text.parse()?) // any other error is retryable
 /// }
 /// # assert!(parse("7").is_ok());
 /// ```
+///
+/// Any error type converts into a retryable failure, so `?` works in handlers. For a permanent failure, use
+/// [`TaskError::fatal`]. `TaskError` itself does not implement `Error`, because this conversion would then be
+/// ambiguous.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskError {
     message: String,
@@ -157,13 +221,45 @@ pub struct TaskError {
 }
 
 impl TaskCx {
-    pub(crate) fn new(run: &Run, cluster: &str, cancel: CancellationToken) -> Self {
+    pub(crate) fn new(run: &Run, cluster: &str, ending: impl Into<Ending>, client: Client) -> Self {
         let grant = &run.grant;
         let once_key = grant.once_key.clone().unwrap_or_else(|| format!("{cluster}/{}", grant.attempt.task));
-        Self { attempt: grant.attempt, fence: grant.fence, once_key, cancel, effects: Arc::default() }
+        let ending = ending.into();
+        let (effects, reports, runtime) = (Arc::default(), Reports::default(), Handle::try_current().ok());
+        Self { attempt: grant.attempt, fence: grant.fence, once_key, ending, effects, client, reports, runtime }
     }
 
-    /// Which run of which task this is, shown `t42#2`.
+    /// Sets the place for the reports of the attempt. Without it, its log is dropped.
+    pub(crate) fn reporting_to(mut self, reports: Reports) -> Self {
+        self.reports = reports;
+        self
+    }
+
+    pub(crate) fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    pub(crate) fn runtime(&self) -> Option<&Handle> {
+        self.runtime.as_ref()
+    }
+
+    /// Returns the signal that ends the attempt.
+    pub(crate) fn ending(&self) -> &Ending {
+        &self.ending
+    }
+
+    /// Asks for more time to end, if that is possible. Processes need longer than futures.
+    pub(crate) fn need_time(&self) {
+        self.ending.needs_time.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the time that the handler has to end after it lost its right to run.
+    pub(crate) fn grace(&self) -> Duration {
+        let Ending { has_time, needs_time, .. } = &self.ending;
+        if has_time.load(Ordering::SeqCst) && needs_time.load(Ordering::SeqCst) { LAST_WORDS } else { GRACE }
+    }
+
+    /// Returns the attempt: the task and the number of its run, displayed as `t42#2`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -176,7 +272,7 @@ impl TaskCx {
         self.attempt
     }
 
-    /// The task.
+    /// Returns the task's id.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -190,14 +286,15 @@ impl TaskCx {
         self.attempt.task
     }
 
-    /// A number that grows with every grant of any right in the cluster. A store that remembers the highest fence it saw and
-    /// refuses lower ones cannot be written by an attempt that was replaced.
+    /// Returns the fence of this attempt. It is a number that grows with every grant of any right in the cluster. A
+    /// storage system can remember the highest fence and refuse lower ones. Then an attempt that was replaced cannot
+    /// write there.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
     /// use tenure::fenced;
-    /// fenced::File::open("report.html", cx.fence())?.write(b"...")?; // an attempt that was replaced fails here
+    /// fenced::File::open("report.html", cx.fence())?.write(b"...")?; // fails if this attempt was replaced
     /// # Ok(()) }
     /// ```
     #[must_use]
@@ -205,7 +302,8 @@ impl TaskCx {
         self.fence
     }
 
-    /// The same in all attempts of this task: the submitter's key, or one made of the cluster's name and the task's id.
+    /// Returns a key that is the same in all attempts of this task. It is the submitter's key, or else the cluster's
+    /// name with the task's id.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -219,8 +317,9 @@ impl TaskCx {
         &self.once_key
     }
 
-    /// What this attempt writes together with its result, exactly once in the life of the task. The only way to change something
-    /// once and no more; whatever else a handler does may be done again by another attempt, unless its sink remembers
+    /// Returns the effects: changes that are written together with the result, exactly once per task.
+    ///
+    /// Any other action of a handler may be repeated by another attempt, unless the target system remembers
     /// [`TaskCx::once_key`].
     ///
     /// ```no_run
@@ -234,7 +333,26 @@ impl TaskCx {
         &self.effects
     }
 
-    /// Resolves when the right to run has ended. Cancellation safe.
+    /// Returns a client that calls the cluster through the node of this attempt, for keys, rights or further tasks.
+    ///
+    /// A write through the client takes effect at once, even if the attempt fails later or is repeated. Use
+    /// [`TaskCx::effects`] for changes that must happen once per task, and submit further tasks with a key.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// let permit = cx.client().semaphore("printer", 2).acquire(1).await?;
+    /// println!("{} prints", cx.task());
+    /// permit.release().await?;
+    /// cx.client().submit_raw("notify", "42").key(format!("notify after {}", cx.once_key())).await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Waits until the attempt has lost its right to run. Cancellation safe.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -247,10 +365,10 @@ impl TaskCx {
     /// # Ok(()) }
     /// ```
     pub fn cancelled(&self) -> WaitForCancellationFuture<'_> {
-        self.cancel.cancelled()
+        self.ending.cancel.cancelled()
     }
 
-    /// Whether the right to run has ended.
+    /// Returns true if the attempt has lost its right to run.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -264,12 +382,12 @@ impl TaskCx {
     /// ```
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        self.cancel.is_cancelled()
+        self.ending.cancel.is_cancelled()
     }
 }
 
 impl TaskError {
-    /// Another attempt makes sense.
+    /// Creates a retryable failure: another attempt may succeed.
     ///
     /// ```
     /// # use tenure::TaskError;
@@ -280,7 +398,7 @@ impl TaskError {
         Self { message: message.into(), is_retryable: true, output: Bytes::new() }
     }
 
-    /// No other attempt will do better.
+    /// Creates a permanent failure: another attempt would fail, too.
     ///
     /// ```
     /// # use tenure::TaskError;
@@ -291,7 +409,7 @@ impl TaskError {
         Self { is_retryable: false, ..Self::retry(message) }
     }
 
-    /// Keeps what the attempt produced nevertheless.
+    /// Adds output that the attempt produced before it failed.
     ///
     /// ```
     /// # use tenure::TaskError;
@@ -304,7 +422,7 @@ impl TaskError {
         self
     }
 
-    /// In words.
+    /// Returns the message.
     ///
     /// ```
     /// # use tenure::TaskError;
@@ -316,7 +434,7 @@ impl TaskError {
         &self.message
     }
 
-    /// Whether another attempt makes sense.
+    /// Returns true if another attempt may succeed.
     ///
     /// ```
     /// # use tenure::TaskError;
@@ -338,17 +456,17 @@ impl<E: std::error::Error> From<E> for TaskError {
     }
 }
 
-/// What a function that is a task may return: `#[task]` knows it, and nobody else needs it.
+/// The return types that a function with `#[task]` may have. Only the macro uses this trait.
 #[doc(hidden)]
 #[diagnostic::on_unimplemented(
-    message = "a task returns a `Result`, not `{Self}`",
-    note = "its error is a `TaskError`, or one that becomes a `TaskError` by `?`"
+    message = "a task must return a `Result`, not `{Self}`",
+    note = "its error must be a `TaskError`, or an error that `?` converts into a `TaskError`"
 )]
 pub trait Returned {
-    /// What the submitter gets.
+    /// The output that the submitter receives.
     type Output;
 
-    /// With an error that says whether another attempt makes sense.
+    /// Converts the error into a [`TaskError`].
     fn returned(self) -> Result<Self::Output, TaskError>;
 }
 
@@ -360,25 +478,30 @@ impl<T, E: Into<TaskError>> Returned for Result<T, E> {
     }
 }
 
-/// Makes bytes of a typed handler's input and output.
+/// Adapts a typed handler to [`RawHandler`]: converts its input and output from and to JSON.
 pub(crate) struct Typed<H>(pub(crate) H);
 
 impl<H: TaskHandler> RawHandler for Typed<H> {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
             let input =
-                decode(&payload).map_err(|error| TaskError::fatal(format!("the payload does not fit: {error}")))?;
+                decode(&payload).map_err(|error| TaskError::fatal(format!("cannot decode the payload: {error}")))?;
+            if let Some(previous) = cx.previous().await {
+                self.0.recover(cx, &previous).await?;
+            }
             let output = self.0.run(cx, input).await?;
             let output = serde_json::to_vec(&output)
-                .map_err(|error| TaskError::fatal(format!("the output has no JSON form: {error}")))?;
-            // Nothing is nothing: whoever reads the output need not know that JSON has a word for it.
+                .map_err(|error| TaskError::fatal(format!("cannot convert the output to JSON: {error}")))?;
+            // An empty output is sent as no bytes, so readers need not know the JSON word `null`.
             Ok(if output == b"null" { Bytes::new() } else { output.into() })
         }
         .boxed()
     }
 }
 
-/// Reads JSON; nothing at all is `null`, so that a handler without input can be submitted without payload.
+/// Decodes JSON, also with the additions of text editors. Empty input counts as `null`, so a task without input needs
+/// no payload.
 pub(crate) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, serde_json::Error> {
-    serde_json::from_slice(if payload.is_empty() { b"null" } else { payload })
+    let text = crate::parse::text_of_file(payload);
+    serde_json::from_slice(if text.is_empty() { b"null" } else { &text })
 }

@@ -1,12 +1,17 @@
-//! One real node in this process: storage, links, membership, HTTP and handlers together, through the public face alone.
+//! Tests of one real node in this process, with storage, links, membership, HTTP and handlers, through the public
+//! interface.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use protocol::version::Version;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::diagnostic::Code;
 use crate::prelude::*;
-use crate::{Builder, Lost, SessionId, StartError, TaskState};
+use crate::{Builder, Lost, Presence, SessionId, StartError, TaskState};
 
 /// Adds two numbers.
 struct Add;
@@ -21,7 +26,7 @@ impl TaskHandler for Add {
     }
 }
 
-/// Fails, then panics, then succeeds; tells the once keys and fences of all attempts.
+/// Fails, then panics, then succeeds. Records the once keys and fences of all attempts.
 struct Third {
     runs: Arc<AtomicU32>,
 }
@@ -40,7 +45,7 @@ impl TaskHandler for Third {
     }
 }
 
-/// Says that it runs, and when it is cancelled says so and ends.
+/// Counts its begin and its cancellation, and then ends.
 struct Stuck {
     begun: Arc<AtomicU32>,
     cancelled: Arc<AtomicU32>,
@@ -59,7 +64,7 @@ impl TaskHandler for Stuck {
     }
 }
 
-/// Runs until it is dropped, and counts how many of it are at work.
+/// Runs until it is dropped. Counts the running attempts.
 struct Endless {
     at_work: Arc<AtomicU32>,
 }
@@ -82,7 +87,58 @@ impl TaskHandler for Endless {
     }
 }
 
-/// A node at whose end a handler is at work, and how many are.
+/// Charges a customer, and fails at the first attempt. Writes down what happens.
+struct Charge(Arc<Mutex<Vec<String>>>);
+
+impl TaskHandler for Charge {
+    const NAME: &'static str = "charge";
+    type Input = String;
+    type Output = ();
+
+    async fn recover(&self, _: &TaskCx, previous: &LostAttempt) -> Result<(), TaskError> {
+        self.0.lock().unwrap().push(format!("recover from {}: {:?}", previous.number, previous.end));
+        Ok(())
+    }
+
+    async fn run(&self, cx: &TaskCx, customer: String) -> Result<(), TaskError> {
+        let number = cx.attempt().number;
+        cx.undo::<Refund>(format!("{customer} {number}")).await?;
+        self.0.lock().unwrap().push(format!("charge {customer} {number}"));
+        if number == 1 { Err(TaskError::retry("declined")) } else { Ok(()) }
+    }
+}
+
+/// Undoes a charge.
+struct Refund(Arc<Mutex<Vec<String>>>);
+
+impl TaskHandler for Refund {
+    const NAME: &'static str = "refund";
+    type Input = String;
+    type Output = ();
+
+    async fn run(&self, _: &TaskCx, payment: String) -> Result<(), TaskError> {
+        self.0.lock().unwrap().push(format!("refund {payment}"));
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_attempt_is_undone_before_the_next_one_recovers() {
+    let diary = Arc::<Mutex<Vec<String>>>::default();
+    let node = single().register(Charge(diary.clone())).register(Refund(diary.clone())).start().await.unwrap();
+    let client = node.client();
+    while !client.has_reached(Version::LARGE_BACKLOG).await {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let charge = client.submit::<Charge>("ada".into()).backoff(Duration::ZERO).await.unwrap();
+    assert_eq!(charge.result().await, Ok(()));
+    let expected = ["charge ada 1", "refund ada 1", "recover from 1: Failed(\"declined\")", "charge ada 2"];
+    assert_eq!(*diary.lock().unwrap(), expected);
+    assert_eq!(client.tasks(TaskId(0), 100).await.unwrap().len(), 2, "the second charge is not undone");
+    node.shutdown(Duration::from_secs(20)).await;
+}
+
+/// Starts a node with one running handler. Also returns the number of running handlers.
 async fn busy() -> (Node, Arc<AtomicU32>) {
     let at_work = Arc::new(AtomicU32::new(0));
     let node = single().register(Endless { at_work: at_work.clone() }).start().await.unwrap();
@@ -175,15 +231,80 @@ async fn a_client_that_was_given_another_name_is_told_so() {
     let client = Client::connect("other", [node.address().to_string()]).await.unwrap();
     let error = loop {
         match client.clone().timeout(Duration::from_millis(100)).status().await {
-            Err(Error::NoQuorum { .. }) => {} // the refusal has not come yet
+            Err(Error::NoQuorum { .. }) => {} // the node has not refused the client yet
             other => break other.unwrap_err(),
         }
     };
     assert!(matches!(&error, Error::NotLetIn(why) if why.contains("named \"single\"")), "{error}");
     assert!(!error.maybe_applied() && !error.is_retryable());
-    // So is whoever waits less long for a right than the client does for an answer.
+    // The same error is returned if a lock request has a shorter time limit than the client.
     let error = client.lock("a").wait(Duration::from_millis(100)).await.map(drop).unwrap_err();
     assert!(matches!(&error, Error::NotLetIn(_)), "{error}");
+    node.shutdown(Duration::from_secs(20)).await;
+}
+
+/// Forwards the TCP connections and the datagrams that arrive at `outer` to a node at `inner`, as a router with NAT
+/// does. Answers to datagrams go to `peer`.
+async fn forward(outer: SocketAddr, inner: SocketAddr, peer: SocketAddr) {
+    let (streams, datagrams) = (TcpListener::bind(outer).await.unwrap(), UdpSocket::bind(outer).await.unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = streams.accept().await {
+            tokio::spawn(async move {
+                if let Ok(mut node) = TcpStream::connect(inner).await {
+                    let _ = tokio::io::copy_bidirectional(&mut stream, &mut node).await;
+                }
+            });
+        }
+    });
+    tokio::spawn(async move {
+        let mut buffer = [0; 2048];
+        loop {
+            // An error reports that an earlier datagram found no receiver.
+            if let Ok((length, from)) = datagrams.recv_from(&mut buffer).await {
+                let _ = datagrams.send_to(&buffer[..length], if from == inner { peer } else { inner }).await;
+            }
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_behind_another_address_is_reached_at_the_one_that_it_advertises() {
+    let free = crate::ports::free(3).unwrap();
+    let (inner, outer, other) = (free[0], free[1], free[2]);
+    forward(outer, inner, other).await;
+    // On many systems, the first address of this name is that of IPv6, where no node listens.
+    let join = [format!("localhost:{}", outer.port()), other.to_string()];
+    let hidden = single().listen(inner.to_string()).advertise(outer.to_string()).http("127.0.0.1:0");
+    let hidden = hidden.advertise_http("127.0.0.2:80").join(join.clone()).start().await.unwrap();
+    let open = single().listen(other.to_string()).join(join).start().await.unwrap();
+    hidden.ready().await;
+    open.ready().await;
+    assert_eq!(hidden.address(), outer);
+    let sees_it = || {
+        let members = open.members().snapshot();
+        members.into_iter().any(|member| {
+            let is_there = (member.link, member.presence) == (outer, Presence::Alive);
+            is_there && member.http.as_deref() == Some("127.0.0.2:80")
+        })
+    };
+    while !sees_it() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    open.shutdown(Duration::from_secs(20)).await;
+    hidden.shutdown(Duration::from_secs(20)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_on_ipv6_prints_its_address_in_brackets() {
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        return; // this machine has no IPv6
+    }
+    let node = single().listen("[::1]:0").http("[::1]:0").start().await.unwrap();
+    node.ready().await;
+    let http = node.members().snapshot()[0].http.clone().unwrap();
+    assert!(node.address().to_string().starts_with("[::1]:") && http.starts_with("[::1]:"), "{node:?}, {http}");
+    let client = Client::connect("single", [node.address().to_string()]).await.unwrap();
+    client.kv().put("greeting", "hello").await.unwrap();
     node.shutdown(Duration::from_secs(20)).await;
 }
 
@@ -205,7 +326,7 @@ async fn keys_are_there_after_a_restart() {
     let taken = builder().start().await.unwrap_err();
     assert_eq!(taken.diagnostic().code, Code::DataFolder, "{taken}");
     while !folder.path().join("cluster").exists() {
-        tokio::time::sleep(Duration::from_millis(5)).await; // the name is written beside everything else
+        tokio::time::sleep(Duration::from_millis(5)).await; // the name is written in the background
     }
     node.shutdown(Duration::from_secs(20)).await;
     let (code, why) = refused(Node::builder("other").data_dir(folder.path())).await;
@@ -237,6 +358,8 @@ async fn a_node_that_cannot_start_says_why() {
     assert_eq!(refused(single().listen("192.0.2.1:7400")).await.0, Code::Config);
     assert_eq!(refused(single().http("0.0.0.0:0")).await.0, Code::Config);
     assert_eq!(refused(single().listen("nonsense")).await.0, Code::Config);
+    let (code, why) = refused(single().http("127.0.0.1:0").require_token()).await;
+    assert!(code == Code::Config && why.contains("a node without a secret"), "{why}");
     assert_eq!(refused(Node::builder("").ephemeral()).await.0, Code::Config);
     let file = tempfile::NamedTempFile::new().unwrap();
     let (code, why) = refused(Node::builder("single").data_dir(file.path())).await;
@@ -246,7 +369,7 @@ async fn a_node_that_cannot_start_says_why() {
     let words = "the label `note` has 300 bytes; a label's name and its value may have 256 each";
     assert_eq!((code, why.as_str()), (Code::Config, words));
     let many = (0..65).fold(single(), |builder, number| builder.label(number.to_string(), "x"));
-    assert_eq!(refused(many).await, (Code::Config, "65 labels are more than the 64 allowed".to_owned()));
+    assert_eq!(refused(many).await, (Code::Config, "65 labels are more than the 63 allowed".to_owned()));
     let mut late = Profile::LAN;
     late.promise = late.heartbeat;
     let (code, why) = refused(single().profile(late)).await;

@@ -1,4 +1,4 @@
-//! How fast the consensus core is: steps per CPU-second of three cores that elect, replicate, commit and beat.
+//! Speed of the consensus core: steps per CPU-second of three cores that elect, replicate, commit and beat.
 //!
 //! `cargo run -p tenure-protocol --example core_speed`
 //!

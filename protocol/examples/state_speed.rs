@@ -1,4 +1,4 @@
-//! How long the state takes to apply a command: `cargo run -p tenure-protocol --example state_speed`.
+//! Time that the state needs to apply a command: `cargo run -p tenure-protocol --example state_speed`.
 //!
 //! Prints nanoseconds of CPU time for one command of each kind, applied one after the other to a state that grows by them,
 //! and ends by itself.
@@ -13,7 +13,7 @@ use protocol::state::{
 };
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
 
-/// How many commands of each kind are applied.
+/// The number of commands of each kind that are applied.
 const COUNT: u64 = 200_000;
 
 fn main() {

@@ -1,10 +1,10 @@
-//! What a node remembers over a restart, and the batches in which it is told to remember more.
+//! The data that a node keeps over a restart, and the batches that change it.
 //!
 //! # Invariants
 //!
-//! * One [`Persist`] becomes durable as a whole or not at all, and batches become durable in the order of their `seq`.
-//! * Nothing here is removed for a [`NodeId`] but a truncated suffix of the log (never a committed one) and a prefix that a
-//!   snapshot stands for.
+//! * One [`Persist`] becomes durable as a whole or not at all. Batches become durable in the order of their `seq`.
+//! * Log entries of a [`NodeId`] are removed in two cases only: an uncommitted suffix is truncated, or a snapshot
+//!   covers a prefix.
 //! * `hard_state` only grows in `(epoch, vote)`, also over restarts.
 
 use bytes::Bytes;
@@ -16,27 +16,27 @@ use crate::types::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nod
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
-    /// Where it stands and who wrote it.
+    /// The position of the entry, and the epoch of the leader that wrote it.
     pub id: LogId,
     /// Cluster time, stamped by the leader; never decreasing along the log.
     pub time: ClusterTime,
-    /// What it carries.
+    /// The content.
     pub payload: Payload,
 }
 
-/// What an entry carries.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Payload {
     /// The first entry of every epoch.
     Noop,
-    /// A configuration, in force from the moment it is appended.
+    /// A configuration. It is in force as soon as it is appended.
     Config(ConfState),
     /// Encoded commands of the state machine; opaque to `consensus`.
     Commands(Bytes),
 }
 
 impl Payload {
-    /// How many bytes of commands it carries.
+    /// Returns the size of the commands in bytes, or zero if there are none.
     #[must_use]
     pub fn command_bytes(&self) -> usize {
         match self {
@@ -46,132 +46,136 @@ impl Payload {
     }
 }
 
-/// Who votes and who listens. Every list is sorted and free of duplicates.
+/// A configuration of the log: its voters and learners. Every list is sorted and has no duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ConfState {
     /// The voters, or the incoming half of a joint configuration.
     pub voters: Vec<NodeId>,
     /// The outgoing half of a joint configuration; empty outside one.
     pub outgoing: Vec<NodeId>,
-    /// Those who hold the log without a vote.
+    /// The nodes that hold the log without a vote.
     pub learners: Vec<NodeId>,
     /// Outgoing voters that become learners when the joint configuration is left.
     pub learners_next: Vec<NodeId>,
 }
 
-/// What must be durable before a vote or an acknowledgement leaves.
+/// The epoch and vote of a node. They must be durable before a vote or an acknowledgement is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HardState {
-    /// The highest epoch heard of.
+    /// The highest epoch that the node has seen.
     pub epoch: Epoch,
-    /// Whom we voted for in it.
+    /// The node that received this node's vote in that epoch.
     pub vote: Option<NodeId>,
 }
 
-/// What a snapshot stands for: the state after `last`, and who voted there.
+/// The description of a snapshot: the last entry that it covers, and the configuration at that entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapMeta {
-    /// The last entry in it.
+    /// The last entry that the snapshot covers.
     pub last: LogId,
-    /// The cluster time of that entry: what follows is never earlier, also where the entry itself is not held any more.
+    /// The cluster time of that entry. Later entries never have an earlier time. This bound is needed when the entry
+    /// itself is no longer held.
     pub time: ClusterTime,
-    /// The configuration as of that entry (C1, S1).
+    /// The configuration at that entry (C1, S1).
     pub conf: ConfState,
 }
 
 impl SnapMeta {
-    /// Whether it stands for more than the snapshot held, if there is one.
+    /// Returns true if this snapshot covers more entries than `held`, or if there is no other.
     #[must_use]
     pub fn is_newer_than(&self, held: Option<&Self>) -> bool {
         held.is_none_or(|held| held.last.index < self.last.index)
     }
 }
 
-/// A snapshot as it is stored: the image of the state in chunks, as [`crate::image`] makes and reads them.
+/// A snapshot as it is stored: the image of the state in chunks. [`crate::image`] explains how they are used.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Snapshot {
-    /// What it stands for.
+    /// The description of the snapshot.
     pub meta: SnapMeta,
-    /// The image.
+    /// The chunks of the image.
     pub chunks: Vec<Bytes>,
 }
 
-/// A founder's bid: a higher one wins. Ordered by round, then node.
+/// The ballot of a node that wants to create the cluster. A higher ballot wins. Ballots are ordered by round, then by
+/// node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
-    /// Grows with every try.
+    /// The round. It grows with every attempt of the founder.
     pub round: u64,
-    /// Who bids.
+    /// The founder that uses this ballot.
     pub node: NodeId,
 }
 
-/// How a cluster begins: handed from founder to founder, accepted once by every initial voter.
+/// The initial state of a cluster. Every initial voter accepts it once. A founder that finds an accepted genesis passes
+/// on that one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Genesis {
     /// The new cluster's identity.
     pub cluster: ClusterId,
-    /// The ballot under which it is proposed.
+    /// The ballot under which the genesis is proposed.
     pub ballot: Ballot,
     /// All initial voters, sorted.
     pub voters: Vec<NodeId>,
-    /// How many voters the cluster wants to have.
+    /// The number of voters that the cluster should have.
     pub target: u8,
 }
 
 /// One batch of changes, durable as a whole or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Persist {
-    /// Grows by one with every batch; `Persisted { seq }` answers for it and for all before it.
+    /// The number of the batch. It grows by one with every batch. `Persisted { seq }` confirms this batch and all
+    /// earlier ones.
     pub seq: u64,
-    /// The founding promise: no genesis under a smaller ballot is accepted from here on.
+    /// The founding promise: from now on the node accepts no genesis with a smaller ballot.
     pub promised: Option<Ballot>,
-    /// The genesis accepted: sets the cluster identity, the configuration, `HardState { epoch: 1 }` and the log's base
-    /// `LogId { epoch: 1, index: 1 }`.
+    /// The accepted genesis. It sets the cluster identity, the configuration, `HardState { epoch: 1 }` and the log's
+    /// base `LogId { epoch: 1, index: 1 }`.
     pub genesis: Option<Genesis>,
     /// The new epoch and vote.
     pub hard_state: Option<HardState>,
-    /// Remove this entry and all that follow, before appending.
+    /// Removes this entry and all later ones, before `append`.
     pub truncate_from: Option<Index>,
-    /// Take the staged image as the snapshot, before appending, and forget what it stands for: if the log holds the entry
-    /// `last` of it, with that epoch, only the entries up to there, else the whole log (S3). `last` becomes the base.
+    /// Installs the staged image as the snapshot, before `append`. Removes the log entries up to `last`, if the log
+    /// holds the entry `last` with the same epoch, and otherwise the whole log. `last` becomes the base (S3).
     pub install: Option<Box<SnapMeta>>,
-    /// Forget the entries up to this one, which a stored snapshot stands for; it becomes the base.
+    /// Removes the entries up to this one, which becomes the base. A stored snapshot covers them.
     pub compact_to: Option<LogId>,
-    /// Add these at the end; their indexes follow one another and the log's last.
+    /// Entries to add at the end. Their indexes follow the last one of the log without a gap.
     pub append: Vec<Entry>,
-    /// An optimisation for the next start: this much is known to be committed. Losing it loses nothing.
+    /// An index that is known to be committed. It only makes the next start faster, so it may be lost.
     pub commit_hint: Option<Index>,
 }
 
-/// All that a node remembered, read once at its start.
+/// All durable data of a node, read once when it starts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Durable {
-    /// Who we are.
+    /// The identity of the node.
     pub node: NodeId,
-    /// This run; already durable when it is handed out.
+    /// The incarnation of this process. It is durable before it is used.
     pub incarnation: Incarnation,
     /// The founding promise.
     pub promised: Ballot,
-    /// The genesis accepted, if any.
+    /// The accepted genesis, if there is one.
     pub genesis: Option<Genesis>,
     /// Epoch and vote.
     pub hard_state: HardState,
     /// The newest snapshot. `base <= snapshot.last` (F16).
     pub snapshot: Option<Snapshot>,
-    /// The one before it, while it may still be read; a store may forget it.
+    /// The previous snapshot, while other nodes may still read it. A store may drop it.
     pub former: Option<Snapshot>,
     /// The entry before the first one held.
     pub base: LogId,
     /// The log after `base`.
     pub entries: Vec<Entry>,
-    /// Known to be committed when it was written; may be behind.
+    /// An index that was committed when it was written. More entries may be committed by now.
     pub commit_hint: Index,
-    /// The chunks of the image that is being received, and the snapshot that it will be; a store may forget it.
+    /// The chunks of an image that the node is receiving, and the last entry of that snapshot. A store may drop them.
     pub staged: Option<(LogId, Vec<Bytes>)>,
 }
 
 impl Durable {
-    /// A node that starts for the first time.
+    /// Returns the data of a node that starts for the first time.
     #[must_use]
     pub fn fresh(node: NodeId, incarnation: Incarnation) -> Self {
         Self {
@@ -189,11 +193,13 @@ impl Durable {
         }
     }
 
-    /// Applies one batch, as a store must. The in-memory store and the simulator's disk are this function.
+    /// Applies one batch. Every store must do exactly the same. The in-memory store and the simulated disk call this
+    /// function.
     ///
     /// # Panics
     ///
-    /// If the batch leaves a gap in the log or installs what is not staged: that is a bug of the caller.
+    /// Panics if the batch leaves a gap in the log or installs an image that is not staged. Both are bugs of the
+    /// caller.
     pub fn apply(&mut self, batch: &Persist) {
         if let Some(ballot) = batch.promised {
             self.promised = ballot;
@@ -232,11 +238,11 @@ impl Durable {
         }
     }
 
-    /// Does a piece of work on images at once, as a store does it bit by bit, and answers it.
+    /// Carries out one piece of work on images and returns the answer. A real store does the same in small steps.
     ///
     /// # Panics
     ///
-    /// If a chunk is to be staged behind one that is not there: that is a bug of the caller.
+    /// Panics if a chunk is staged without the one before it. That is a bug of the caller.
     pub fn perform(&mut self, work: Work) -> Option<Done> {
         match work {
             Work::Save { meta, state } => {
@@ -248,6 +254,7 @@ impl Durable {
                 self.forget(last);
                 None
             }
+            Work::Version(_) => None,
             Work::Read { to, last, place } => Some(Done::Read { to, last, place, found: self.chunk(last, place) }),
             Work::Stage { last, turn, place, chunk } => {
                 self.stage(last, place, chunk);
@@ -256,20 +263,20 @@ impl Durable {
         }
     }
 
-    /// Takes up a snapshot of our own; the one before it stays beside it.
+    /// Stores a snapshot that this node has made. The previous one is kept as `former`.
     pub fn keep(&mut self, meta: SnapMeta, chunks: impl FnOnce() -> Vec<Bytes>) {
-        // What was installed meanwhile is newer, and the log may begin after what this one stands for.
+        // A snapshot that was installed in the meantime is newer, and the log may begin after the end of this one.
         if meta.is_newer_than(self.snapshot.as_ref().map(|held| &held.meta)) {
             self.former = self.snapshot.replace(Snapshot { meta, chunks: chunks() });
         }
     }
 
-    /// Forgets the snapshot before ours, if it ends with this entry.
+    /// Drops the previous snapshot, if `last` is its last entry.
     pub fn forget(&mut self, last: LogId) {
         self.former.take_if(|former| former.meta.last == last);
     }
 
-    /// One chunk of our snapshot or the one before it, and how many there are.
+    /// Returns the number of chunks and one chunk, from the current or the previous snapshot.
     #[must_use]
     pub fn chunk(&self, last: LogId, place: u32) -> Option<(u32, Bytes)> {
         let held = self.snapshot.iter().chain(&self.former).find(|held| held.meta.last == last)?;
@@ -277,11 +284,11 @@ impl Durable {
         held.chunks.get(place as usize).map(|chunk| (count, chunk.clone()))
     }
 
-    /// Stages a chunk of an image that is being received.
+    /// Stages a chunk of an image that the node is receiving.
     ///
     /// # Panics
     ///
-    /// If it is to be staged behind one that is not there: that is a bug of the caller.
+    /// Panics if the chunk before it is not staged. That is a bug of the caller.
     pub fn stage(&mut self, last: LogId, place: u32, chunk: Bytes) {
         if place == 0 {
             self.staged = Some((last, Vec::new()));
@@ -292,18 +299,18 @@ impl Durable {
         chunks.push(chunk);
     }
 
-    /// The last entry's place, or the base's.
+    /// Returns the index of the last entry, or of the base if the log is empty.
     #[must_use]
     pub fn last_index(&self) -> Index {
         self.entries.last().map_or(self.base.index, |entry| entry.id.index)
     }
 
-    /// The cluster we are in.
+    /// Returns the cluster of this node, or [`ClusterId::NONE`].
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.genesis.as_ref().map_or(ClusterId::NONE, |genesis| genesis.cluster)
     }
 }
 
-/// The place that the genesis takes in the log of every initial voter.
+/// The position of the genesis in the log of every initial voter.
 pub const GENESIS: LogId = LogId { epoch: Epoch(1), index: Index(1) };

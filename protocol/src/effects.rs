@@ -1,12 +1,13 @@
-//! What follows from a step, in the order in which a shell carries it out: persist, send, hand on, publish.
+//! The effects of a step, in the order in which the caller carries them out: persist, send, pass on to other state
+//! machines, publish.
 //!
-//! Every machine has one shape, `step(now, input, &mut effects)` and `next_deadline()`, and all of them write into this
-//! one buffer, which the caller owns and empties.
+//! Every state machine has the same shape, `step(now, input, &mut effects)` and `next_deadline()`. All of them write
+//! into this one buffer, which the caller owns and empties.
 //!
 //! # Invariants
 //!
-//! * A message whose `after` names a batch leaves only when that batch is durable.
-//! * Messages to one node keep their order, and so do inputs to one machine.
+//! * A message whose `after` names a batch is sent only when that batch is durable.
+//! * Messages to one node keep their order, and so do inputs to one state machine.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,33 +16,34 @@ use crate::message::Body;
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::{client, image, master, replica, worker};
 
-/// The buffer that a step fills and a shell empties.
+/// The buffer that a step fills and the caller empties.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Effects {
-    /// 1. Make these durable, in this order.
+    /// 1. Batches to make durable, in this order.
     pub persist: Vec<Persist>,
-    /// Then, in this order and in the order of the store: work on images of the state.
+    /// Work on snapshot images. The store does it in this order, after the batches that it was given before.
     pub images: Vec<image::Work>,
-    /// 2. Send these, each when its `after` is durable.
+    /// 2. Messages to send, each when its `after` is durable.
     pub send: Vec<Outgoing>,
-    /// 3. Hand these to other machines of the same node. Each is an actor of its own, so the hop takes time.
+    /// 3. Inputs for other state machines of the same node. Each of them is an actor of its own, so they arrive with a
+    ///    delay.
     pub local: Vec<Local>,
-    /// 4. Tell the application.
+    /// 4. Events for the application.
     pub publish: Vec<Event>,
 }
 
 /// A message to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Outgoing {
-    /// The receiver; may be this node itself, then it takes the same way without a link.
+    /// The receiver. If it is this node itself, the message is delivered in the same way, but without a link.
     pub to: NodeId,
-    /// What to say.
+    /// The message.
     pub body: Body,
-    /// The batch that must be durable before it leaves.
+    /// The number of the batch that must be durable before the message is sent.
     pub after: Option<u64>,
 }
 
-/// An input to one machine of this node.
+/// An input for one state machine of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Local {
     /// To consensus and state.
@@ -54,111 +56,113 @@ pub enum Local {
     Client(client::Input),
 }
 
-/// What the application or the operator may see.
+/// An event for the application or the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
     /// The role of this node changed.
     Role {
         /// The new role.
         role: Role,
-        /// In this epoch.
+        /// The epoch in which it has this role.
         epoch: Epoch,
-        /// Who leads, as far as we know.
+        /// The leader, if this node knows it.
         leader: Option<NodeId>,
     },
-    /// This node is in a cluster from here on, and that is durable: links and gossip may say so.
+    /// This node belongs to a cluster, and that is durable. From now on, links and gossip may name the cluster.
     Founded(crate::durable::Genesis),
-    /// What this node is to the log has changed: who dials whom follows from it.
+    /// The node has become a voter or a learner, or has stopped being one. This decides which nodes it connects to.
     Part(Part),
-    /// An operator removed this node from the cluster: it is to end, in its own time.
+    /// An operator removed this node from the cluster. The node should shut down when it is ready.
     Removed,
-    /// The authority that may be shown to the application; `None` takes it back.
+    /// The mastership that the application may see. `None` ends it.
     Authority(Option<Authority>),
-    /// Run this attempt.
+    /// Start this task attempt.
     Start(worker::Run),
-    /// Stop this attempt: its right ends.
+    /// Stop this task attempt, because its right ends.
     Abort {
-        /// Which one.
+        /// The attempt.
         attempt: Attempt,
-        /// The grant that ends.
+        /// The fence of the grant that ends.
         fence: Fence,
-        /// Why.
+        /// The reason.
         why: worker::AbortCause,
     },
-    /// The worker was told to drain and holds nothing any more.
+    /// The worker was told to drain, and it holds no attempts any more.
     Drained,
-    /// A call of the local client is answered.
+    /// A call of the local client has its result.
     Completed {
-        /// The number under which it was made.
+        /// The number of the call.
         call: u64,
         /// Its result.
         result: Result<crate::state::Answer, client::CallError>,
     },
-    /// A session of the application lives at least until then by this node's clock; it is renewed without being asked.
+    /// A session of the application is valid at least until this time. The client renews it automatically.
     Kept {
         /// The session.
         session: SessionId,
-        /// Its end, if it is not renewed.
+        /// The end of the session by this node's clock, unless it is renewed.
         until: Nanos,
     },
-    /// A session of the application is over for it. Nothing more follows about it.
+    /// A session of the application has ended. No more events follow about it.
     Ended {
         /// The session.
         session: SessionId,
-        /// Why.
+        /// The reason.
         why: client::Loss,
     },
-    /// Something worth one line in the log, in words.
+    /// A line for the log.
     Note(String),
-    /// This node must stop: its promise to remember is broken.
+    /// This node must stop. The text gives the reason, for example a failed store.
     Fatal(String),
+    /// The invariant monitor of this node has seen a broken promise.
+    Violation(Box<replica::Violation>),
 }
 
-/// What a node is in the eyes of consensus.
+/// The role of a node in consensus.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
     /// Follows a leader or waits for one.
     #[default]
     Follower,
-    /// Asks whether an election would succeed.
+    /// Asks the voters if it would win an election (pre-vote).
     PreCandidate,
-    /// Asks for votes.
+    /// Asks for votes in a new epoch.
     Candidate,
-    /// Won its epoch.
+    /// Was elected in its epoch.
     Leader,
-    /// Storage failed, or the log was given up: neither votes nor acknowledges again.
+    /// A fatal error occurred, for example a failed store. The node neither votes nor acknowledges entries any more.
     Halted,
 }
 
-/// What a node is to the log.
+/// The part that a node has in the replicated log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Part {
-    /// It holds none: a plain member, worker and client.
+    /// Holds no log. The node is only a worker and a client.
     #[default]
     Outside,
-    /// It holds the log without a vote.
+    /// Holds the log, but does not vote.
     Learner,
-    /// It holds the log and votes.
+    /// Holds the log and votes.
     Voter,
 }
 
-/// Mastership as the application may see it.
+/// The mastership of this node, as shown to the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Authority {
-    /// The epoch, which is also the fence of mastership among epochs.
+    /// The epoch. It also serves as the fencing token of the mastership, because every later master has a greater one.
     pub epoch: Epoch,
-    /// The end of the lease by this node's clock: nobody else acts as master before it.
+    /// The end of the lease by this node's clock. No other node acts as master before it.
     pub until: Nanos,
 }
 
 impl Effects {
-    /// An empty buffer.
+    /// Creates an empty buffer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sends `body` without waiting for the disk.
+    /// Adds a message that need not wait for the disk.
     pub fn send(&mut self, to: NodeId, body: impl Into<Body>) {
         self.send.push(Outgoing { to, body: body.into(), after: None });
     }
@@ -168,7 +172,7 @@ impl Effects {
         self.publish.push(Event::Note(line.into()));
     }
 
-    /// Says whether nothing is to be done.
+    /// Returns true if there is nothing to carry out.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.persist.is_empty()

@@ -1,11 +1,11 @@
-//! Holds back what must not be seen before it is durable.
+//! Holds back messages until the data that they depend on is durable.
 //!
 //! # Invariants
 //!
-//! * A message whose `after` names a batch passes only when [`Gate::open`] was told of that batch or a later one.
-//! * Messages that are held pass in the order in which they came.
-//! * However often a leader sends again what a disk that hangs does not take, what is held does not grow: an acknowledgement
-//!   takes the place of one that says no more and waits for the same batch.
+//! * A message whose `after` names a batch passes only when [`Gate::open`] was called for that batch or a later one.
+//! * Held messages leave in the order in which they came.
+//! * Held acknowledgements do not accumulate when the disk hangs and a leader sends the same entries again and again. A
+//!   new acknowledgement replaces an earlier one that waits for the same batch, if it covers at least as much.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::effects::Outgoing;
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
 
-/// Between a replica and the links: in the actors and in the simulator alike.
+/// Outgoing messages that wait for the disk. The actors and the simulator put a gate between a replica and its links.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Gate {
     durable: u64,
@@ -22,7 +22,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Passes `outgoing` on if it may leave now, and keeps it otherwise.
+    /// Returns `outgoing` if it may be sent now. Otherwise keeps it.
     pub fn pass(&mut self, outgoing: Outgoing) -> Option<Outgoing> {
         if outgoing.after.is_none_or(|seq| seq <= self.durable) || is_on(Bug::GateStandsOpen) {
             return Some(outgoing);
@@ -32,7 +32,7 @@ impl Gate {
         None
     }
 
-    /// All batches up to `seq` are durable: hands out what waited for them.
+    /// Notes that all batches up to `seq` are durable, and returns the messages that waited for them.
     pub fn open(&mut self, seq: u64) -> Vec<Outgoing> {
         self.durable = self.durable.max(seq);
         let may_leave = |outgoing: &Outgoing| outgoing.after.is_none_or(|after| after <= self.durable);
@@ -42,7 +42,8 @@ impl Gate {
     }
 }
 
-/// Whether a later acknowledgement, which leaves at the same moment, says all that an earlier one does.
+/// Returns true if the acknowledgement `later` makes `earlier` superfluous. Both wait for the same batch, so they would
+/// leave at the same moment.
 fn is_said_by(earlier: &Outgoing, later: &Outgoing) -> bool {
     let (Body::Consensus(Message::AppendReply(old)), Body::Consensus(Message::AppendReply(new))) =
         (&earlier.body, &later.body)
@@ -51,7 +52,7 @@ fn is_said_by(earlier: &Outgoing, later: &Outgoing) -> bool {
     };
     let says_no_less = match (old.verdict, new.verdict) {
         (Verdict::Matched(old), Verdict::Matched(new)) => old <= new,
-        // Where to try is asked anew with every probe.
+        // The leader gets a new hint with the answer to every probe.
         (Verdict::Rejected { .. }, _) => true,
         (Verdict::Matched(_), Verdict::Rejected { .. }) => false,
     };

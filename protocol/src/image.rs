@@ -1,14 +1,17 @@
-//! Images of the state: what a snapshot is made of, and how it travels.
+//! Images of the replicated state: the content of snapshots, and its transfer between nodes.
 //!
-//! An image is the state after one entry, cut into chunks. A store writes its own chunk by chunk between its commits, keeps
-//! it beside the log, and reads single chunks for whoever asks, also of the snapshot before while somebody fetches that. A follower that needs one asks for the next chunk when the
-//! one before is staged, so that at most [`WANTED_MAX`] are under way, a broken link loses nothing but those, and the
-//! sender keeps no account of it.
+//! An image is the state after one log entry, cut into chunks. The store writes the node's own image chunk by chunk
+//! between its commits, and keeps it beside the log. It reads single chunks for the nodes that ask for them. It also
+//! keeps the previous snapshot while another node fetches that one.
+//!
+//! A follower that needs an image asks for the next chunk when an earlier one is staged. At most [`WANTED_MAX`] chunks
+//! are requested at a time. A broken link loses only these, and the sender need not keep any state about the transfer.
 //!
 //! # Invariants
 //!
-//! * Equal states have equal images, chunk by chunk. Chunks of two nodes are mixed never: a transfer names its source (F23).
-//! * A staged image counts for nothing until a batch installs it (`Persist::install`); a store may forget it at a restart.
+//! * Equal states have equal images, chunk by chunk. Chunks of two nodes are never mixed: a transfer names its source
+//!   (F23).
+//! * A staged image has no effect until a batch installs it (`Persist::install`). A store may drop it at a restart.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,106 +19,115 @@ use serde::{Deserialize, Serialize};
 use crate::durable::SnapMeta;
 use crate::state::State;
 use crate::types::{LogId, NodeId};
+use crate::version::Version;
 
-/// What a store is asked to do with images, in the order of its batches.
+/// A request to the store about images. The store handles these requests in order with its batches.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Work {
-    /// Write the image of this state as our snapshot, in chunks between commits, so that no batch waits for more than
-    /// one of them. It takes the place of the earlier snapshot when it is complete and durable, and is answered then. The
-    /// earlier one can still be read until it is forgotten or another one takes the place of this one.
+    /// Write the image of this state as the node's own snapshot. The store writes the chunks between commits, so that
+    /// no batch waits for more than one chunk. The new snapshot replaces the earlier one when it is complete and
+    /// durable, and the store answers then. The earlier one can still be read until it is dropped or the next snapshot
+    /// is complete.
     Save {
-        /// What it stands for.
+        /// The description of the snapshot.
         meta: SnapMeta,
-        /// The state, frozen: a copy that shares what did not change since.
+        /// A frozen copy of the state. It shares all unchanged parts with the live state.
         state: Box<State>,
     },
-    /// Forget the snapshot before ours: nobody reads it any more. This has no answer.
+    /// Drop the previous snapshot, because no node reads it any more. This request has no answer.
     Forget {
-        /// The last entry of it. If it is another one, or is gone, there is nothing to do.
+        /// The last entry of that snapshot. If the store does not hold it, there is nothing to do.
         last: LogId,
     },
-    /// Read one chunk of our snapshot, or of the one before it.
+    /// Note the version of the cluster beside the data, so that a build that does not speak it refuses the data. This
+    /// request has no answer.
+    Version(Version),
+    /// Read one chunk of the current or the previous snapshot.
     Read {
-        /// Who asked for it; comes back.
+        /// The node that asked for the chunk. It is repeated in the answer.
         to: NodeId,
-        /// The last entry of the snapshot that is meant.
+        /// The last entry of the snapshot.
         last: LogId,
-        /// Which chunk, counted from zero.
+        /// The number of the chunk, counted from zero.
         place: u32,
     },
-    /// Keep one chunk of an image that is being received. Place zero forgets what was staged before.
+    /// Store one chunk of an image that the node is receiving. Chunk zero drops everything that was staged before.
     Stage {
-        /// The last entry of the snapshot that it belongs to.
+        /// The last entry of the snapshot that the chunk belongs to.
         last: LogId,
-        /// Which fetch of this image or of another it belongs to; comes back.
+        /// The number of the transfer that the chunk belongs to. It is repeated in the answer.
         turn: u64,
-        /// Which chunk, counted from zero, without gaps.
+        /// The number of the chunk, counted from zero and without gaps.
         place: u32,
         /// The chunk.
         chunk: Bytes,
     },
 }
 
-/// The answer of a store to a piece of [`Work`]. A failure is that of the whole store and is told as such.
+/// The answer of the store to a piece of [`Work`]. There is no variant for errors: any failure is reported as a failure
+/// of the whole store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Done {
-    /// Our snapshot is durable.
+    /// The node's own snapshot is durable.
     Saved {
-        /// The last entry in it.
+        /// The last entry that the snapshot covers.
         last: LogId,
     },
     /// A chunk was read.
     Read {
-        /// Who asked for it.
+        /// The node that asked for the chunk.
         to: NodeId,
-        /// The last entry of the snapshot that was meant.
+        /// The last entry of the snapshot.
         last: LogId,
-        /// Which chunk.
+        /// The number of the chunk.
         place: u32,
-        /// How many there are, and the chunk; `None` if that snapshot is gone, or has no such chunk.
+        /// The number of chunks in the snapshot, and this chunk. `None` if the store has no such snapshot or chunk.
         found: Option<(u32, Bytes)>,
     },
-    /// A chunk is staged (not necessarily durable before the batch that installs it).
+    /// A chunk is staged. It need not be durable before the batch that installs the image.
     Staged {
-        /// Which fetch it belongs to.
+        /// The number of the transfer.
         turn: u64,
-        /// Which chunk.
+        /// The number of the chunk.
         place: u32,
     },
 }
 
-/// What two replicas say to each other about an image.
+/// A message between two replicas about an image.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// "Send me this chunk of your snapshot." Lost: asked again. Repeated: sent again.
+    /// Asks for a chunk of the receiver's snapshot. If lost, the sender asks again. If repeated, the chunk is sent
+    /// again.
     Want {
         /// The last entry of the snapshot.
         last: LogId,
-        /// Which chunk, counted from zero.
+        /// The number of the chunk, counted from zero.
         place: u32,
     },
-    /// One chunk. Lost: asked for again. Repeated: ignored.
+    /// One chunk. If lost, the receiver asks for it again. If repeated, it is ignored.
     Chunk {
         /// The last entry of the snapshot.
         last: LogId,
-        /// Which chunk.
+        /// The number of the chunk.
         place: u32,
-        /// How many there are.
+        /// The number of chunks in the snapshot.
         count: u32,
         /// The CRC-32C of `chunk`.
         crc: u32,
         /// The chunk.
         chunk: Bytes,
     },
-    /// "That snapshot is gone": take a newer one. Lost: asked again.
+    /// Reports that the sender no longer has that snapshot, so the receiver should fetch a newer one. If lost, the
+    /// receiver asks again.
     Gone {
         /// The last entry of the snapshot that was asked for.
         last: LogId,
     },
 }
 
-/// How many chunks one receiver has asked for at a time: 512 KiB, the bulk window of a link.
+/// The number of chunks that one receiver requests at a time. Together they have 512 KiB, the size of the bulk window
+/// of a link.
 pub const WANTED_MAX: u32 = 2;
-/// How many bytes one chunk holds at most; a single record that is larger stands alone. With what a store and a link put
-/// around it, it fits into a page and half a window of 256 KiB.
+/// The largest size of a chunk, in bytes. A single record that is larger gets a chunk of its own. With the headers that
+/// the store and the link add, a chunk fits into 256 KiB: one page of the store, and half a bulk window.
 pub const CHUNK_BYTES: usize = 252 * 1024;

@@ -1,25 +1,32 @@
-//! What must happen: the pure state machines of Tenure.
+//! The state machines of the Tenure protocol, without any I/O.
 //!
-//! Nothing here knows a clock, a socket, a file or a thread. A machine is told what happened and what time it is, and answers
-//! with what must follow; `actors` makes it happen and the simulator makes it happen in a world of its own.
+//! No code in this crate reads a clock or uses a socket, a file or a thread. The caller passes the current time and an
+//! input to a state machine. The state machine answers with effects, for example data to store and messages to send.
+//! The crate `actors` carries out these effects in a real node, and the simulator does it in a simulated cluster.
 
+pub mod access;
 pub mod client;
 pub mod consensus;
 pub mod durable;
 pub mod effects;
+pub mod events;
+#[doc(hidden)]
+pub mod forms;
 pub mod founding;
 pub mod gate;
-pub mod history;
 pub mod image;
+pub mod linearizability;
 pub mod master;
 pub mod message;
 #[doc(hidden)]
 pub mod mutants;
+pub mod permission;
 pub mod profile;
 pub mod replica;
 pub mod route;
 pub mod state;
 pub mod types;
+pub mod version;
 pub mod wire;
 pub mod worker;
 

@@ -1,52 +1,57 @@
-//! Everything that one node says to another.
+//! The messages between nodes.
 //!
-//! Messages are one-way; any may be lost, repeated or overtaken, and every machine copes. `docs/protocol.md` has the table
-//! of them all: from, to, purpose, if lost, if repeated.
+//! Messages are one-way. Every state machine tolerates that a message is lost, repeated or overtaken by another one.
+//! `docs/protocol.md` has a table of all messages, with their purpose and the effect of a loss or a repetition.
+//!
+//! The nodes of a cluster may run different builds, and the encoding has no field names. So a released message never
+//! changes its form. A new form is used only when the cluster has reached its version ([`crate::version`]).
+//! `CONTRIBUTING.md` lists the steps.
 //!
 //! # Invariants
 //!
-//! * Variants are appended, never changed: an older node must be able to say that it does not know one.
-//! * A message of a master carries its epoch; a worker that has seen a higher one refuses it.
+//! * Variants are only appended, so that an older node recognises that it does not know a message.
+//! * A message of a master carries its epoch. A worker refuses it if it has seen a higher epoch.
 
 use serde::{Deserialize, Serialize};
 
 use crate::durable::Payload;
-use crate::state::Command;
+use crate::state::{Answer, Command};
 use crate::{client, consensus, founding, image, master, wire, worker};
 
-/// The body of an envelope, by the machine that receives it.
+/// The content of a message. Each variant belongs to the state machine that receives it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body {
     /// Replica to replica: elections and replication.
     Consensus(consensus::Message),
-    /// Replica to replica: how a cluster begins.
+    /// Replica to replica: the creation of a cluster.
     Founding(founding::Message),
     /// Master to worker.
     ToWorker(master::ToWorker),
     /// Worker to master.
     ToMaster(worker::ToMaster),
-    /// Client to a node, or node to the leader on a client's behalf.
+    /// From a client to a node, or from a node to the leader on behalf of a client.
     Request(client::Request),
-    /// Back to the client, or to the node that asked on its behalf.
+    /// The answer to a request. It goes to the client, or to the node that forwarded the request.
     Response(client::Response),
-    /// Replica to replica: the image of a snapshot, chunk by chunk.
+    /// Replica to replica: chunks of a snapshot.
     Image(image::Message),
 }
 
-/// Which of a link's three windows a message travels in.
+/// The priority class of a message. Each link has one flow-control window per class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Class {
-    /// Votes, heartbeats, acknowledgements, and what keeps the sessions of nodes alive: small, useless when late, and
-    /// said again if lost. 64 messages and 64 KiB in flight; when full, the message is dropped.
+    /// Votes, heartbeats, acknowledgements and session renewals of nodes. They are small, useless when late, and sent
+    /// again if lost. At most 64 messages and 64 KiB are in flight. If the window is full, the message is dropped.
     Control,
-    /// Requests, answers, dispatches, entries. 448 KiB in flight; when full, the link is busy.
+    /// Requests, answers, task dispatches and log entries. At most 448 KiB are in flight. If the window is full, the
+    /// link is busy.
     Data,
-    /// Snapshots and other large things. 512 KiB in flight; when full, the link is busy.
+    /// Chunks of snapshots and backups. At most 512 KiB are in flight. If the window is full, the link is busy.
     Bulk,
 }
 
 impl Body {
-    /// The class in which this message travels.
+    /// Returns the priority class of this message.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
@@ -56,15 +61,16 @@ impl Body {
             Self::Founding(_) => Class::Control,
             Self::Image(image::Message::Chunk { .. }) => Class::Bulk,
             Self::Image(_) => Class::Control,
+            Self::Response(client::Response { result: Ok(Answer::FrozenChunk(_)), .. }) => Class::Bulk,
             _ => Class::Data,
         }
     }
 }
 
-/// A renewal of a worker that holds no more than this is small.
+/// The largest number of attempts in a worker's renewal that still travels in the control class.
 const HELD_MAX: usize = 64;
 
-/// Whether these are entries for which nobody waits: few renewals of sessions and nothing else.
+/// Returns true if an append carries nothing but a few session renewals, so that no client waits for it.
 fn is_upkeep(message: &consensus::Message) -> bool {
     let is_renewal = |payload: &Payload| match payload {
         Payload::Commands(bytes) => wire::decode::<Vec<Command>>(bytes, UPKEEP_BYTES_MAX)
@@ -77,7 +83,8 @@ fn is_upkeep(message: &consensus::Message) -> bool {
     }
 }
 
-/// The longest entry that is looked into: renewals of a dozen sessions. Longer ones cost nothing to tell.
+/// The longest entry that [`is_upkeep`] decodes, in bytes: the renewals of a dozen sessions. Longer entries are not
+/// decoded at all.
 const UPKEEP_BYTES_MAX: usize = 128;
 
 impl From<consensus::Message> for Body {
@@ -146,7 +153,7 @@ mod tests {
         assert_eq!(Body::ToMaster(renew).class(), Class::Control);
     }
 
-    /// The class in which these entries travel.
+    /// Returns the priority class of an append with these entries.
     fn append(entries: Vec<Vec<Command>>) -> Class {
         let entry = |(index, commands): (u64, Vec<Command>)| Entry {
             id: LogId { epoch: Epoch(1), index: Index(index) },

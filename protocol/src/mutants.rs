@@ -1,174 +1,203 @@
-//! Ways to break the machines around the core on purpose, to see that the simulator finds them.
+//! Deliberate bugs in the state machines. Tests switch them on to prove that the simulator finds them.
 //!
-//! The core has its own (`consensus::Bug`). These are switched on for a thread and not for a machine, because the state that a
-//! checker keeps must be broken like those that it checks: a bug that all replicas share is found by what it leads to.
+//! The list here is for the machines around the consensus core. The core and the journal have lists of their own.
+//!
+//! A bug is switched on for a thread and not for one state machine. Checkers keep a replicated state of their own, and it
+//! must have the same bug as the replicas. A bug that all replicas share is then found by its consequences.
 //!
 //! # Invariants
 //!
-//! * Without the cargo feature `mutants` nothing of this is compiled but a constant `false`.
+//! * Without the cargo feature `mutants`, `is_on` always returns `false`, so the bugs cannot be switched on.
 
-/// One deliberate bug.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Bug {
-    /// A request that comes twice is executed twice (1.8).
+/// Defines a list of deliberate bugs, and the functions that switch one of them on for a thread. They can be switched on
+/// only in builds with the given configuration.
+#[macro_export]
+#[doc(hidden)]
+macro_rules! deliberate_bugs {
+    (if $config:meta; $($(#[$effect:meta])* $bug:ident,)+) => {
+        /// One deliberate bug.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Bug {
+            $($(#[$effect])* $bug,)+
+        }
+
+        #[cfg($config)]
+        impl Bug {
+            /// All bugs of this list.
+            pub const ALL: &'static [Self] = &[$(Self::$bug),+];
+        }
+
+        #[cfg($config)]
+        thread_local! {
+            static BUG: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+        }
+
+        /// Switches a bug on for everything that this thread does from now on, or switches it off.
+        #[cfg($config)]
+        pub fn set(bug: Option<Bug>) {
+            BUG.set(bug);
+        }
+
+        /// Returns true if this bug is switched on for this thread.
+        #[cfg($config)]
+        #[must_use]
+        pub fn is_on(bug: Bug) -> bool {
+            BUG.get() == Some(bug)
+        }
+
+        /// Returns false: this build has no deliberate bugs.
+        #[cfg(not($config))]
+        #[inline(always)]
+        #[must_use]
+        pub const fn is_on(_: Bug) -> bool {
+            false
+        }
+    };
+}
+
+deliberate_bugs! {
+    if feature = "mutants";
+
+    /// Executes a repeated client request again instead of returning the stored reply.
     SkipsDedupe,
-    /// Evidence of death takes back what may run only once (F8).
+    /// Takes back at-most-once tasks on mere evidence of their worker's death, so that they may run twice (F8).
     EvidenceMovesAll,
-    /// A result is judged by its task alone, not by its fence (F13).
+    /// Accepts a task result without comparing its fence with the current grant (F13).
     JudgesWithoutFence,
-    /// A grant does not ask whether the task waits for it (F7).
+    /// Grants a task that is not waiting for a worker (F7).
     AssignsBlindly,
-    /// Messages leave before what they promise is durable (1.2).
+    /// Sends messages before the data that they depend on is durable.
     GateStandsOpen,
-    /// A refusal of one try is taken for an answer to all (D9).
+    /// Takes the refusal of one try of a call for the answer to all its tries (D9).
     RefusalSpeaksForAll,
-    /// A worker does not look at its own clock (D5).
+    /// Lets a worker continue when its session has ended by its own clock (D5).
     OutlivesItsSession,
-    /// A worker starts again what it has finished (F8).
+    /// Lets a worker start an attempt that it has started before (F8).
     StartsTwice,
-    /// A session ends before its time in the log (F10).
+    /// Ends sessions too early in the replicated state (F10).
     ExpiresEarly,
-    /// A leader answers reads from what it has, without asking whether it still leads (L5).
+    /// Lets a leader answer reads without a check that it still leads (L5).
     ReadsBlindly,
-    /// What was proposed and not seen applied is said to be certainly not done (F30).
+    /// Reports proposals with an unknown outcome as certainly not done (F30).
     UnknownIsNo,
-    /// A write is answered when it has its place, not when that is committed (I7).
+    /// Answers a write when it is in the log, before it is committed (I7).
     AnswersEarly,
-    /// Attempts that their worker does not hold are not taken back (F11).
+    /// Leaves attempts granted that their worker does not hold (F11).
     NeverReconciles,
-    /// A new run of a node keeps the session of the old one (F12).
+    /// Lets a new incarnation of a node keep the session of the old one (F12).
     RunsShareSessions,
-    /// The answers that clients may ask for again are not in an image (S1).
+    /// Leaves the stored replies to client requests out of a snapshot image (S1).
     ForgetsReplies,
-    /// Evidence of death ends sessions that asked for proof (F12).
+    /// Ends all client sessions on evidence of death, also those that require proof (F12).
     EndsOnSuspicion,
-    /// A session's end for its application is counted from the answer to a renewal, not from its question (F10).
+    /// Counts the lifetime of a session from the answer to a renewal instead of its request (F10).
     CountsFromAnswer,
-    /// A session is not over for its application before the cluster says so (F10).
+    /// Lets an application use its session until the cluster says that it has ended (F10).
     WaitsToBeTold,
-    /// Work under a right goes on until somebody says that it is over; the clock is not asked, also not after a pause.
+    /// Lets work under a right continue when the right has ended by the clock, for example after a pause.
     WorksUntilTold,
-    /// Work under a right ends its margin after that, not before it.
+    /// Ends work one safety margin after the end of its right, instead of one margin before it.
     MarginBehindTheEnd,
-    /// Work under a right goes on as long as the session lives, whatever the cluster says of the claim.
+    /// Lets work continue while the session is valid, although the cluster has ended its claim.
     HeedsSessionsOnly,
-    /// A write at a revision is done at a later one too: an update is lost (F5).
+    /// Accepts a conditional write if the key has a later revision than expected, so that an update is lost (F5).
     ComparesLoosely,
-    /// A transaction reads what was there before its own writes.
+    /// Lets a transaction read the keys as they were before its own writes.
     TransactionReadsOld,
-    /// A session's end leaves one of its keys (I6).
+    /// Leaves one ephemeral key when its session ends (I6).
     EphemeralOutlivesSession,
-    /// A watch is told the first change of a revision and takes it for all.
+    /// Reports only the first key change of a transaction to watches.
     WatchSkipsATransactionHalf,
-    /// A replica that took its state from a snapshot claims to know what happened before.
+    /// Lets a waiting watch skip changes of the entry that ends its wait, if the entry has several.
+    WatchSkipsHalfAnEntry,
+    /// Lets a replica with an installed snapshot claim that it knows all earlier changes.
     HistoryHasAHole,
-    /// A grant of a right has the fence of the one before it (F5).
+    /// Gives two grants of a right the same fence (F5).
     FencesRepeat,
-    /// Whoever came last is granted a right first.
+    /// Grants a right to the last claim in line instead of the first.
     BargesQueue,
-    /// A reader is granted a lock that a writer holds.
+    /// Grants a shared lock while a writer holds it.
     ReadsBesideWriter,
-    /// A session ends and what it claims stays.
+    /// Leaves the claims of a session when the session ends.
     ClaimsOutliveSessions,
-    /// A once is settled by somebody who does not hold it.
+    /// Lets a client settle a once that it does not hold.
     SettlesWithoutRight,
-    /// The effects of an attempt that was replaced are done, though its result is refused.
+    /// Applies the effects of a replaced attempt, although its result is refused.
     EffectsOfTheFenced,
-    /// A claim is released for whoever knows its name.
+    /// Lets a session release the claim of another session.
     ReleasesForAnybody,
-    /// A transaction under a right asks whether anybody holds that (F5).
+    /// Accepts a transaction under a right whenever the right is in use, with any fence (F5).
     HeldByAnybody,
-    /// A goodbye does not name what was begun (F8).
+    /// Lets a worker leave without naming the attempts that it has started (F8).
     GoodbyeNamesNothing,
-    /// A goodbye is taken for the end of what never began, too (F8).
+    /// Treats all attempts of a leaving worker as started, also those that never began (F8).
     GoodbyeLosesAll,
-    /// A founder is content with the promises of a majority (F1).
+    /// Lets a founder create the cluster with the promises of a majority instead of all (F1).
     FoundsOnMajority,
-    /// A genesis is accepted whatever was promised since (F1).
+    /// Accepts a genesis below a ballot that the node has promised (F1).
     AcceptsBelowPromise,
-    /// A founder founds although somebody has accepted a genesis already (F1).
+    /// Lets a founder create a new genesis although another node has accepted one (F1).
     FoundsBesideMember,
-    /// A founder accepts its own genesis before anybody else has (F1).
+    /// Lets a founder accept its own genesis before any other node has (F1).
     AcceptsAlone,
-    /// A founder whose genesis is refused for a higher ballot does not bid again (F1).
+    /// Lets a founder give up when its genesis is refused for a higher ballot, instead of bidding again (F1).
     StaysOutbid,
-}
-
-impl Bug {
-    /// All of them.
-    pub const ALL: [Self; 41] = [
-        Self::SkipsDedupe,
-        Self::EvidenceMovesAll,
-        Self::JudgesWithoutFence,
-        Self::AssignsBlindly,
-        Self::GateStandsOpen,
-        Self::RefusalSpeaksForAll,
-        Self::OutlivesItsSession,
-        Self::StartsTwice,
-        Self::ExpiresEarly,
-        Self::ReadsBlindly,
-        Self::UnknownIsNo,
-        Self::AnswersEarly,
-        Self::NeverReconciles,
-        Self::RunsShareSessions,
-        Self::ForgetsReplies,
-        Self::EndsOnSuspicion,
-        Self::CountsFromAnswer,
-        Self::WaitsToBeTold,
-        Self::WorksUntilTold,
-        Self::MarginBehindTheEnd,
-        Self::HeedsSessionsOnly,
-        Self::ComparesLoosely,
-        Self::TransactionReadsOld,
-        Self::EphemeralOutlivesSession,
-        Self::WatchSkipsATransactionHalf,
-        Self::HistoryHasAHole,
-        Self::FencesRepeat,
-        Self::BargesQueue,
-        Self::ReadsBesideWriter,
-        Self::ClaimsOutliveSessions,
-        Self::SettlesWithoutRight,
-        Self::EffectsOfTheFenced,
-        Self::ReleasesForAnybody,
-        Self::HeldByAnybody,
-        Self::GoodbyeNamesNothing,
-        Self::GoodbyeLosesAll,
-        Self::FoundsOnMajority,
-        Self::AcceptsBelowPromise,
-        Self::FoundsBesideMember,
-        Self::AcceptsAlone,
-        Self::StaysOutbid,
-    ];
-}
-
-#[cfg(feature = "mutants")]
-mod switch {
-    use std::cell::Cell;
-
-    use super::Bug;
-
-    thread_local! {
-        static BUG: Cell<Option<Bug>> = const { Cell::new(None) };
-    }
-
-    /// Breaks all machines that this thread steps from now on, or none of them.
-    pub fn set(bug: Option<Bug>) {
-        BUG.set(bug);
-    }
-
-    /// Whether they are broken in this way.
-    pub fn is_on(bug: Bug) -> bool {
-        BUG.get() == Some(bug)
-    }
-}
-
-#[cfg(feature = "mutants")]
-pub use switch::{is_on, set};
-
-/// Whether the machines are broken in this way: never in a product.
-#[cfg(not(feature = "mutants"))]
-#[inline(always)]
-#[must_use]
-pub const fn is_on(_: Bug) -> bool {
-    false
+    /// Prefers a node for a retry on which the task has failed.
+    RetriesWhereItFailed,
+    /// Runs suspect tasks, under which workers have died, beside other tasks, which then fail with them.
+    SuspectsRunTogether,
+    /// Raises the cluster version when most of the nodes speak the next one, instead of all.
+    RaisesWithMost,
+    /// Takes the build that the last process of a node announced for the one that runs there now.
+    RaisesForOldRuns,
+    /// Raises the cluster version without asking nodes that hold the log and have no session.
+    RaisesWithoutTheSilent,
+    /// Gives a session and a place in the log to nodes that speak less than the cluster's version.
+    AdmitsOldBuilds,
+    /// Leaves the cluster version out of a snapshot image.
+    ForgetsVersion,
+    /// Leaves the quota out of a snapshot image.
+    ForgetsQuota,
+    /// Weighs the tasks of a snapshot image by the rules of the newest version, and not by those of the cluster's.
+    WeighsByBuild,
+    /// Leaves the waiting tasks that have had an attempt out of the view of a new master.
+    ForgetsReturned,
+    /// Removes also tasks that a worker has, when waiting tasks are purged.
+    PurgesAssigned,
+    /// Places a task again while a grant of it is in flight.
+    PlacesTwice,
+    /// Refuses every operation while the backlog has no room for more tasks.
+    FullForAll,
+    /// Lets a leader with a slow disk give up its role, although the other disks work or are as slow (E8).
+    SlowDiskDeposes,
+    /// Applies an entry only when it is on the node's own disk, although a quorum of other disks has it (R9a).
+    AwaitsOwnDisk,
+    /// Releases tasks before the start that their plan names.
+    StartsEarly,
+    /// Accepts a tick of a schedule again after it has submitted its task.
+    TicksTwice,
+    /// Forgets the tick that is due when a schedule changes and keeps its dates (D11).
+    ChangeLosesTicks,
+    /// Releases a task that needs the result of another one when that one has failed (D10).
+    FailureReleases,
+    /// Takes no permit back when an attempt or a task ends (D13).
+    KeepsPermits,
+    /// Counts for a limit only the tasks that run, and not those that have a permit and wait for a worker (D13).
+    CountsRunningOnly,
+    /// Never ends the window of a rate that is used up, so that no further task starts.
+    WindowNeverEnds,
+    /// Gives permits to a task while another one with the same key runs (D13).
+    SharesKeys,
+    /// Grants an attempt of a paused kind if the master decided before it knew of the pause.
+    GrantsPausedKinds,
+    /// Grants an attempt to a drained worker if the master decided before it knew of the order.
+    GrantsToDrained,
+    /// Accepts new tasks of a draining kind.
+    AcceptsWhileDraining,
+    /// Lets the next attempt of a task begin while the last one is being undone (D12).
+    RunsBesideUndo,
+    /// Undoes an attempt although its result was recorded (D12).
+    UndoesResults,
+    /// Undoes the oldest side effect of an attempt first (D12).
+    UndoesForwards,
 }

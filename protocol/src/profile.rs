@@ -1,10 +1,10 @@
-//! All timers, derived from one knob.
+//! The timers of a node, with three ready-made profiles.
 //!
 //! # Invariants
 //!
-//! * `2H <= P <= E`: the lease promise outlives two heartbeats and never exceeds the election timeout.
-//! * `session / (1 + rho) - grace - renewal >= 4E + 2H`: a slow failover does not cancel the work of healthy workers, who stop that
-//!   much before their session ends.
+//! * `2H <= P <= E`: the promise lasts for at least two heartbeats and at most one election timeout.
+//! * `session / (1 + rho) - grace - renewal >= 4E + 2H`: a slow failover does not cancel the work of healthy workers.
+//!   They stop their work one grace period before their session ends.
 
 use std::time::Duration;
 
@@ -12,22 +12,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::worker::GRACE;
 
-/// The bound on how much faster one node's clock may run than another's: 10 %. Safety never rests on it; lease reads and
-/// the `until` shown to applications do.
+/// The largest difference between the clock rates of two nodes, in percent. Writes are safe without this bound. Lease
+/// reads and the `until` shown to applications depend on it.
 pub const CLOCK_BOUND_PERCENT: u64 = 10;
 
-/// The timers of a node. Every node of a cluster should use the same, but no safety rests on that.
+/// The timers of a node. All nodes of a cluster should use the same values, but safety does not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Profile {
-    /// H: how often the leader sends to each follower.
+    /// H: the interval between two heartbeats of the leader to each follower.
     pub heartbeat: Duration,
-    /// P: for how long after hearing the leader a follower helps nobody else to be elected, whatever happens.
+    /// P: the time after a message of the leader in which a follower helps no other node to be elected. Only a
+    /// leadership transfer by that leader ends it early.
     pub promise: Duration,
-    /// E: how long silence lasts before an election; the real time-out is drawn from `E..2E`.
+    /// E: the time without a message of the leader after which an election may begin. The actual timeout is drawn at
+    /// random from `E..2E`.
     pub election_timeout: Duration,
-    /// How long a node's session lives without a renewal.
+    /// The lifetime of a node's session without a renewal.
     pub session: Duration,
-    /// How often a session is renewed.
+    /// The interval between two renewals of a session.
     pub renewal: Duration,
 }
 
@@ -49,18 +51,18 @@ impl Profile {
         }
     }
 
-    /// How long a session of an application lives for which nobody named a time. It is renewed after every third of that, and outlives a slow
-    /// failover together with the time after which a request that nobody answered is sent again.
+    /// Returns the default lifetime of an application's session. The session is renewed after every third of it. The
+    /// lifetime is long enough for a slow failover plus the time after which an unanswered request is sent again.
     #[must_use]
     pub fn application_session(&self) -> Duration {
         (self.session * 2).max(Duration::from_secs(6))
     }
 
-    /// Checks the invariants of this module and says in words which one fails.
+    /// Checks the invariants of this module.
     ///
     /// # Errors
     ///
-    /// The sentence to show to whoever set the values.
+    /// Returns a sentence for the operator that names the values in conflict.
     pub fn validate(&self) -> Result<(), String> {
         let Self { heartbeat, promise, election_timeout, session, renewal } = *self;
         if heartbeat.is_zero() || renewal.is_zero() {
@@ -75,7 +77,8 @@ impl Profile {
         let least = election_timeout * 4 + heartbeat * 2;
         if shortened(session) < renewal + least + GRACE {
             return Err(format!(
-                "a session of {session:?} renewed every {renewal:?} does not outlive a slow failover ({least:?}) by the {GRACE:?} in which its handlers return"
+                "a session of {session:?}, renewed every {renewal:?}, is too short: it must outlive a slow failover \
+                 ({least:?}) by the {GRACE:?} that handlers have to return"
             ));
         }
         Ok(())
@@ -88,7 +91,8 @@ impl Default for Profile {
     }
 }
 
-/// `span` as the fastest allowed clock sees the slowest one measure it: divided by `1 + rho`.
+/// Returns `span / (1 + rho)`. This is the shortest time that one node's clock can measure while another node's clock
+/// measures `span`.
 #[must_use]
 pub fn shortened(span: Duration) -> Duration {
     span * 100 / (100 + u32::try_from(CLOCK_BOUND_PERCENT).expect("a percentage"))

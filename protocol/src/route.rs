@@ -1,11 +1,11 @@
-//! Which machine hears what: the one place that knows, for the actors and for the simulator alike.
+//! Routing of messages and link events to the state machines of a node. The actors and the simulator both use it.
 
 use crate::effects::Local;
 use crate::message::Body;
 use crate::types::{Incarnation, NodeId};
 use crate::{client, master, replica, worker};
 
-/// The machine for whom a message of an authenticated peer is meant.
+/// Returns the state machine input for a message of an authenticated peer.
 #[must_use]
 pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -> Local {
     match body {
@@ -20,21 +20,32 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
     }
 }
 
-/// Who must know that a link to a peer came up. An outside client is no node: only requests come from it.
+/// Returns the inputs for a new link to a peer. There are none for an outside client, because it only sends requests.
 #[must_use]
 pub fn link_up(node: NodeId, incarnation: Incarnation, is_node: bool) -> Vec<Local> {
     if !is_node {
         return Vec::new();
     }
     vec![
-        Local::Replica(replica::Input::LinkUp { node }),
+        Local::Replica(replica::Input::LinkUp { node, incarnation }),
         Local::Master(master::Input::LinkUp { node, incarnation }),
         Local::Worker(worker::Input::LinkUp { node }),
         Local::Client(client::Input::LinkUp { node }),
     ]
 }
 
-/// Who must know that a message was not sent, because the link to a peer has no room.
+/// Returns the inputs for a new link to a worker that has joined with a token. It answers no requests and never leads,
+/// so the client and the worker of this node do not need to know it.
+#[must_use]
+pub fn worker_up(node: NodeId, incarnation: Incarnation) -> Vec<Local> {
+    vec![
+        Local::Replica(replica::Input::LinkUp { node, incarnation }),
+        Local::Master(master::Input::LinkUp { node, incarnation }),
+    ]
+}
+
+/// Returns the input for a message that was not sent because the link has no room. Only the master needs to know, and
+/// only about dispatches.
 #[must_use]
 pub fn unsent(to: NodeId, body: &Body) -> Option<Local> {
     match body {
@@ -45,13 +56,13 @@ pub fn unsent(to: NodeId, body: &Body) -> Option<Local> {
     }
 }
 
-/// Who must know that it has room again.
+/// Returns the input for a link that has room again.
 #[must_use]
 pub fn writable(node: NodeId) -> Local {
     Local::Master(master::Input::Writable { node })
 }
 
-/// Who must know that the link to a peer broke.
+/// Returns the inputs for a broken link to a peer.
 #[must_use]
 pub fn link_down(node: NodeId, incarnation: Incarnation, is_node: bool) -> Vec<Local> {
     if !is_node {
@@ -65,7 +76,7 @@ pub fn link_down(node: NodeId, incarnation: Incarnation, is_node: bool) -> Vec<L
     ]
 }
 
-/// Who must know that a peer's side closed its link and refuses a new one.
+/// Returns the inputs for evidence of death: the peer's side closed its link, and its address refused a new connection.
 #[must_use]
 pub fn evidence(node: NodeId, incarnation: Incarnation) -> Vec<Local> {
     vec![

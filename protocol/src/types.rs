@@ -1,11 +1,12 @@
-//! The words of the protocol: identities, counters and times, each a type of its own so that none can stand in for
-//! another.
+//! Identities, counters and times of the protocol. Each has a type of its own, so that the compiler finds a mix-up.
 //!
 //! # Invariants
 //!
-//! * Every counter here only grows: an epoch, an index, a revision, an incarnation is never handed out twice.
-//! * [`Nanos`] is one node's own boot clock and never crosses the wire as a point in time; [`ClusterTime`] is the
-//!   replicated clock and is never read from a wall clock.
+//! * Counters only grow: no epoch, revision or incarnation is assigned twice. The leaders of two epochs can use the same
+//!   index, but at most one of the two entries is ever committed.
+//! * [`Nanos`] is the boot clock of one node. A point in time on this clock is never compared with another node's
+//!   clock.
+//! * [`ClusterTime`] is the replicated clock. It is never read from a wall clock. Only [`UnixTime`] is.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Defines a counter-like newtype over `u64` with the derives that every machine needs.
+/// Defines a counter as a newtype over `u64`, with the traits that all state machines need.
 macro_rules! newtype {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -22,7 +23,7 @@ macro_rules! newtype {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The value that follows this one.
+            /// Returns the next value.
             #[must_use]
             pub fn next(self) -> Self {
                 Self(self.0.checked_add(1).expect("a 64-bit counter does not run out"))
@@ -37,7 +38,7 @@ macro_rules! newtype {
     };
 }
 
-/// Displays a newtype as its bare number, or with a letter in front of it.
+/// Implements `Display` for a newtype with the given format.
 macro_rules! display {
     ($name:ident, $format:literal) => {
         impl fmt::Display for $name {
@@ -49,14 +50,14 @@ macro_rules! display {
 }
 
 newtype! {
-    /// A node (or an outside client) for as long as its data folder lives. Random, never zero, never reused: a node that
-    /// lost its disk comes back under another one.
+    /// The identity of a node or of an outside client. It is random, never zero and never reused. It lives as long as
+    /// the data folder: a node that lost its disk comes back with another identity.
     NodeId
 }
 display!(NodeId, "{:016x}");
 
 newtype! {
-    /// One run of a node's process: greater than that of every earlier run over the same data folder.
+    /// The number of one process of a node. It is greater than that of every earlier process with the same data folder.
     Incarnation
 }
 display!(Incarnation, "{}");
@@ -68,64 +69,77 @@ newtype! {
 display!(Epoch, "{}");
 
 newtype! {
-    /// A place in the replicated log, counted from one. Indexes stay inside `consensus` and `replica`.
+    /// The position of an entry in the replicated log, counted from one. Indexes are used only inside `consensus` and
+    /// `replica`.
     Index
 }
 display!(Index, "{}");
 
 newtype! {
-    /// The replicated counter: every command that changes state takes the next value, every grant in it one of its own.
+    /// The replicated counter of changes. Every command that changes the state takes the next value, and every grant in
+    /// the command takes a value of its own.
     Revision
 }
 display!(Revision, "{}");
 
 newtype! {
-    /// The revision of the grant of a right (mastership, attempt, lock, session). It grows with every grant, anywhere.
+    /// A fencing token: the revision at which a right was granted (mastership, attempt, lock, session). Every later
+    /// grant in the cluster has a greater one.
     Fence
 }
 display!(Fence, "{}");
 
 newtype! {
-    /// A task: a replicated counter, shown `t42`.
+    /// The number of a task, from a replicated counter. Shown as `t42`.
     TaskId
 }
 display!(TaskId, "t{}");
 
 newtype! {
-    /// A client's or node's replicated session: the revision of the command that opened it.
+    /// The identity of a replicated session of a client or node: the revision of the command that opened it.
     SessionId
 }
 display!(SessionId, "s{}");
 
 newtype! {
-    /// A client's wish for a right, granted or in line: the revision of the command that made it.
+    /// The identity of a client's request for a right, from the time when it waits in line until it ends. It is the
+    /// revision of the command that created it.
     ClaimId
 }
 display!(ClaimId, "c{}");
 
 newtype! {
-    /// A request of one client session, counted from one without gaps.
+    /// The number of a request within one client session, counted from one without gaps.
     Seq
 }
 display!(Seq, "{}");
 
 newtype! {
-    /// Nanoseconds on one node's boot clock (it counts suspend). Only differences mean anything, and only on that node.
+    /// Nanoseconds on the boot clock of one node. This clock also counts while the machine is suspended. Only
+    /// differences have a meaning, and only on the same node.
     Nanos
 }
 
 newtype! {
-    /// Milliseconds of replicated time: it advances with the log and stands still while nobody leads.
+    /// Milliseconds of replicated time. It advances with the log and stands still while the cluster has no leader.
     ClusterTime
 }
 display!(ClusterTime, "{}");
 
-/// An entry's place and the epoch it was written in. Ordered as logs are compared: epoch first.
+newtype! {
+    /// A date, in milliseconds since 1970 (UTC). It comes from the wall clock of a node or from a user, and no guarantee of
+    /// the protocol depends on it.
+    UnixTime
+}
+display!(UnixTime, "{}");
+
+/// The identity of a log entry: its index and the epoch in which it was written. The order is the one in which logs are
+/// compared: epoch first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogId {
     /// The epoch of the leader that wrote the entry.
     pub epoch: Epoch,
-    /// The entry's place.
+    /// The position of the entry.
     pub index: Index,
 }
 
@@ -135,13 +149,14 @@ impl fmt::Display for LogId {
     }
 }
 
-/// A cluster's identity: drawn by its founder, part of the genesis. Zero means "in no cluster yet".
+/// The identity of a cluster. The node that creates the cluster draws it at random and writes it into the genesis. Zero
+/// means "in no cluster yet".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(pub u128);
 
 impl ClusterId {
-    /// The value of a node that is in no cluster yet.
+    /// The value for a node that is in no cluster yet.
     pub const NONE: Self = Self(0);
 }
 
@@ -151,12 +166,12 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// The n-th run of a task, shown `t42#2`.
+/// One run (attempt) of a task, shown as `t42#2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Attempt {
     /// The task.
     pub task: TaskId,
-    /// Which run of it, counted from one.
+    /// The number of the run, counted from one.
     pub number: u32,
 }
 
@@ -179,10 +194,10 @@ impl From<Revision> for SessionId {
 }
 
 impl Nanos {
-    /// A point in time so late that it never comes.
+    /// A time that is never reached.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// How long ago `earlier` was; zero if it has not come yet.
+    /// Returns the time since `earlier`, or zero if `earlier` is later than this time.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -206,10 +221,10 @@ impl Sub<Duration> for Nanos {
 }
 
 impl ClusterTime {
-    /// A point in time so late that it never comes.
+    /// A time that is never reached.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// How long it is since `earlier`; nothing if that is later.
+    /// Returns the time since `earlier`, or zero if `earlier` is later than this time.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))

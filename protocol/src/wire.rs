@@ -1,44 +1,46 @@
-//! The one place where values become bytes and bytes become values.
+//! The binary encoding of all data on links, in gossip packets and on disk.
 //!
-//! Everything that crosses a link, a gossip packet or the disk goes through [`encode`] and [`decode`]: a leading format
-//! byte, then bincode with variable-length integers. The size is checked before anything is decoded and after anything
-//! is encoded, and the whole input must be consumed.
+//! [`encode`] writes one byte for the format and then bincode with variable-length integers. [`decode`] checks the size
+//! before it decodes anything, and it refuses input with extra bytes at the end.
 //!
 //! # Invariants
 //!
-//! * Arbitrary bytes never panic and never allocate more than the limit.
-//! * What `encode` accepted under a limit, `decode` accepts under the same limit.
+//! * No input makes [`decode`] panic or allocate more than `CLAIM_MAX` bytes.
+//! * A value that `encode` accepts under a limit is accepted by `decode` under the same limit.
 //!
-//! Two traps of the format, both measured: a type on the wire must not be recursive (the stack overflows), and a byte
-//! string must be [`bytes::Bytes`] or `serde_bytes`, because a plain `Vec<u8>` is coded byte by byte, twenty times slower.
+//! # Two traps of the format
+//!
+//! * An encoded type must not be recursive, because the stack overflows.
+//! * A byte string must be [`bytes::Bytes`] or use `serde_bytes`. A plain `Vec<u8>` is encoded byte by byte, which was
+//!   measured to be twenty times slower.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Why bytes could not be made or read.
+/// An error of [`encode`] or [`decode`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// Longer than the caller allows.
     #[error("{len} bytes exceed the limit of {limit}")]
     TooLong {
-        /// What it would take.
+        /// The size of the data, in bytes.
         len: usize,
-        /// What is allowed.
+        /// The limit, in bytes.
         limit: usize,
     },
-    /// Written by a version that this build does not know.
+    /// The first byte names a format that this version does not know.
     #[error("unknown format {0}")]
     Format(u8),
-    /// Not a value of the expected type.
+    /// The bytes are not a value of the expected type.
     #[error("malformed: {0}")]
     Malformed(String),
 }
 
-/// Encodes `value`, refusing more than `limit` bytes.
+/// Encodes `value` in at most `limit` bytes.
 ///
 /// # Errors
 ///
-/// [`WireError::TooLong`] if the encoding exceeds `limit`.
+/// [`WireError::TooLong`] if the encoding is longer than `limit`.
 pub fn encode<T: Serialize>(value: &T, limit: usize) -> Result<Vec<u8>, WireError> {
     let mut out = Vec::with_capacity(128);
     out.push(FORMAT);
@@ -50,11 +52,18 @@ pub fn encode<T: Serialize>(value: &T, limit: usize) -> Result<Vec<u8>, WireErro
     Ok(out)
 }
 
-/// Decodes a value that [`encode`] made, refusing more than `limit` bytes.
+/// Returns the encoding of an enum's variant that contains one value, from the encoding of this value. `place` is the
+/// number of the variant, from 0.
+pub(crate) fn encode_variant(place: u8, value: &[u8]) -> Vec<u8> {
+    debug_assert!(place < 251, "greater numbers have more bytes");
+    [&[FORMAT, place], &value[1..]].concat()
+}
+
+/// Decodes a value that [`encode`] made, if `input` has at most `limit` bytes.
 ///
 /// # Errors
 ///
-/// [`WireError`] for anything but one whole value of this format.
+/// [`WireError`] if the input is not exactly one value in this format.
 pub fn decode<T: DeserializeOwned>(input: &[u8], limit: usize) -> Result<T, WireError> {
     if input.len() > limit {
         return Err(WireError::TooLong { len: input.len(), limit });
@@ -63,8 +72,8 @@ pub fn decode<T: DeserializeOwned>(input: &[u8], limit: usize) -> Result<T, Wire
     if format != FORMAT {
         return Err(WireError::Format(format));
     }
-    // The decoder's own limit counts the memory it claims, so a hostile length prefix cannot allocate more than this.
-    let config = bincode::config::standard().with_limit::<{ MAX_MESSAGE }>();
+    // The limit of the decoder counts the memory that it claims, so a forged length cannot allocate more than this.
+    let config = bincode::config::standard().with_limit::<CLAIM_MAX>();
     let (value, used) =
         bincode::serde::decode_from_slice(body, config).map_err(|error| WireError::Malformed(error.to_string()))?;
     if used != body.len() {
@@ -73,17 +82,22 @@ pub fn decode<T: DeserializeOwned>(input: &[u8], limit: usize) -> Result<T, Wire
     Ok(value)
 }
 
-/// The first byte of everything we write.
+/// The first byte of all encoded data.
 const FORMAT: u8 = 1;
 
-/// The largest message between two nodes, in bytes: one entry of the greatest size and room for what surrounds it.
+/// The largest message between two nodes, in bytes: a log entry of the largest size, and room for the other fields.
 pub const MAX_MESSAGE: usize = 2 * 1024 * 1024;
+
+/// The largest memory claim of the decoder, in bytes. A 64-bit integer counts as eight bytes, but may take only one
+/// byte in the input. So a message of the largest size can claim up to eight times its size.
+const CLAIM_MAX: usize = 8 * MAX_MESSAGE;
 
 /// The largest value or payload that a client may store, in bytes.
 pub const MAX_VALUE: usize = 1024 * 1024;
 
-/// The largest single command, in bytes.
-pub const MAX_COMMAND: usize = MAX_VALUE + 64 * 1024;
+/// The largest single command, in bytes. It has room for a thousand tasks with their kinds and keys, if their payloads
+/// together have the size of the largest value.
+pub const MAX_COMMAND: usize = MAX_VALUE + 512 * 1024;
 
 #[cfg(test)]
 mod tests {
@@ -94,6 +108,27 @@ mod tests {
         let value = (7u64, String::from("seven"), vec![1u32, 2, 3]);
         let bytes = encode(&value, 100).unwrap();
         assert_eq!(decode::<(u64, String, Vec<u32>)>(&bytes, 100).unwrap(), value);
+    }
+
+    #[test]
+    fn a_variant_is_encoded_from_the_encoding_of_its_value() {
+        #[derive(Serialize)]
+        enum Either {
+            Number(u64),
+            Text(String),
+        }
+        let text = String::from("seven");
+        assert_eq!(encode_variant(1, &encode(&text, 100).unwrap()), encode(&Either::Text(text), 100).unwrap());
+        assert_eq!(encode_variant(0, &encode(&7u64, 100).unwrap()), encode(&Either::Number(7), 100).unwrap());
+    }
+
+    #[test]
+    fn what_was_encoded_within_a_limit_is_decoded_within_it() {
+        // Each number takes one byte when encoded, and eight in memory.
+        let numbers = vec![7u64; MAX_MESSAGE - 6];
+        let bytes = encode(&numbers, MAX_MESSAGE).unwrap();
+        assert_eq!(bytes.len(), MAX_MESSAGE);
+        assert!(decode::<Vec<u64>>(&bytes, MAX_MESSAGE).unwrap() == numbers);
     }
 
     #[test]

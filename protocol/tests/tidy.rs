@@ -1,4 +1,5 @@
-//! The house rules that a compiler does not check: which package may know which, and what `protocol` may not know at all.
+//! Checks of the code structure that the compiler does not make: the dependencies between the packages, and the parts
+//! of the standard library that `protocol` must not use.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +13,7 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The names in the `[dependencies]` section of a package.
+/// Returns the names in the `[dependencies]` section of a package.
 fn dependencies(package: &str) -> BTreeSet<String> {
     let manifest = read(&root().join(package).join("Cargo.toml"));
     let section = manifest.split("[dependencies]").nth(1).expect("every package has dependencies");
@@ -26,7 +27,7 @@ fn dependencies(package: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Every Rust source below a folder.
+/// Returns every Rust source file below a folder.
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_path_buf()];
@@ -44,7 +45,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The lines of a package's sources, without comments, that contain one of `words`.
+/// Returns the lines of a package's sources that contain one of `words` outside comments.
 fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for path in sources(&root().join(folder)) {
@@ -60,14 +61,15 @@ fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {
 
 #[test]
 fn dependencies_form_a_diamond() {
-    let ours = ["protocol", "membership", "actors"];
+    let ours = ["protocol", "security", "membership", "actors"];
     let known = |package| {
         let all = dependencies(package);
         ours.into_iter().filter(|name| all.contains(*name)).collect::<Vec<_>>()
     };
     assert_eq!(known("protocol"), [""; 0]);
-    assert_eq!(known("membership"), ["protocol"]);
-    assert_eq!(known("actors"), ["protocol"]);
+    assert_eq!(known("security"), [""; 0]);
+    assert_eq!(known("membership"), ["protocol", "security"]);
+    assert_eq!(known("actors"), ["protocol", "security"]);
     assert_eq!(known("node"), ours);
     assert_eq!(known("macros"), [""; 0]);
 }
@@ -79,11 +81,13 @@ fn each_foreign_world_is_known_by_one_package() {
         ("ractor", "actors"),
         ("ractor_cluster", "actors"),
         ("redb", "actors"),
+        ("tokio-rustls", "security"),
+        ("aws-lc-rs", "security"),
         ("axum", "node"),
         ("clap", "node"),
         ("syn", "macros"),
     ] {
-        for package in ["protocol", "membership", "actors", "macros", "node"] {
+        for package in ["protocol", "security", "membership", "actors", "macros", "node"] {
             assert_eq!(dependencies(package).contains(library), package == owner, "{package} and {library}");
         }
     }
@@ -99,8 +103,8 @@ fn protocol_is_pure() {
     let impure =
         ["HashMap", "HashSet", "Instant", "SystemTime", "std::net", "std::fs", "std::env", "std::thread", "println!"];
     let mut found = lines_with("protocol/src", &impure);
-    // Tests beside the code, and one that compares with cases of another project, may read files.
-    let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs"];
+    // These files are used only by tests, which may read files.
+    let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs", "src/forms.rs"];
     let is_test = |line: &String| tests.iter().any(|file| line.contains(file));
     found.retain(|line| !is_test(line) && !line.contains("net::SocketAddr"));
     assert_eq!(found, [""; 0]);
@@ -116,19 +120,31 @@ fn only_the_links_know_what_carries_them() {
 #[test]
 fn nothing_is_left_for_later() {
     let words = ["todo!", "unimplemented!", "dbg!"];
-    let found: Vec<String> = ["protocol/src", "membership/src", "actors/src", "macros/src", "node/src"]
-        .iter()
-        .flat_map(|folder| lines_with(folder, &words))
-        .collect();
+    let packages = ["protocol", "security", "membership", "actors", "macros", "node"];
+    let folders = packages.map(|package| format!("{package}/src")).into_iter().chain(["node/cli".to_owned()]);
+    let found: Vec<String> = folders.flat_map(|folder| lines_with(&folder, &words)).collect();
     assert_eq!(found, [""; 0]);
 }
 
-/// The name of a module that a line declares, if it does.
+/// The files of the binary import their tools from the files that define them. Imports from `main.rs`, which calls every
+/// verb, would tie all files into a circle.
+#[test]
+fn no_file_of_the_binary_imports_from_main() {
+    let folder = root().join("node/cli");
+    let is_type = |path: &str| path.starts_with(|first: char| first.is_uppercase() || ['{', '*'].contains(&first));
+    let mut found = lines_with("node/cli", &["crate::"]);
+    found.retain(|line| line.split("crate::").skip(1).any(is_type));
+    assert_eq!(found, [""; 0], "name the module");
+    let exported = read(&folder.join("main.rs")).lines().filter(|line| line.starts_with("pub")).count();
+    assert_eq!(exported, 0, "`main.rs` exports nothing");
+}
+
+/// Returns the name of the module that a line declares, if it declares one.
 fn module(line: &str) -> Option<&str> {
     line.strip_prefix("pub mod ").and_then(|rest| rest.strip_suffix(';'))
 }
 
-/// Whether a line begins an item that other crates may use.
+/// Returns true if a line begins an item that other crates can use.
 fn is_public(line: &str) -> bool {
     let words = line.strip_prefix("pub ").map(|rest| rest.split([' ', '<', '(']));
     let kinds = ["fn", "struct", "enum", "union", "trait", "type", "const", "static"];
@@ -140,21 +156,26 @@ fn is_public(line: &str) -> bool {
 #[test]
 fn every_public_item_of_the_library_has_an_example() {
     let folder = root().join("node/src");
-    let door = read(&folder.join("lib.rs"));
-    let hidden: Vec<&str> =
-        door.split("#[doc(hidden)]\n").skip(1).filter_map(|rest| module(rest.lines().next()?)).collect();
-    assert!(hidden.contains(&"cli"), "what is hidden is found: {hidden:?}");
+    let hidden_in = |file: &str, parent: &str| -> Vec<String> {
+        let text = read(&folder.join(file));
+        let names = text.split("#[doc(hidden)]\n").skip(1).filter_map(|rest| module(rest.lines().next()?));
+        names.map(|name| format!("{parent}{name}")).collect()
+    };
+    let hidden = [hidden_in("lib.rs", ""), hidden_in("builtin/mod.rs", "builtin/")].concat();
+    for name in ["processes", "builtin/render"] {
+        assert!(hidden.iter().any(|known| known == name), "{name} is hidden: {hidden:?}");
+    }
     let (mut count, mut without) = (0, Vec::new());
     for path in sources(&folder) {
         let name = path.strip_prefix(&folder).expect("it lies there").display().to_string();
-        let first = name.split(['/', '.']).next().unwrap_or_default();
-        if hidden.contains(&first) || name.ends_with("tests.rs") {
+        let is_in = |module: &String| name.strip_prefix(module).is_some_and(|rest| rest.starts_with(['/', '.']));
+        if hidden.iter().any(is_in) || name.ends_with("tests.rs") {
             continue;
         }
         let text = read(&path);
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         for (number, line) in lines.iter().enumerate().filter(|(_, line)| is_public(line)) {
-            // What stands above it and belongs to it: comments and attributes, which may have several lines.
+            // The comments and attributes of the item. One of them may have several lines.
             let is_of_it =
                 |line: &&&str| line.starts_with("///") || !(line.is_empty() || line.ends_with(['{', '}', ';']));
             let above: Vec<&&str> = lines[..number].iter().rev().take_while(is_of_it).collect();
@@ -169,3 +190,34 @@ fn every_public_item_of_the_library_has_an_example() {
     assert!(count > 250, "{count} items are no library");
     assert_eq!(without, [""; 0], "an example, or `pub(crate)`");
 }
+
+/// Comments that begin with a question word hide their subject, and riddles about "somebody" hide the actor.
+#[test]
+fn comments_name_their_subject() {
+    let folders = ["protocol", "security", "membership", "actors", "macros", "node", "examples", "tests"];
+    let (mut questions, mut riddles) = (Vec::new(), Vec::new());
+    for path in folders.iter().flat_map(|folder| sources(&root().join(folder))) {
+        let text = read(&path);
+        let mut is_inside = false;
+        for (number, line) in text.lines().enumerate() {
+            let line = line.trim();
+            let place = || format!("{}:{}: {line}", path.display(), number + 1);
+            let doc = ["/// ", "//! "].iter().find_map(|mark| line.strip_prefix(mark));
+            let first = doc.and_then(|text| text.split(' ').next()).unwrap_or_default().to_lowercase();
+            if !is_inside && ["what", "who", "whose", "whom", "whether"].contains(&first.as_str()) {
+                questions.push(place());
+            }
+            is_inside = line.starts_with("///") || line.starts_with("//!");
+            let comment = line.split_once("//").map(|(_, comment)| comment.to_lowercase()).unwrap_or_default();
+            let mut words = comment.split(|c: char| !c.is_alphabetic());
+            if words.any(|word| ["whoever", "somebody", "nobody"].contains(&word)) {
+                riddles.push(place());
+            }
+        }
+    }
+    assert_eq!(questions, [""; 0], "begin with the thing itself, or with a verb");
+    assert!(riddles.len() <= RIDDLES, "name the actor: {riddles:#?}");
+}
+
+/// The number of lines in comments that may say "whoever", "somebody" or "nobody": texts of examples. It only goes down.
+const RIDDLES: usize = 14;

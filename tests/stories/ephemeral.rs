@@ -1,18 +1,19 @@
-//! What belongs to a process goes with it: a key, a lock, a place in a group and a campaign of one session.
+//! Tests of things that belong to the session of a process: a key, a lock, a place in a group and a candidacy. All of
+//! them end with the process.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use tenure::http::types::Right;
 use tenure::kv::{KeyEnd, WatchEvent, put};
 use tenure::prelude::*;
 
 use crate::support::{Ledger, PATIENCE, Running, TestCluster, runtime};
 
-/// Another process that owns all that a session can own, writes a line of work every few milliseconds as long as it holds its lock,
-/// and says when it is lost.
+/// Another process that owns everything that a session can own. While it holds its lock, it writes a line of work every
+/// few milliseconds. It reports when the lock is lost.
 struct Owner {
     process: Running,
     orders: ChildStdin,
@@ -43,7 +44,7 @@ impl Owner {
         found.unwrap_or_else(|| panic!("the owner never said {word}"))
     }
 
-    /// Lets it close its session and end.
+    /// Tells the process to close its session and end.
     fn close(&mut self) {
         self.orders.write_all(b"close\n").expect("it listens");
         assert_eq!(self.process.code(), Some(0));
@@ -73,7 +74,7 @@ fn a_process_that_owns_all_there_is() {
             }
         };
         let (sender, told_to_close) = tokio::sync::oneshot::channel();
-        // A thread of its own: one of the runtime's would have to end before the process may.
+        // This needs a thread of its own. The process cannot end before the threads of the runtime.
         std::thread::spawn(|| sender.send(std::io::stdin().read_line(&mut String::new())));
         tokio::select! {
             why = lock.run(work) => println!("\nlost {}", why.expect_err("the work has no end")),
@@ -87,7 +88,7 @@ fn a_process_that_owns_all_there_is() {
     });
 }
 
-/// Somebody else, who watches the owner's key, is in its group, and stands in line for its lock and its office.
+/// Another client that watches the owner's key, is in its group, and waits for its lock and its election.
 struct Heir {
     watch: tenure::kv::Watch,
     lock: tokio::task::JoinHandle<Result<tenure::LockGuard, Error>>,
@@ -109,13 +110,13 @@ impl Heir {
         let lock = cluster.spawn(async move { one.lock("owned").wait_long().await });
         let office = cluster.spawn(async move { other.election("owned").campaign("heir").await });
         for kind in ["locks", "elections"] {
-            cluster.until("the heir stands in line", || shown(cluster, kind)["waiting"] == 1);
+            cluster.until("the heir stands in line", || shown(cluster, kind).waiting == 1);
         }
         Self { watch, lock, office, _place: place }
     }
 
-    /// Waits until all is the heir's. It must have changed hands in one step, of which nobody can see a half: every grant has a revision
-    /// of its own, and there is nothing between them.
+    /// Waits until this client has everything. All of it must have changed hands in one step. The revisions show that:
+    /// each grant has its own, and there are no others between them.
     fn inherit(mut self, cluster: &TestCluster, owner: &Owner) {
         let (key, lock, office) = cluster.wait(async {
             let key = loop {
@@ -130,8 +131,8 @@ impl Heir {
             (key, lock.fence().0, office.fence().0)
         });
         let group = shown(cluster, "groups");
-        assert!(!sessions_of(cluster, "groups").contains(&owner.session), "{group}");
-        let group = group["revision"].as_u64().expect("a number");
+        assert!(!sessions_of(cluster, "groups").contains(&owner.session), "{group:?}");
+        let group = group.revision;
         let mut revisions = [key, lock, office, group];
         revisions.sort_unstable();
         assert!(revisions[3] - revisions[0] <= 2, "key {key}, lock {lock}, office {office}, group {group}");
@@ -139,16 +140,14 @@ impl Heir {
     }
 }
 
-/// A right of this kind named `owned`, as HTTP shows it.
-fn shown(cluster: &TestCluster, kind: &str) -> Value {
-    cluster.wait(cluster.client.get(&format!("/v1/{kind}/owned"))).expect("it is shown")
+/// Returns the right of this kind with the name `owned`, as HTTP shows it.
+fn shown(cluster: &TestCluster, kind: &str) -> Right {
+    cluster.wait(cluster.client.get(format!("/v1/{kind}/owned"))).expect("it is shown")
 }
 
-/// The sessions of those who hold it.
+/// Returns the sessions of its holders.
 fn sessions_of(cluster: &TestCluster, kind: &str) -> Vec<String> {
-    let shown = shown(cluster, kind);
-    let holders = shown["holders"].as_array().expect("a list").iter();
-    holders.map(|holder| holder["session"].as_str().expect("a session").to_owned()).collect()
+    shown(cluster, kind).holders.into_iter().map(|holder| holder.session).collect()
 }
 
 #[test]
@@ -179,18 +178,19 @@ fn a_process_that_was_frozen_for_too_long_knows_before_it_works_on() {
     let heir = Heir::stand_in_line(&cluster, &owner);
     cluster.until("it works", || ledger.lines().len() > 3);
     owner.process.signal(Signal::SIGSTOP);
-    // It may have been frozen within a line; this is all that it wrote before.
+    // The process may have been frozen in the middle of a line. The ledger returns only complete lines.
     heir.inherit(&cluster, &owner);
     let before = ledger.lines();
     owner.process.signal(Signal::SIGCONT);
     assert!(!owner.line("lost").is_empty());
-    assert!(owner.line("key").contains("NoSession"), "a session that is over writes nothing");
+    let key = owner.line("key");
+    assert!(key.contains("no session"), "a session that is over writes nothing: {key}");
     assert_eq!(owner.line("transaction"), "false", "nor does a transaction that asks for its lock");
     assert_eq!(owner.line("kin"), "None None", "the group and the office are gone with the lock");
     assert_eq!(owner.process.code(), Some(0));
     assert_eq!(ledger.lines(), before, "no line of work after it woke up");
 
-    // Whoever comes back under the same name is somebody else.
+    // A new session with the same label is independent of the old one.
     let reborn = cluster.library();
     let session = cluster.wait(async { reborn.session(HOUR).label(LABEL).await }).expect("it is opened");
     assert_ne!(session.id().to_string(), owner.session);
@@ -203,10 +203,10 @@ fn a_process_that_only_loses_its_node_keeps_everything() {
     let mut cluster = TestCluster::start();
     let ledger = cluster.ledger("work");
     let mut owner = Owner::start(&cluster, &ledger, Duration::from_secs(20));
-    // Whichever node it talks to is away once; a quorum is always left.
+    // Each node is down once, so also the one that the process uses. A quorum is always left.
     for place in 0..3 {
         let (_, epoch) = cluster.master_after(0);
-        let was_master = cluster.status(place).is_some_and(|status| status["role"] == "leader");
+        let was_master = cluster.is_leader(place);
         cluster.processes.kill(place);
         if was_master {
             cluster.master_after(epoch);

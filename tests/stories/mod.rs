@@ -1,8 +1,11 @@
-//! Whole stories, as a user would live through them: what is to be seen from the outside when a fault meets an application.
+//! Stories: tests of what a user sees when a fault meets an application.
 //!
-//! Where another file asks for one promise at a time, a story asks for all of them at once, in the order in which they matter.
+//! Other files test one guarantee at a time. A story tests all of them together, in the order in which a user needs
+//! them.
 
 mod ephemeral;
 mod first_program;
+mod outside;
 mod overload;
+mod service;
 mod split;

@@ -1,38 +1,47 @@
-//! A master that is slow and not dead: it stays while it keeps its time, hands over before it would be suspected, and is never one
-//! of two.
+//! Stories of a master that is slow but alive. It stays if it keeps its timeouts, and transfers leadership before it is
+//! suspected. There are never two masters.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use tenure::http::types::{NewTask, Role, TaskEventKind, TaskState};
 
 use crate::support::{Clients, Ledger, Running, TestCluster};
 
-/// Stops a node for so long, and lets it run for so long. Says how long it stood still: on a busy machine, longer than it should.
+/// Pauses a node for the time `still` and then lets it run for `at_work`, until all nodes answer. Returns the time from
+/// the pause to the last answer. On a busy machine it is longer than the two together.
 fn stutter(cluster: &mut TestCluster, place: usize, still: Duration, at_work: Duration) -> Duration {
     let begin = Instant::now();
     cluster.processes.pause(place);
     std::thread::sleep(still);
     cluster.processes.resume(place);
-    let stood = begin.elapsed();
     std::thread::sleep(at_work);
-    stood
+    for place in 0..cluster.processes.len() {
+        cluster.answer(place);
+    }
+    begin.elapsed()
 }
 
-/// Processes that need a processor each and do nothing with it.
+/// Returns true if this node has given its role to another one because it was too slow.
+fn has_handed_over(cluster: &TestCluster, place: usize) -> bool {
+    let log = std::fs::read_to_string(cluster.processes.log(place)).unwrap_or_default();
+    log.contains("transfers leadership")
+}
+
+/// Starts processes that keep two processors busy.
 fn burn() -> Vec<Running> {
     let burn = || Command::new("sh").args(["-c", "while :; do :; done"]).stdout(Stdio::null()).spawn();
     (0..2).map(|_| Running(burn().expect("there is a shell"))).collect()
 }
 
-/// Tasks that note every attempt that really began.
+/// Submits tasks that write a line for every attempt that really starts.
 fn submit_tasks(cluster: &TestCluster, started: &Ledger, count: usize) -> Vec<String> {
     let script = format!("{}; sleep 0.1", started.append("$TENURE_ATTEMPT"));
     (0..count).map(|_| cluster.submit_script(&script)).collect()
 }
 
-/// Every attempt that began was assigned by a committed entry, and began once.
+/// Checks that every attempt that started was assigned by a committed entry, and that it started once.
 fn only_what_was_assigned_began(cluster: &TestCluster, tasks: &[String], started: &Ledger) {
     let assigned: BTreeSet<String> = tasks.iter().flat_map(|task| assigned(cluster, task)).collect();
     let lines = started.lines();
@@ -42,14 +51,14 @@ fn only_what_was_assigned_began(cluster: &TestCluster, tasks: &[String], started
 }
 
 fn assigned(cluster: &TestCluster, task: &str) -> Vec<String> {
-    let view = cluster.task(task);
-    let lines = view["history"].as_array().expect("a task has a history").iter();
-    lines.filter(|line| line["event"] == "assigned").map(|line| format!("{task}#{}", line["attempt"])).collect()
+    let lines = cluster.task(task).history.into_iter().filter(|line| line.event == TaskEventKind::Assigned);
+    lines.map(|line| format!("{task}#{}", line.attempt)).collect()
 }
 
 #[test]
-fn a_master_that_is_slow_but_keeps_its_time_stays_and_nothing_runs_twice() {
-    // 400 ms of silence again and again, and no processor to be had: below the two seconds of this profile.
+fn a_master_that_is_slow_but_keeps_its_time_is_not_suspected_and_nothing_runs_twice() {
+    // The master is paused for 400 ms again and again, and the processors are busy. That is below the timeout of two
+    // seconds in this profile. Together with a slow disk it can be enough for the master to hand over by itself.
     let mut cluster = TestCluster::with(|settings| settings.profile = "wan".into());
     let started = cluster.ledger("started");
     let (master, epoch) = cluster.master_after(0);
@@ -63,12 +72,13 @@ fn a_master_that_is_slow_but_keeps_its_time_stays_and_nothing_runs_twice() {
         longest = longest.max(stutter(&mut cluster, master, still, at_work));
     }
     for task in &tasks {
-        assert_eq!(cluster.ended(task)["state"], "done");
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
         assert_eq!(assigned(&cluster, task).len(), 1, "it was given to one worker");
     }
     assert_eq!(started.lines().len(), tasks.len());
-    // Whoever stands still for a second does not keep its time.
-    assert!(longest > SECOND || cluster.master_after(0) == (master, epoch), "somebody took over");
+    // If a node did not run for more than a second, the timeout may have passed.
+    let may_change = longest > SECOND || has_handed_over(&cluster, master);
+    assert!(may_change || cluster.master_after(0) == (master, epoch), "another node took over, {longest:?}");
     clients.check(&cluster);
 }
 
@@ -77,19 +87,21 @@ const SECOND: Duration = Duration::from_secs(1);
 #[test]
 fn a_slow_master_hands_over_by_itself_before_it_is_suspected() {
     let mut cluster = TestCluster::with(|settings| settings.profile = "wan".into());
-    let (old, epoch) = cluster.master_after(0);
     let clients = Clients::start(&cluster);
     clients.go_on(&cluster, 60);
-    // Less than half of the time-out, over and over: nobody has a reason to suspect it, but itself.
-    let log = cluster.processes.log(old);
-    let hands_over = || std::fs::read_to_string(&log).unwrap_or_default().contains("hands mastership over");
+    let (mut old, mut epoch) = cluster.master_after(0);
+    // Each pause is less than half of the timeout. So no other node suspects the master, but the master itself can
+    // notice. Only if the machine stalls for longer, an election can come first. Then the next master is paused.
     for _ in 0..50 {
-        if hands_over() {
+        let round = stutter(&mut cluster, old, Duration::from_millis(800), Duration::from_millis(120));
+        if has_handed_over(&cluster, old) {
             break;
         }
-        stutter(&mut cluster, old, Duration::from_millis(800), Duration::from_millis(120));
+        if round > SECOND * 3 / 2 {
+            (old, epoch) = cluster.master_after(0);
+        }
     }
-    assert!(hands_over(), "it did not notice");
+    assert!(has_handed_over(&cluster, old), "it did not notice");
     let (new, next) = cluster.master_after(epoch);
     assert_ne!(new, old);
     assert_eq!(next, epoch + 1, "one hand-over, no contest");
@@ -108,21 +120,21 @@ fn a_master_that_wakes_up_in_an_epoch_that_is_over_neither_writes_nor_dispatches
     cluster.processes.pause(old);
     let (new, next) = cluster.master_after(epoch);
     assert_ne!(new, old);
-    // It sleeps until others have done its work.
+    // It sleeps until other nodes have done its work.
     clients.go_on(&cluster, 100);
     let done = started.lines().len();
     cluster.until("the new master dispatches", || started.lines().len() >= (done + 5).min(tasks.len()));
     cluster.processes.resume(old);
     cluster.ready();
     for task in &tasks {
-        assert_eq!(cluster.ended(task)["state"], "done");
-        assert_eq!(cluster.count(task, "done"), 1);
+        assert_eq!(cluster.ended(task).state, TaskState::Done);
+        assert_eq!(cluster.count(task, TaskEventKind::Done), 1);
     }
     let status = cluster.answer(old);
-    assert_eq!((status["role"].as_str(), status["epoch"].as_u64()), (Some("follower"), Some(next)), "{status}");
+    assert_eq!((&status.role, status.epoch), (&Role::Follower, next), "{status:?}");
     assert_eq!(cluster.master_after(0), (new, next), "one new master, and it stays");
     only_what_was_assigned_began(&cluster, &tasks, &started);
-    let late = cluster.submit(json!({ "kind": "tenure.echo", "payload": "late" }));
-    assert_eq!(cluster.ended(&late)["state"], "done");
+    let late = cluster.submit(NewTask::new("tenure.echo", &"late"));
+    assert_eq!(cluster.ended(&late).state, TaskState::Done);
     clients.check(&cluster);
 }

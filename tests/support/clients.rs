@@ -1,65 +1,80 @@
-//! Clients that write and read a few keys all the time, and remember what they were told.
+//! Clients that write and read a few keys all the time, and record the answers.
 //!
-//! What they saw must be what one register per key could have answered, whatever was done to the cluster meanwhile.
+//! The answers must be linearizable: one register per key could have given them, no matter what happened to the
+//! cluster.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::http::Method;
 use protocol::Revision;
-use protocol::history::{History, Register, RegisterAct, Timed, WriteAnswer};
+use protocol::linearizability::{History, Register, RegisterAct, Timed, WriteAnswer};
 use protocol::state::Expect;
-use tenure::cli::{Cluster, Code, Request};
+use tenure::diagnostic::{Code, Diagnostic};
+use tenure::http::client::{Cluster, Request};
 use tokio::task::JoinHandle;
 
 use super::TestCluster;
 
-/// Clients at work, each of which asks another node first.
+/// Running clients. Each asks another node first.
 pub struct Clients {
     clock: Arc<Clock>,
     clients: Vec<JoinHandle<Notes>>,
 }
 
-/// Acts and the key that each was about.
+/// Operations, each with the number of its key.
 type Notes = Vec<(usize, Timed<RegisterAct>)>;
 
-/// What all clients share.
+/// The data that all clients share.
 struct Clock {
     begin: Instant,
-    /// Every written value is another one.
+    /// The next value. Every write has a value of its own.
     values: AtomicU64,
-    /// How many operations had a known outcome.
+    /// Number of operations with a known outcome.
     answers: AtomicU64,
+    /// Errors of operations that failed or have an unknown outcome.
+    failures: Mutex<Vec<String>>,
     is_over: AtomicBool,
 }
 
 impl Clients {
-    /// Lets them begin.
+    /// Starts the clients. They give up on a request after two seconds.
     pub fn start(cluster: &TestCluster) -> Self {
+        Self::with_timeout(cluster, TRY)
+    }
+
+    /// Starts the clients with another time limit for a request.
+    pub fn with_timeout(cluster: &TestCluster, timeout: Duration) -> Self {
         let clock = Arc::new(Clock {
             begin: Instant::now(),
             values: AtomicU64::new(1),
             answers: AtomicU64::new(0),
+            failures: Mutex::default(),
             is_over: AtomicBool::new(false),
         });
         let clients = (0..)
             .zip(cluster.spread(CLIENTS))
             .map(|(client, nodes)| {
                 let clock = clock.clone();
-                cluster.spawn(async move { drive(nodes.timeout(TRY), &clock, client).await })
+                cluster.spawn(async move { drive(nodes.timeout(timeout), &clock, client).await })
             })
             .collect();
         Self { clock, clients }
     }
 
-    /// Waits until so many more operations had a known outcome.
+    /// Waits for `answers` more operations with a known outcome.
     pub fn go_on(&self, cluster: &TestCluster, answers: u64) {
         let before = self.clock.answers.load(Ordering::SeqCst);
         cluster.until("clients get answers", || self.clock.answers.load(Ordering::SeqCst) >= before + answers);
     }
 
-    /// Waits for as many more answers as are twenty for each key, ends them and checks what they saw.
+    /// Returns the errors of all requests that failed or have an unknown outcome so far.
+    pub fn failures(&self) -> Vec<String> {
+        self.clock.failures.lock().expect("no thread panics with it").clone()
+    }
+
+    /// Waits for more answers, twenty for each key on average. Then stops the clients and checks their records.
     pub fn check(self, cluster: &TestCluster) {
         self.go_on(cluster, 20 * KEYS as u64);
         self.clock.is_over.store(true, Ordering::SeqCst);
@@ -80,6 +95,10 @@ impl Clock {
     fn now(&self) -> u64 {
         u64::try_from(self.begin.elapsed().as_nanos()).expect("a test is short")
     }
+
+    fn fail(&self, error: &Diagnostic) {
+        self.failures.lock().expect("no thread panics with it").push(format!("{error:?}"));
+    }
 }
 
 async fn drive(cluster: Cluster, clock: &Clock, seed: u64) -> Notes {
@@ -92,9 +111,9 @@ async fn drive(cluster: Cluster, clock: &Clock, seed: u64) -> Notes {
         let value = clock.values.fetch_add(1, Ordering::SeqCst);
         let begin = clock.now();
         let seen = match (step / KEYS as u64 % 3, last_seen[key]) {
-            (0, _) => put(&cluster, key, value).await,
-            (1, Some(expect)) => cas(&cluster, key, value, expect).await,
-            _ => get(&cluster, key).await,
+            (0, _) => put(&cluster, clock, key, value).await,
+            (1, Some(expect)) => cas(&cluster, clock, key, value, expect).await,
+            _ => get(&cluster, clock, key).await,
         };
         let end = clock.now();
         if let Some((act, is_known)) = seen {
@@ -104,7 +123,7 @@ async fn drive(cluster: Cluster, clock: &Clock, seed: u64) -> Notes {
             clock.answers.fetch_add(u64::from(is_known), Ordering::SeqCst);
             notes.push((key, Timed { begin, end: is_known.then_some(end), act }));
         }
-        // Slow enough that a history stays short.
+        // The pause keeps the history short.
         tokio::time::sleep(PAUSE).await;
     }
     notes
@@ -114,40 +133,61 @@ fn path(key: usize) -> String {
     format!("/v1/kv/register-{key}")
 }
 
-/// What happened and whether its outcome is known; `None` if it certainly did not happen.
-async fn put(cluster: &Cluster, key: usize, value: u64) -> Option<(RegisterAct, bool)> {
+/// Returns the operation and whether its outcome is known. Returns `None` if it was certainly not done.
+async fn put(cluster: &Cluster, clock: &Clock, key: usize, value: u64) -> Option<(RegisterAct, bool)> {
     let request = Request::new(Method::PUT, path(key)).bytes(value.to_string());
-    write(cluster, request, value, Expect::Any).await
+    write(cluster, clock, request, value, Expect::Any).await
 }
 
-async fn cas(cluster: &Cluster, key: usize, value: u64, expect: Revision) -> Option<(RegisterAct, bool)> {
+async fn cas(
+    cluster: &Cluster,
+    clock: &Clock,
+    key: usize,
+    value: u64,
+    expect: Revision,
+) -> Option<(RegisterAct, bool)> {
     let request = Request::new(Method::PUT, path(key)).bytes(value.to_string());
     let request = request.header("if-match", &expect.0.to_string());
-    write(cluster, request, value, Expect::Revision(expect)).await
+    write(cluster, clock, request, value, Expect::Revision(expect)).await
 }
 
-async fn write(cluster: &Cluster, request: Request, value: u64, expect: Expect) -> Option<(RegisterAct, bool)> {
+async fn write(
+    cluster: &Cluster,
+    clock: &Clock,
+    request: Request,
+    value: u64,
+    expect: Expect,
+) -> Option<(RegisterAct, bool)> {
     let answer = match cluster.send(request).await {
         Ok(reply) => WriteAnswer::Done(revision(&reply)?),
-        Err(error) if error.maybe_applied => WriteAnswer::Unknown,
+        Err(error) if error.maybe_applied => {
+            clock.fail(&error);
+            WriteAnswer::Unknown
+        }
         Err(error) if error.code == Code::Conflict => WriteAnswer::Conflict(None),
-        Err(_) => return None,
+        Err(error) => {
+            clock.fail(&error);
+            return None;
+        }
     };
     Some((RegisterAct::Write { value: Some(value), expect, answer }, answer != WriteAnswer::Unknown))
 }
 
-async fn get(cluster: &Cluster, key: usize) -> Option<(RegisterAct, bool)> {
+async fn get(cluster: &Cluster, clock: &Clock, key: usize) -> Option<(RegisterAct, bool)> {
     match cluster.send(Request::get(path(key))).await {
         Ok(reply) => {
             let value = std::str::from_utf8(&reply.body).ok()?.parse().ok()?;
             Some((RegisterAct::Read(Some((value, revision(&reply)?))), true))
         }
         Err(error) if error.code == Code::NotFound => Some((RegisterAct::Read(None), true)),
-        Err(_) => None,
+        Err(error) => {
+            clock.fail(&error);
+            None
+        }
     }
 }
 
-fn revision(reply: &tenure::cli::http::Reply) -> Option<Revision> {
+fn revision(reply: &tenure::http::client::Reply) -> Option<Revision> {
     reply.headers.get("x-revision")?.to_str().ok()?.parse().ok().map(Revision)
 }
 

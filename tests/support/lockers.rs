@@ -1,39 +1,40 @@
-//! Clients that take a few locks, now and then as readers, give them back, and remember what they were told.
+//! Clients that take and release a few locks, sometimes as readers, and record the answers.
 //!
-//! What they saw must be what one lock per name could have answered.
+//! The answers must be linearizable: one lock per name could have given them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::http::Method;
-use protocol::history::{History, Lock, LockAct, Timed};
+use protocol::linearizability::{History, Lock, LockAct, Timed};
 use protocol::{ClaimId, Fence};
-use serde_json::{Value, json};
-use tenure::cli::{Cluster, Code, Request};
+use tenure::diagnostic::Code;
+use tenure::http::client::{Cluster, Request};
+use tenure::http::types::{Claim, NewClaim, NewSession, OpenedSession};
 use tokio::task::JoinHandle;
 
 use super::TestCluster;
 
-/// Clients at work, each of which asks another node first.
+/// Running clients. Each asks another node first.
 pub struct Lockers {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<Notes>>,
 }
 
-/// Acts and the lock that each was about.
+/// Operations, each with the number of its lock.
 type Notes = Vec<(usize, Timed<LockAct>)>;
 
-/// What all of them share.
+/// The data that all clients share.
 struct Shared {
     begin: Instant,
-    /// How many claims nobody was told the name of.
+    /// Number of claims whose id no client was told.
     unnamed: AtomicU64,
     is_over: AtomicBool,
 }
 
 impl Lockers {
-    /// Lets them begin.
+    /// Starts the clients.
     pub fn start(cluster: &TestCluster) -> Self {
         let shared =
             Arc::new(Shared { begin: Instant::now(), unnamed: AtomicU64::new(0), is_over: AtomicBool::new(false) });
@@ -47,7 +48,7 @@ impl Lockers {
         Self { shared, clients }
     }
 
-    /// Ends them and checks what they saw.
+    /// Stops the clients and checks their records.
     pub fn check(self, cluster: &TestCluster) {
         self.shared.is_over.store(true, Ordering::SeqCst);
         let mut history = History::default();
@@ -80,22 +81,22 @@ async fn drive(cluster: Cluster, shared: &Shared, client: usize) -> Notes {
         let Some(owner) = open(&cluster, &mut session).await else { continue };
         let (lock, is_shared) = (step % LOCKS, step % 3 == 0);
         if !hold(&cluster, shared, &owner, (lock, is_shared), &mut notes).await {
-            // What was claimed and is not known goes with its session.
+            // A claim of unknown outcome ends with its session.
             session = None;
             end(&cluster, &owner).await;
         }
-        // Slow enough that a history stays short.
+        // The pause keeps the history short.
         tokio::time::sleep(PAUSE).await;
     }
     notes
 }
 
-/// The session in which claims are made.
+/// Returns the session for the claims, and opens one if there is none.
 async fn open(cluster: &Cluster, session: &mut Option<String>) -> Option<String> {
     if session.is_none() {
-        let request = Request::post("/v1/sessions").json(&json!({ "ttl_ms": TTL_MS }));
-        let opened = cluster.send(request).await.and_then(|reply| reply.json()).ok()?;
-        *session = opened["session"].as_str().map(str::to_owned);
+        let request = Request::post("/v1/sessions").json(&NewSession { ttl_ms: Some(TTL_MS), ..NewSession::default() });
+        let opened: OpenedSession = cluster.send(request).await.and_then(|reply| reply.json()).ok()?;
+        *session = Some(opened.session);
     }
     session.clone()
 }
@@ -108,7 +109,7 @@ async fn end(cluster: &Cluster, session: &str) {
     }
 }
 
-/// Takes a lock and gives it back; says whether it is known what became of that.
+/// Takes a lock and releases it. Returns true if the outcome of both is known.
 async fn hold(
     cluster: &Cluster,
     shared: &Shared,
@@ -118,10 +119,10 @@ async fn hold(
 ) -> bool {
     let path = format!("/v1/locks/lock-{lock}");
     let begin = shared.now();
-    let claim = json!({ "session": session, "shared": is_shared, "wait_ms": WAIT_MS });
+    let claim = NewClaim { session: session.to_owned(), shared: is_shared, wait_ms: WAIT_MS, ..NewClaim::default() };
     let answer = cluster.send(Request::post(&path).json(&claim)).await.and_then(|reply| reply.json());
-    let Some((claim, fence)) = answer.ok().as_ref().and_then(grant) else {
-        // A node may have stood in line for us, and have been granted what it then gave back.
+    let Some((claim, fence)) = answer.ok().and_then(grant) else {
+        // A node may have waited in line for this client, got the lock, and released it again.
         let claim = ClaimId(u64::MAX - shared.unnamed.fetch_add(1, Ordering::SeqCst));
         notes.push((lock, Timed { begin, end: None, act: LockAct::Grant { claim, fence: None, is_shared } }));
         notes.push((lock, Timed { begin, end: None, act: LockAct::End(claim) }));
@@ -138,9 +139,9 @@ async fn hold(
     is_known
 }
 
-fn grant(document: &Value) -> Option<(ClaimId, Fence)> {
-    let claim = document["claim"].as_str()?.trim_start_matches('c').parse().ok()?;
-    Some((ClaimId(claim), Fence(document["fence"].as_u64()?)))
+fn grant(answer: Claim) -> Option<(ClaimId, Fence)> {
+    let claim = answer.claim.trim_start_matches('c').parse().ok()?;
+    Some((ClaimId(claim), Fence(answer.fence?)))
 }
 
 const CLIENTS: usize = 4;
@@ -151,7 +152,7 @@ const TRY: Duration = Duration::from_secs(3);
 
 const WAIT_MS: u64 = 1_000;
 
-/// Longer than a test lasts: nobody renews.
+/// Longer than a test takes, because the session is not renewed.
 const TTL_MS: u64 = 600_000;
 
 const PAUSE: Duration = Duration::from_millis(20);

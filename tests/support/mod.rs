@@ -1,6 +1,7 @@
-//! A cluster to be hurt, and the file that knows how often work was done.
+//! A cluster for tests with faults, and the tools that check what happened to it.
 
 mod clients;
+mod first_release;
 mod ledger;
 mod lockers;
 pub mod sockets;
@@ -8,6 +9,7 @@ mod submitters;
 mod writer;
 
 use std::future::Future;
+use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,33 +17,40 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::{Value, json};
-use tenure::cli::{Cluster, Diagnostic, Patient, Request};
-use tenure::processes::{Processes, Settings};
+use tenure::builtin::exec::{self, Exec};
+use tenure::diagnostic::Diagnostic;
+use tenure::http::client::{Cluster, Request};
+use tenure::http::types::{
+    NewSession, NewTask, NewTasks, OpenedSession, RecordedTasks, Role, Session, Sessions, Status, Task, TaskEventKind,
+    TaskState,
+};
+use tenure::processes::{Processes, Settings, StartError};
 
 pub use clients::Clients;
+pub use first_release::FirstRelease;
 pub use ledger::Ledger;
 pub use lockers::Lockers;
 pub use submitters::Submitters;
 pub use writer::Writer;
 
-/// Three nodes, stopped and removed on drop.
+/// A running cluster, normally of three nodes. It is stopped and removed when it is dropped.
 pub struct TestCluster {
     pub processes: Processes,
-    pub client: Patient,
+    /// A client that tries again until [`PATIENCE`] is over.
+    pub client: Cluster,
     runtime: tokio::runtime::Runtime,
-    // Last, so that the next test's cluster starts when this one is gone.
+    // Must be the last field, so that the next test starts its cluster only after this one has been removed.
     _turn: Turn,
 }
 
-/// The right to run processes: one test at a time.
+/// The permission to run processes. One test at a time has it.
 pub struct Turn(#[allow(dead_code, reason = "held, not read")] MutexGuard<'static, ()>);
 
 impl Turn {
-    /// Waits for it.
+    /// Waits for the permission.
     pub fn take() -> Self {
         static TURN: Mutex<()> = Mutex::new(());
-        // A test that failed leaves nothing that the next one could trip over.
+        // A failed test leaves nothing that could disturb the next one, so a poisoned lock is accepted.
         Self(TURN.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -52,17 +61,28 @@ impl TestCluster {
         Self::with(|_| {})
     }
 
-    /// The same with other settings.
+    /// Does the same with other settings.
     pub fn with(change: impl FnOnce(&mut Settings)) -> Self {
+        Self::begin(change, |runtime, settings| runtime.block_on(Processes::start(settings, PATIENCE)))
+    }
+
+    /// Starts three nodes and does not wait for them.
+    pub fn unready(change: impl FnOnce(&mut Settings)) -> Self {
+        Self::begin(change, |_, settings| Processes::spawn(settings))
+    }
+
+    fn begin(
+        change: impl FnOnce(&mut Settings),
+        start: impl FnOnce(&tokio::runtime::Runtime, Settings) -> Result<Processes, StartError>,
+    ) -> Self {
         let turn = Turn::take();
         let mut settings = Settings::new("test", 3).expect("the test's program has a path");
         settings.program = BINARY.into();
         settings.allow_exec = true;
         change(&mut settings);
         let runtime = runtime();
-        let processes =
-            runtime.block_on(Processes::start(settings, PATIENCE)).unwrap_or_else(|error| panic!("{error:#?}"));
-        let client = Patient::new(Cluster::new(processes.https()), PATIENCE);
+        let processes = start(&runtime, settings).unwrap_or_else(|error| panic!("{error:#?}"));
+        let client = Cluster::new(processes.https()).timeout(PATIENCE).patient();
         Self { processes, client, runtime, _turn: turn }
     }
 
@@ -70,7 +90,7 @@ impl TestCluster {
         self.runtime.block_on(future)
     }
 
-    /// Does something meanwhile.
+    /// Runs a future in the background.
     pub fn spawn<F>(&self, future: F) -> tokio::task::JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -78,62 +98,59 @@ impl TestCluster {
         self.runtime.spawn(future)
     }
 
-    /// An empty ledger in the cluster's folder.
+    /// Returns an empty ledger in the cluster's folder.
     pub fn ledger(&self, name: &str) -> Ledger {
         Ledger::new(self.processes.folder().join(name))
     }
 
-    /// Records a task once, whatever happens to the request.
-    pub fn submit(&self, mut task: Value) -> String {
-        task["once_key"] = format!("test-{:032x}", rand::random::<u128>()).into();
-        let answer =
-            self.wait(self.client.post("/v1/tasks:batch", &json!({ "tasks": [task] }))).expect("it is recorded");
-        answer["tasks"][0]["id"].as_str().expect("a task has an id").to_owned()
+    /// Records a task exactly once, even if the request must be repeated.
+    pub fn submit(&self, task: NewTask) -> String {
+        let once_key = Some(format!("test-{:032x}", rand::random::<u128>()));
+        let batch = NewTasks { tasks: vec![NewTask { once_key, ..task }] };
+        let recorded: RecordedTasks = self.wait(self.client.post("/v1/tasks:batch", &batch)).expect("it is recorded");
+        recorded.tasks[0].id.clone()
     }
 
     /// Records a task that runs a shell script.
     pub fn submit_script(&self, script: &str) -> String {
-        self.submit(
-            json!({ "kind": "exec", "payload": { "command": ["sh", "-c", script] }, "retries": 3, "backoff_ms": 50 }),
-        )
+        self.submit(NewTask { retries: Some(3), backoff_ms: Some(50), ..shell(script) })
     }
 
-    pub fn task(&self, id: &str) -> Value {
-        self.wait(self.client.get(&format!("/v1/tasks/{id}"))).expect("the task is known")
+    pub fn task(&self, id: &str) -> Task {
+        self.wait(self.client.get(format!("/v1/tasks/{id}"))).expect("the task is known")
     }
 
-    /// The task when it has ended.
-    pub fn ended(&self, id: &str) -> Value {
-        self.wait(self.client.ended(id)).expect("the task ends")
+    /// Waits until the task has ended, and returns it.
+    pub fn ended(&self, id: &str) -> Task {
+        self.wait(self.client.ended(id)).expect("the task ends").into_answer()
     }
 
-    /// How often this happened to a task.
-    pub fn count(&self, id: &str, event: &str) -> usize {
-        let task = self.task(id);
-        task["history"].as_array().expect("a task has a history").iter().filter(|line| line["event"] == event).count()
+    /// Returns how often this event is in the history of a task.
+    pub fn count(&self, id: &str, event: TaskEventKind) -> usize {
+        self.task(id).history.iter().filter(|line| line.event == event).count()
     }
 
-    /// The place of the node that runs a task, as soon as one does.
+    /// Waits until a node runs the task, and returns the node's place.
     pub fn worker_of(&self, id: &str) -> usize {
         let mut place = None;
         self.until("the task runs", || {
             let task = self.task(id);
             place = (0..self.processes.len()).find(|place| {
                 let status = self.status(*place);
-                status.is_some_and(|status| task["state"] == "assigned" && status["node"] == task["node"])
+                status.is_some_and(|status| task.state == TaskState::Assigned && task.node == Some(status.node))
             });
             place.is_some()
         });
         place.expect("waited for it")
     }
 
-    /// What exactly this node says of itself, if it answers soon.
-    pub fn status(&self, place: usize) -> Option<Value> {
+    /// Returns the status of this node, if it answers soon.
+    pub fn status(&self, place: usize) -> Option<Status> {
         self.wait(self.processes.get(place, "/v1/status"))
     }
 
-    /// What exactly this node says of itself, when it answers.
-    pub fn answer(&self, place: usize) -> Value {
+    /// Waits until this node answers, and returns its status.
+    pub fn answer(&self, place: usize) -> Status {
         let mut status = None;
         self.until("it answers", || {
             status = self.status(place);
@@ -142,32 +159,56 @@ impl TestCluster {
         status.expect("waited for it")
     }
 
-    /// The place of the master at work with an epoch greater than `epoch`, and its epoch.
+    /// Waits for a working master with an epoch greater than `epoch`. Returns its place and its epoch.
     pub fn master_after(&self, epoch: u64) -> (usize, u64) {
         let mut found = None;
         self.until("there is a master", || {
             found = (0..self.processes.len()).find_map(|place| {
                 let status = self.status(place)?;
-                let leads = status["role"] == "leader" && status["master_is_fresh"] == true;
-                let at = status["epoch"].as_u64()?;
-                (leads && at > epoch).then_some((place, at))
+                let leads = status.role == Role::Leader && status.master_is_fresh;
+                (leads && status.epoch > epoch).then_some((place, status.epoch))
             });
             found.is_some()
         });
         found.expect("waited for it")
     }
 
-    /// Whether this node says that it is ready.
+    /// Returns true if this node answers and is the leader.
+    pub fn is_leader(&self, place: usize) -> bool {
+        self.status(place).is_some_and(|status| status.role == Role::Leader)
+    }
+
+    /// Returns true if the first node answers and knows no unfinished task.
+    pub fn is_idle(&self) -> bool {
+        let tasks = self.status(0).and_then(|status| status.tasks);
+        tasks.is_some_and(|tasks| tasks.pending == 0 && tasks.assigned == 0)
+    }
+
+    /// Opens a session that lasts for the whole test, and returns its id.
+    pub fn open_session(&self, label: &str) -> String {
+        let session = NewSession { ttl_ms: Some(600_000), label: label.to_owned() };
+        let reply = self.wait(self.http().patient().send(Request::post("/v1/sessions").json(&session)));
+        let opened: OpenedSession = reply.and_then(|reply| reply.json()).expect("it is opened");
+        opened.session
+    }
+
+    /// Returns the sessions with this label.
+    pub fn sessions(&self, label: &str) -> Vec<Session> {
+        let all: Sessions = self.wait(self.client.get("/v1/sessions")).expect("they are listed");
+        all.sessions.into_iter().filter(|session| session.label == label).collect()
+    }
+
+    /// Returns true if this node reports that it is ready.
     pub fn is_ready(&self, place: usize) -> bool {
         self.wait(self.processes.is_ready(place))
     }
 
-    /// Waits until all nodes that run are ready.
+    /// Waits until all running nodes are ready.
     pub fn ready(&mut self) {
         self.runtime.block_on(self.processes.ready(PATIENCE)).unwrap_or_else(|error| panic!("{error:#?}"));
     }
 
-    /// Waits until something is so.
+    /// Waits until a condition is true.
     pub fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
         let begin = Instant::now();
         while !is_so() {
@@ -176,12 +217,12 @@ impl TestCluster {
         }
     }
 
-    /// Writes a key; an error says whether it may have been done.
+    /// Writes a key. An error tells if the write may have been done.
     pub fn put(&self, key: &str, value: &str) -> Result<(), Diagnostic> {
         self.wait(self.http().send(put(key, value))).map(drop)
     }
 
-    /// Writes through this node: a frozen one would leave the caller in doubt.
+    /// Writes a key through this node. Another node could be frozen, and then the outcome would be unknown.
     pub fn put_at(&self, place: usize, key: &str, value: &str) -> Result<(), Diagnostic> {
         let cluster = Cluster::new(vec![self.processes.https()[place].clone()]).timeout(PATIENCE);
         self.wait(cluster.send(put(key, value))).map(drop)
@@ -196,13 +237,13 @@ impl TestCluster {
         }
     }
 
-    /// A client of the library, over the links.
+    /// Returns a client of the library, which uses the links.
     pub fn library(&self) -> tenure::Client {
         let links = self.processes.links().into_iter().map(|link| link.to_string());
         self.wait(tenure::Client::connect("test", links)).expect("the addresses make sense").timeout(PATIENCE)
     }
 
-    /// So many clients over HTTP, each of which asks another node first.
+    /// Returns `count` clients over HTTP. Each asks another node first.
     pub fn spread(&self, count: usize) -> impl Iterator<Item = Cluster> {
         let nodes = self.processes.https();
         (0..count).map(move |client| {
@@ -217,7 +258,7 @@ impl TestCluster {
         Cluster::new(self.processes.https())
     }
 
-    /// The last lines of all nodes, for the message of a test that fails.
+    /// Returns the last log lines of all nodes, for the message of a failed test.
     fn logs(&self) -> String {
         let mut text = String::new();
         for place in 0..self.processes.len() {
@@ -233,15 +274,28 @@ impl TestCluster {
     }
 }
 
+/// Reports that a test or a part of it is left out. The test harness hides `println!` of tests that pass, but not this.
+pub fn skipped(why: &str) {
+    let thread = std::thread::current();
+    // If stderr is closed, there is no place to report that.
+    let _ = writeln!(std::io::stderr(), "left out: {}: {why}", thread.name().unwrap_or("a test"));
+}
+
 pub fn put(key: &str, value: &str) -> Request {
     Request::new(axum::http::Method::PUT, format!("/v1/kv/{key}")).bytes(value.to_owned())
+}
+
+/// Returns a task that runs a shell script.
+pub fn shell(script: &str) -> NewTask {
+    let command = ["sh", "-c", script].map(str::to_owned).into();
+    NewTask::new(exec::KIND, &Exec { command, ..Exec::default() })
 }
 
 pub fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime")
 }
 
-/// A process of the binary that does not outlive a test that fails.
+/// A process of the binary. It is killed when this is dropped, so also when a test fails.
 pub struct Running(pub Child);
 
 impl Drop for Running {
@@ -253,7 +307,7 @@ impl Drop for Running {
 }
 
 impl Running {
-    /// Starts `tenure dev` and waits until whoever has this context finds it.
+    /// Starts `tenure dev` and waits until its context file exists.
     pub fn dev(args: &[&str], context: &Path) -> Self {
         let dev = command(&[&["dev"], args].concat(), context).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let dev = Self(dev.expect("the binary is there"));
@@ -273,13 +327,13 @@ impl Running {
         kill(self.pid(), signal).expect("it runs");
     }
 
-    /// Waits for its end; the exit code, if no signal ended it.
+    /// Waits for the end of the process. Returns the exit code, or `None` if a signal ended it.
     pub fn code(&mut self) -> Option<i32> {
         self.0.wait().expect("it ends").code()
     }
 }
 
-/// Whether a cluster of this machine is named in a context folder.
+/// Returns true if a context folder names a cluster on this machine.
 pub fn has_context(folder: &Path) -> bool {
     let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
     files.map(|file| file.file_name()).any(|name| {
@@ -293,14 +347,26 @@ pub fn tenure(args: &[&str], context: &Path) -> Output {
     command(args, context).output().expect("the binary is there")
 }
 
-/// The binary, with nothing of the machine's own settings.
+/// Returns a command for the binary that ignores the settings of this machine.
 pub fn command(args: &[&str], context: &Path) -> Command {
-    let mut command = Command::new(BINARY);
-    command.args(args).env("TENURE_CONTEXT", context).env("NO_COLOR", "1").env_remove("TENURE_NODES");
+    command_of(Path::new(BINARY), args, context)
+}
+
+/// Returns the same command for a binary of another release.
+pub fn command_of(program: &Path, args: &[&str], context: &Path) -> Command {
+    let mut command = Command::new(program);
+    command
+        .args(args)
+        .env("TENURE_CONTEXT", context)
+        .env("NO_COLOR", "1")
+        .env_remove("TENURE_NODES")
+        .env_remove("TENURE_TOKEN")
+        .env_remove("TENURE_CA")
+        .env_remove("TENURE_CONFIG");
     command
 }
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_tenure");
 
-/// What takes a second on an idle machine may take this long on a busy one.
+/// The limit for all waits. A busy machine may need this long for a step that takes a second on an idle one.
 pub const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,10 +1,11 @@
-//! Who is linked to whom, as the kernel sees it: nobody asks the processes themselves.
+//! The connections between the nodes as the kernel sees them, without asking the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::TestCluster;
 
-/// For every node, to which others it has an established connection: one end of it in a file of each process.
+/// Returns, for every node, the other nodes to which it has an established connection. One end of the connection must
+/// be open in each of the two processes.
 pub fn links(cluster: &TestCluster) -> Vec<BTreeSet<usize>> {
     let nodes = 0..cluster.processes.len();
     let established = established();
@@ -20,10 +21,10 @@ pub fn links(cluster: &TestCluster) -> Vec<BTreeSet<usize>> {
     nodes.clone().map(|a| nodes.clone().filter(|&b| a != b && is_linked(a, b)).collect()).collect()
 }
 
-/// The address of our end and of the other one, as the kernel writes them.
+/// The local and the remote address of a connection, as the kernel writes them.
 type Ends = (String, String);
 
-/// The ends of every established connection of this machine's IPv4, by the number of its socket.
+/// Returns both addresses of every established IPv4 connection on this machine, by the inode of its socket.
 fn established() -> BTreeMap<u64, Ends> {
     let table = std::fs::read_to_string("/proc/net/tcp").expect("Linux has it");
     let parse = |line: &str| {
@@ -35,7 +36,7 @@ fn established() -> BTreeMap<u64, Ends> {
     table.lines().filter_map(parse).collect()
 }
 
-/// The numbers of the sockets that a process has open.
+/// Returns the inodes of the sockets that a process has open.
 fn sockets(pid: u32) -> Vec<u64> {
     let files = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("it is our own child");
     let parse = |name: std::path::PathBuf| name.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok();

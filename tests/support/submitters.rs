@@ -1,28 +1,30 @@
-//! Clients that submit tasks, look at them and cancel some, and remember what they were told.
+//! Clients that submit, read and cancel tasks, and record the answers.
 //!
-//! What they saw, and what the ledger says of starts, must be what one task per id could have answered.
+//! The answers and the starts in the ledger must be linearizable: one task per id could have given them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use protocol::history::{CancelAnswer, Ending, History, Standing, Task, TaskAct, Timed};
+use protocol::linearizability::{CancelAnswer, Ending, History, Standing, Task, TaskAct, Timed};
 use protocol::state::Delivery;
 use protocol::types::Fence;
-use serde_json::{Value, json};
-use tenure::cli::{Cluster, Code, Diagnostic, Request};
+use tenure::builtin::exec::Report;
+use tenure::diagnostic::{Code, Diagnostic};
+use tenure::http::client::{Cluster, Request};
+use tenure::http::types::{self, CancelTask, NewTask, Recorded, TaskState};
 use tokio::task::JoinHandle;
 
-use super::{Ledger, TestCluster};
+use super::{Ledger, TestCluster, shell};
 
-/// Clients at work, each of which asks another node first.
+/// Running clients. Each asks another node first.
 pub struct Submitters {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<Notes>>,
 }
 
-/// What all of them share.
+/// The data that all clients share.
 struct Shared {
     begin: Instant,
     tokens: AtomicU64,
@@ -30,18 +32,18 @@ struct Shared {
     is_over: AtomicBool,
 }
 
-/// What one of them saw.
+/// The records of one client.
 #[derive(Default)]
 struct Notes {
     acts: Vec<(String, Timed<TaskAct>)>,
-    /// Submissions of unknown outcome by the token that their script writes.
+    /// Submissions of unknown outcome, each with the token that its script writes.
     doubtful: Vec<(u64, Timed<TaskAct>)>,
-    /// The tasks that were acknowledged.
+    /// The tasks whose submission was acknowledged.
     tasks: Vec<String>,
 }
 
 impl Submitters {
-    /// Lets them begin.
+    /// Starts the clients.
     pub fn start(cluster: &TestCluster) -> Self {
         let shared = Arc::new(Shared {
             begin: Instant::now(),
@@ -59,7 +61,7 @@ impl Submitters {
         Self { shared, clients }
     }
 
-    /// Ends them, waits for all tasks that were acknowledged, and checks what was seen.
+    /// Stops the clients, waits for all acknowledged tasks, and checks the records.
     pub fn check(self, cluster: &TestCluster) {
         self.shared.is_over.store(true, Ordering::SeqCst);
         let (mut history, mut doubtful, mut tasks) = (History::default(), BTreeMap::new(), Vec::new());
@@ -81,7 +83,7 @@ impl Submitters {
             if let Some(submit) = doubtful.remove(&token) {
                 history.add(task.clone(), submit);
             }
-            // The ledger does not know when.
+            // The ledger does not contain the time of the start.
             history.add(task, Timed { begin: 0, end: Some(u64::MAX), act: start });
         }
         assert_eq!(history.check(|_| Task), Ok(0), "every task has an order");
@@ -106,7 +108,7 @@ async fn drive(cluster: Cluster, shared: &Shared) -> Notes {
             (3, Some(task)) if step % 3 == 0 => cancel(&cluster, shared, task, &mut notes).await,
             _ => submit(&cluster, shared, step % 2 == 0, &mut notes).await,
         }
-        // Slow enough that the nodes keep up.
+        // The pause lets the nodes keep up.
         tokio::time::sleep(PAUSE).await;
     }
     notes
@@ -116,17 +118,16 @@ async fn submit(cluster: &Cluster, shared: &Shared, is_once: bool, notes: &mut N
     let token = shared.tokens.fetch_add(1, Ordering::SeqCst);
     let line = format!("{token} $TENURE_TASK $TENURE_ATTEMPT $TENURE_FENCE");
     let script = format!("{}; echo $TENURE_FENCE", shared.starts.append(&line));
-    let name = if is_once { "at-most-once" } else { "at-least-once" };
-    let task = json!({ "kind": "exec", "payload": { "command": ["sh", "-c", script] }, "delivery": name });
+    let delivery = if is_once { types::Delivery::AtMostOnce } else { types::Delivery::AtLeastOnce };
+    let task = NewTask { delivery: Some(delivery), ..shell(&script) };
     let begin = shared.now();
     let answer = cluster.send(Request::post("/v1/tasks").json(&task)).await;
     let end = shared.now();
     let act = TaskAct::Submit(if is_once { Delivery::AtMostOnce } else { Delivery::AtLeastOnce });
-    match answer.map(|reply| reply.json()) {
-        Ok(Ok(document)) => {
-            let task = document["id"].as_str().expect("a task has an id").to_owned();
-            notes.tasks.push(task.clone());
-            notes.acts.push((task, Timed { begin, end: Some(end), act }));
+    match answer.map(|reply| reply.json::<Recorded>()) {
+        Ok(Ok(recorded)) => {
+            notes.tasks.push(recorded.id.clone());
+            notes.acts.push((recorded.id, Timed { begin, end: Some(end), act }));
         }
         Err(error) if !error.maybe_applied => {}
         _ => notes.doubtful.push((token, Timed { begin, end: None, act })),
@@ -145,7 +146,7 @@ async fn look(cluster: &Cluster, shared: &Shared, task: String, notes: &mut Note
 
 async fn cancel(cluster: &Cluster, shared: &Shared, task: String, notes: &mut Notes) {
     let begin = shared.now();
-    let request = Request::post(format!("/v1/tasks/{task}/cancel")).json(&json!({ "reason": "no use" }));
+    let request = Request::post(format!("/v1/tasks/{task}/cancel")).json(&CancelTask { reason: "no use".into() });
     let answer = match cluster.send(request).await {
         Ok(_) => CancelAnswer::Done,
         Err(error) if error.maybe_applied => CancelAnswer::Unknown,
@@ -156,27 +157,26 @@ async fn cancel(cluster: &Cluster, shared: &Shared, task: String, notes: &mut No
     notes.acts.push((task, Timed { begin, end, act: TaskAct::Cancel(answer) }));
 }
 
-/// Where a task stands; its result is the fence of the attempt that was recorded.
-fn standing(task: &Value) -> Standing {
-    Standing::Ended(match task["state"].as_str().expect("a task has a state") {
-        "pending" | "assigned" => {
-            let attempts = task["attempts"].as_u64().and_then(|count| count.try_into().ok());
-            return Standing::Live(attempts.expect("attempts are counted"));
+/// Returns the state of a task. Its result is the fence of the attempt that was recorded.
+fn standing(task: &types::Task) -> Standing {
+    Standing::Ended(match &task.state {
+        TaskState::Pending | TaskState::Assigned => return Standing::Live(task.attempts),
+        TaskState::Done => {
+            Ending::Done(Fence(printed(task).unwrap_or_else(|| panic!("no fence was printed: {task:?}"))))
         }
-        "done" => Ending::Done(Fence(printed(task).unwrap_or_else(|| panic!("no fence was printed: {task}")))),
-        "failed" => Ending::Failed,
-        "cancelled" => Ending::Cancelled,
-        "lost" => Ending::Lost,
-        other => panic!("no state {other}"),
+        TaskState::Failed => Ending::Failed,
+        TaskState::Cancelled => Ending::Cancelled,
+        TaskState::Lost => Ending::Lost,
+        TaskState::Other(other) => panic!("no state {other}"),
     })
 }
 
-fn printed(task: &Value) -> Option<u64> {
-    let output: Value = serde_json::from_str(task["output"].as_str()?).ok()?;
-    output["stdout"].as_str()?.trim().parse().ok()
+fn printed(task: &types::Task) -> Option<u64> {
+    let report = Report::parse(&task.output()?)?;
+    String::from_utf8(report.stdout).ok()?.trim().parse().ok()
 }
 
-/// The token, the task and the start that a line of the ledger names.
+/// Returns the token, the task and the start in a line of the ledger.
 fn parse_start(line: &str) -> Option<(u64, String, TaskAct)> {
     let mut words = line.split(' ');
     let (token, task, attempt, fence) = (words.next()?, words.next()?, words.next()?, words.next()?);

@@ -1,58 +1,85 @@
-//! One client that writes all the time, and knows what was acknowledged.
+//! A client that writes all the time and records which writes were acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::{TestCluster, put};
+use futures_util::{StreamExt as _, stream};
+use tenure::http::client::Request;
 
-/// Writes numbered keys, one after the other, until it is stopped.
+use super::{PATIENCE, TestCluster, put};
+
+/// Writes numbered keys, one after another, until it is stopped.
 pub struct Writer {
     is_over: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
-    task: tokio::task::JoinHandle<()>,
+    task: tokio::task::JoinHandle<Written>,
+}
+
+/// The outcome of all writes.
+#[derive(Debug, Default)]
+pub struct Written {
+    /// The longest time between two acknowledged writes.
+    pub longest_gap: Duration,
+    /// The errors of the writes that failed.
+    pub errors: Vec<String>,
 }
 
 impl Writer {
-    /// Lets it begin.
+    /// Starts the client.
     pub fn start(cluster: &TestCluster) -> Self {
         let (is_over, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (over, count) = (Arc::clone(&is_over), Arc::clone(&acknowledged));
-        // A write of the same value may be repeated: what counts is that it is there once it is acknowledged.
+        // Writing the same value again does no harm. An acknowledged write only has to be there.
         let http = cluster.http().timeout(Duration::from_secs(20)).patient();
         let task = cluster.spawn(async move {
+            let (mut written, mut last) = (Written::default(), Instant::now());
             while !over.load(Ordering::SeqCst) {
                 let number = count.load(Ordering::SeqCst);
                 let key = format!("load-{number}");
-                if http.send(put(&key, &key).repeatable()).await.is_ok() {
-                    count.fetch_add(1, Ordering::SeqCst);
+                match http.send(put(&key, &key).repeatable()).await {
+                    Ok(_) => {
+                        count.fetch_add(1, Ordering::SeqCst);
+                        written.longest_gap = written.longest_gap.max(last.elapsed());
+                        last = Instant::now();
+                    }
+                    Err(error) => written.errors.push(format!("{error:?}")),
                 }
             }
+            written
         });
         Self { is_over, acknowledged, task }
     }
 
-    /// How many writes were acknowledged.
+    /// Returns the number of acknowledged writes.
     pub fn count(&self) -> u64 {
         self.acknowledged.load(Ordering::SeqCst)
     }
 
-    /// Waits for a few more acknowledged writes: whatever was done, the cluster still serves.
+    /// Waits for a few more acknowledged writes, which show that the cluster still works.
     pub fn goes_on(&self, cluster: &TestCluster) {
         let before = self.count();
         cluster.until("writes go on", || self.count() >= before + 5);
     }
 
-    /// Ends it and reads back all that was acknowledged.
-    pub fn finish(self, cluster: &TestCluster) {
+    /// Stops the client, reads all acknowledged writes, and returns the outcome.
+    pub fn finish(self, cluster: &TestCluster) -> Written {
         self.is_over.store(true, Ordering::SeqCst);
         let Self { acknowledged, task, .. } = self;
-        cluster.wait(task).expect("it ends");
+        let written = cluster.wait(task).expect("it ends");
         let count = acknowledged.load(Ordering::SeqCst);
         assert!(count > 0, "something was acknowledged");
-        for number in 0..count {
+        let http = cluster.http().timeout(PATIENCE).patient();
+        let read = async |number: u64| {
             let key = format!("load-{number}");
-            assert_eq!(cluster.get(&key).as_ref(), Some(&key), "of {count} acknowledged writes");
-        }
+            let reply = http.send(Request::get(format!("/v1/kv/{key}"))).await;
+            let reply = reply.unwrap_or_else(|error| panic!("{key} of {count} acknowledged writes: {error:?}"));
+            assert_eq!(reply.body, key, "of {count} acknowledged writes");
+        };
+        cluster.wait(stream::iter(0..count).map(read).buffer_unordered(READERS).for_each(async |()| {}));
+        written
     }
 }
+
+/// Number of keys that are read at a time.
+const READERS: usize = 8;

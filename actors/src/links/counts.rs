@@ -1,23 +1,23 @@
-//! What the links dropped, and why: nothing is lost without being counted.
+//! Counts of the messages and connections that the links dropped, by reason.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How many messages were dropped, by reason, since the start.
+/// The numbers of dropped messages and connections since the start, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Control messages that found their window full.
+    /// Control messages for which the window had no room.
     pub control_full: u64,
-    /// Messages of a link that a newer one had replaced.
+    /// Messages of a link that was replaced by a newer one.
     pub stale: u64,
-    /// Envelopes that were not for us, not from the peer of their link, or from another cluster.
+    /// Envelopes for another receiver, from another sender than the peer of their link, or from another cluster.
     pub foreign: u64,
-    /// Bytes that were no envelope at all, or broke the rules of the windows.
+    /// Frames that are no valid envelope, or exceed the window.
     pub malformed: u64,
-    /// Connections closed before they were a link: silence, garbage, or too many at once.
+    /// Connections closed before they became a link, because they were silent, invalid or too many.
     pub strangers: u64,
 }
 
-/// Why a message or connection was dropped.
+/// The reason why a message or connection was dropped.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Dropped {
     ControlFull,
@@ -27,7 +27,7 @@ pub(super) enum Dropped {
     Stranger,
 }
 
-/// The living counters behind [`Counts`].
+/// The atomic counters behind [`Counts`].
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     control_full: AtomicU64,

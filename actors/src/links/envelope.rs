@@ -1,12 +1,12 @@
-//! The one thing that crosses a link: an envelope that says from whom, to whom, and over which link.
+//! The envelope: the only kind of frame on a link. It names the sender, the receiver and the link.
 //!
 //! # Invariants
 //!
-//! * Every field is mandatory (F8): a successor at a reused address, or an older run of the same node, never answers for
-//!   somebody else.
-//! * `link` is the receiver's own random name for the link, told only to the peer at its hello. Since all peers write to
-//!   one gateway, it is what ties an envelope to the session it came over.
-//! * An envelope is at most [`MAX_ENVELOPE`] bytes long; what is longer travels in pieces.
+//! * Every field is mandatory (F8). So neither another node at the same address nor an earlier process of the same node
+//!   can answer for the receiver.
+//! * `link` is a random number that the receiver chose and told only this peer in its hello. All peers write to the
+//!   same gateway, and this number shows over which session an envelope came.
+//! * An envelope has at most [`MAX_ENVELOPE`] bytes. Longer messages are sent in pieces.
 
 use bytes::Bytes;
 use protocol::{ClusterId, Incarnation, NodeId, wire};
@@ -18,35 +18,35 @@ use super::window::Total;
 /// One frame of a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Envelope {
-    /// [`VERSION`].
+    /// The format version, [`VERSION`].
     pub version: u8,
-    /// The sender's cluster, zero while it is in none.
+    /// The sender's cluster, zero if it is in none.
     pub cluster: ClusterId,
     /// The sender.
     pub from: NodeId,
-    /// Its run.
+    /// The sender's incarnation.
     pub from_incarnation: Incarnation,
     /// The receiver.
     pub to: NodeId,
-    /// Its run.
+    /// The receiver's incarnation.
     pub to_incarnation: Incarnation,
-    /// The receiver's name for the link.
+    /// The receiver's number for the link.
     pub link: u64,
-    /// What is inside.
+    /// The content.
     pub body: Body,
 }
 
-/// The inside of an envelope.
+/// The content of an envelope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Body {
-    /// A whole message. If lost, the layers above repeat what matters.
+    /// A whole message. If it is lost, the state machines send what matters again.
     Whole { class: Class, bytes: Bytes },
-    /// A part of a longer message, in order. The first says how long the whole is.
+    /// A piece of a longer message, in order. The first piece contains the length of the whole message.
     Piece { class: Class, total: Option<u32>, is_last: bool, bytes: Bytes },
-    /// How much the receiver has taken off so far, by class. Free of credit itself; cumulative, so a repeated or lost one
-    /// does no harm.
+    /// The totals that the receiver has handled so far, by class. They need no credit themselves. They are cumulative,
+    /// so a lost or repeated one does no harm.
     Credit([Total; 3]),
-    /// The sender leaves on purpose. Everything it sent came before this.
+    /// The sender closes the link on purpose. This is its last frame.
     Bye,
 }
 
@@ -60,13 +60,13 @@ impl Envelope {
     }
 }
 
-/// The version of this layout.
+/// The version of the envelope alone. The messages in it are covered by the version in the hello (`cluster/hello.rs`).
 pub(super) const VERSION: u8 = 1;
 
 /// The longest envelope, in bytes.
 pub(super) const MAX_ENVELOPE: usize = 64 * 1024;
 
-/// The longest piece of a message in one envelope: what remains beside the greatest header.
+/// The longest piece of a message in one envelope, in bytes. The rest is enough for the longest header.
 pub(super) const MAX_PIECE: usize = MAX_ENVELOPE - 256;
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Where everything arrives: one queue of events and messages, whose length the windows bound.
+//! The inbox: one queue for the events and messages of all links. The windows limit its length.
 //!
 //! # Invariants
 //!
-//! * Dropping the [`Credit`] that came with a message is what opens its peer's window again. Whoever keeps it until the
-//!   message is handled, and not only queued elsewhere, extends the bound of the windows over all queues behind.
-//! * A message of a link that a newer one replaced is dropped here, whenever it was queued.
+//! * The window of a peer opens again when the [`Credit`] of its message is dropped. A consumer that keeps the credit
+//!   until the message is handled extends this limit to all queues behind the inbox.
+//! * A message of a link that a newer one has replaced is dropped here, no matter when it was queued.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub struct Inbox {
     common: Arc<Common>,
 }
 
-/// The part of a peer's window that a message holds, given back on drop. What holds none is free.
+/// The part of a peer's window that a message uses. Dropping it gives that part back. The default uses none.
 #[derive(Default)]
 pub struct Credit(Option<(Arc<Link>, Class, Total)>);
 
@@ -34,14 +34,14 @@ impl Drop for Credit {
     }
 }
 
-/// What waits in the inbox.
+/// An entry of the inbox.
 pub(super) enum Item {
     Event(LinkEvent),
     Message {
         link: Arc<Link>,
         class: Class,
         body: Bytes,
-        /// The credit to give back.
+        /// The part of the window that it uses.
         held: Total,
     },
     /// The links are shut down.
@@ -53,12 +53,12 @@ impl Inbox {
         Self { items, common }
     }
 
-    /// The next event; `None` after the links were shut down. If it is a message, its credit is given back.
+    /// Waits for the next event and gives back its credit at once. Returns `None` after the links were shut down.
     pub async fn recv(&mut self) -> Option<LinkEvent> {
         self.take().await.map(|(event, _)| event)
     }
 
-    /// The next event, and what it holds of its peer's window; `None` after the links were shut down.
+    /// Waits for the next event and returns it with its credit. Returns `None` after the links were shut down.
     pub async fn take(&mut self) -> Option<(LinkEvent, Credit)> {
         loop {
             match self.items.recv().await {
@@ -72,7 +72,7 @@ impl Inbox {
         }
     }
 
-    /// The next event, if one is there already.
+    /// Returns the next event, if there is one.
     pub fn try_recv(&mut self) -> Option<LinkEvent> {
         while let Ok(item) = self.items.try_recv() {
             if let Some((event, _)) = self.open(item) {
@@ -82,13 +82,13 @@ impl Inbox {
         None
     }
 
-    /// How many events and messages wait.
+    /// Returns the number of events and messages that wait.
     #[must_use]
     pub fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Does nothing wait?
+    /// Returns true if no event or message waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()

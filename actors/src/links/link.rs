@@ -1,12 +1,13 @@
-//! One link: the windows of its classes, messages cut into pieces and put together, and the order of what is reported.
+//! One link: it cuts messages into pieces, joins them again, and keeps to the windows of its classes.
 //!
 //! # Invariants
 //!
-//! * What the consumer sees of one link is `Up`, then messages, then `Down`; every report is made under the link's lock.
-//! * A long message takes credit piece by piece. While its rest waits for credit, its class answers `Busy`, so pieces of
-//!   two messages never mix, and the sender holds at most one such rest per class.
-//! * The receiver gives the credit of early pieces back while it assembles, so a message longer than the window still
-//!   arrives; the assembled message keeps half a window of credit until the consumer takes it.
+//! * The consumer sees the events of a link in this order: `Up`, messages, `Down`. All are reported under the link's
+//!   lock.
+//! * Each piece of a long message needs credit of its own. While pieces wait for credit, further messages of the class
+//!   are refused with `Busy`. So the pieces of two messages never mix, and at most one message per class waits.
+//! * The receiver gives back the credit of early pieces while it joins a message. So a message may be longer than the
+//!   window. The complete message keeps up to half a window of credit until the consumer has handled it.
 
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,19 +28,19 @@ use super::{Class, Closed, LinkEvent, Peer, SendError};
 /// The longest message of the control class, in bytes.
 pub const MAX_CONTROL: usize = MAX_PIECE;
 
-/// The bare wire under a link. Its methods neither block nor call back into the link.
+/// The connection under a link. Its methods neither block nor call the link.
 pub(super) trait Wire: Send + Sync {
-    /// Can frames be put on it yet?
+    /// Returns true if frames can be sent.
     fn is_ready(&self) -> bool;
-    /// Puts one frame on its way.
+    /// Sends one frame.
     fn put(&self, frame: Vec<u8>);
-    /// Cuts it: frees whatever carries it, and lets the other side notice.
+    /// Closes the connection and frees its resources. The other side notices it.
     fn cut(&self);
-    /// How long nothing was heard on it.
+    /// Returns how long nothing was received.
     fn silent_for(&self) -> Duration;
 }
 
-/// What all links of a process share.
+/// The data that all links of a process share.
 #[derive(Debug)]
 pub(super) struct Common {
     pub node: NodeId,
@@ -49,30 +50,30 @@ pub(super) struct Common {
     pub events: UnboundedSender<Item>,
 }
 
-/// One link to one run of one peer.
+/// A link between this process and one process of a peer.
 pub(super) struct Link {
-    /// The other end.
+    /// The peer.
     pub peer: Peer,
-    /// Our name for it, which the peer writes on what it sends.
+    /// The number that we gave the link. The peer writes it into its envelopes.
     pub name: u64,
     peers_name: u64,
-    /// Which of the two nodes dialled.
+    /// The node that dialled.
     pub dialler: NodeId,
-    /// Since when it is agreed on.
+    /// The time at which both sides agreed on the link.
     pub born: Instant,
     common: Arc<Common>,
     wire: Box<dyn Wire>,
     is_superseded: AtomicBool,
-    /// Counts what was put on the wire.
+    /// Counts the frames that were sent.
     frames: AtomicU64,
-    /// Told of every message that is no mere sign of life, in either direction.
+    /// Notified of each data or bulk message, in either direction.
     stir: Notify,
     state: Mutex<State>,
 }
 
 struct State {
     phase: Phase,
-    /// How it ended, if it was up before.
+    /// The reason why the link ended, if it was up before.
     ended_by: Option<Closed>,
     outgoing: [Outgoing; 3],
     incoming: [Incoming; 3],
@@ -80,10 +81,10 @@ struct State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Agreed at the hello, not usable yet.
+    /// Both sides agreed on the link, but it cannot be used yet.
     Reserved,
     Up,
-    /// We said goodbye and wait for the peer to close.
+    /// This side has sent its leave message and waits until the peer closes the link.
     Leaving,
     Closed,
 }
@@ -93,22 +94,22 @@ struct Outgoing {
     window: Window,
     /// The part of a long message that waits for credit.
     rest: Bytes,
-    /// Somebody was told `Busy`.
+    /// True if a sender got `Busy` and must be told when there is room.
     owes_writable: bool,
 }
 
 struct Incoming {
     class: Class,
     ledger: Ledger,
-    /// The length of the message being put together, zero if there is none.
+    /// The length of the message that is being joined, in bytes. Zero if there is none.
     total: usize,
     buffer: Vec<u8>,
-    /// The credit that its pieces hold.
+    /// The credit that the pieces of this message use.
     held: Total,
 }
 
 impl Link {
-    /// A link that was agreed on. `names` are our and the peer's name for it.
+    /// Creates a link on which both sides agreed. The two names are ours and the peer's number for it.
     pub(super) fn new(
         peer: Peer,
         (name, peers_name): (u64, u64),
@@ -138,7 +139,7 @@ impl Link {
         })
     }
 
-    /// Reports the link up if its wire is ready and it was not yet.
+    /// Reports the link as up, once, when its connection is ready.
     pub(super) fn raise(&self) {
         self.raise_locked(&mut self.lock());
     }
@@ -173,10 +174,11 @@ impl Link {
         Ok(())
     }
 
-    /// Handles what the peer put inside an envelope. An error means that it broke the rules and the link must go.
+    /// Handles the content of an envelope from the peer. On an error the peer broke the rules, and the link must be
+    /// closed.
     pub(super) fn receive(self: &Arc<Self>, body: Body) -> Result<Heard, Closed> {
         let mut state = self.lock();
-        // The peer may hear of its end before we hear of ours.
+        // The peer may see the link ready earlier than this side.
         self.raise_locked(&mut state);
         if !matches!(state.phase, Phase::Up | Phase::Leaving) {
             self.common.counters.count(Dropped::Stale);
@@ -197,7 +199,7 @@ impl Link {
         Ok(Heard::Something)
     }
 
-    /// Gives back the credit of a message that the consumer took.
+    /// Gives back the credit of a message that the consumer has handled.
     pub(super) fn free(&self, class: Class, held: Total) {
         let mut state = self.lock();
         let is_due = state.incoming[class as usize].ledger.free(held.messages, held.bytes);
@@ -206,17 +208,17 @@ impl Link {
         }
     }
 
-    /// Waits until a message crosses the link that somebody may wait for.
+    /// Waits until a data or bulk message crosses the link.
     pub(super) async fn stirred(&self) {
         self.stir.notified().await;
     }
 
-    /// How many frames were put on the wire so far.
+    /// Returns the number of frames sent so far.
     pub(super) fn frames(&self) -> u64 {
         self.frames.load(Ordering::Relaxed)
     }
 
-    /// Puts a frame on the wire that says nothing new.
+    /// Sends a frame without new information.
     pub(super) fn nudge(&self) {
         let mut state = self.lock();
         if state.phase == Phase::Up {
@@ -224,7 +226,8 @@ impl Link {
         }
     }
 
-    /// Says goodbye once no piece waits any more. False if it must be asked again.
+    /// Sends the leave message when no piece waits any more. Returns false if pieces still wait and the caller must try
+    /// again.
     pub(super) fn leave(&self) -> bool {
         let mut state = self.lock();
         if state.phase != Phase::Up {
@@ -238,7 +241,7 @@ impl Link {
         true
     }
 
-    /// Ends the link. Reports it if it had been reported up. False if it had ended before.
+    /// Closes the link, and reports it if it was reported as up. Returns false if it was closed before.
     pub(super) fn close(&self, why: Closed) -> bool {
         let mut state = self.lock();
         let phase = mem::replace(&mut state.phase, Phase::Closed);
@@ -261,7 +264,7 @@ impl Link {
         true
     }
 
-    /// From now on, what the inbox still holds of this link is dropped.
+    /// Marks the link as replaced. Its messages in the inbox are dropped.
     pub(super) fn supersede(&self) {
         self.is_superseded.store(true, Ordering::Release);
     }
@@ -278,7 +281,7 @@ impl Link {
         self.lock().phase == Phase::Closed
     }
 
-    /// How it ended, if it has ended and was up before.
+    /// Returns the reason why the link ended, if it was up before.
     pub(super) fn ended_by(&self) -> Option<Closed> {
         self.lock().ended_by
     }
@@ -303,7 +306,7 @@ impl Link {
         Ok(())
     }
 
-    /// Adds a piece. True if it is time to announce credit.
+    /// Adds a piece to a message. Returns true if credit must be announced.
     fn receive_piece(
         self: &Arc<Self>,
         incoming: &mut Incoming,
@@ -344,7 +347,7 @@ impl Link {
         }
     }
 
-    /// Sends pieces of the waiting rest as far as the credit goes.
+    /// Sends waiting pieces until the credit is used up.
     fn pump(&self, outgoing: &mut Outgoing) {
         while !outgoing.rest.is_empty() {
             let length = outgoing.rest.len().min(MAX_PIECE);
@@ -365,7 +368,7 @@ impl Link {
         let _ = self.common.events.send(Item::Message { link: self.clone(), class, body, held });
     }
 
-    /// Puts an envelope on the wire. Under the lock, so that the wire has the order in which credit was taken.
+    /// Sends an envelope. The caller holds the lock, so frames are sent in the order in which they took credit.
     fn put(&self, body: Body) {
         self.frames.fetch_add(1, Ordering::Relaxed);
         self.note_stir(&body);
@@ -399,11 +402,11 @@ impl Link {
     }
 }
 
-/// What an envelope meant for the link as a whole.
+/// The meaning of an envelope for the link as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Heard {
     Something,
-    /// The peer leaves; nothing more will come.
+    /// The peer closes the link and sends nothing more.
     Goodbye,
 }
 
@@ -427,7 +430,8 @@ impl Incoming {
         Ok(())
     }
 
-    /// Keeps the credit of a piece while the message holds less than half a window; gives it back beyond that.
+    /// Keeps the credit of a piece while the message uses less than half a window, and gives it back otherwise. Returns
+    /// true if credit must be announced.
     fn hold(&mut self, cost: u64) -> bool {
         if self.held.bytes + cost > limit(self.class).bytes / 2 {
             return self.ledger.free(1, cost);

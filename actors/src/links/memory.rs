@@ -1,15 +1,15 @@
-//! Links between nodes of one process, through a [`Hub`] that can partition, delay and kill.
+//! Links between nodes of one process, over a [`Hub`] that can cut, delay and kill.
 //!
-//! It carries `TestCluster` and the tests of the shells. Everything above the bare wire (envelopes, windows, pieces,
-//! order) is the code that the real links use; only dialling is replaced by a matchmaker that looks at the targets.
+//! `TestCluster` and the tests of the actors use it. Envelopes, windows, pieces and their order are the same code as
+//! for real links. Only the dialling is different: the hub connects nodes to their targets.
 //!
 //! # Invariants
 //!
-//! * A partition loses nothing by itself: frames wait until it heals, as in a socket, or until the links are given up
+//! * A partition loses no frames by itself. They wait until it heals, as in a socket, or until the links are closed
 //!   after ten seconds of silence.
-//! * A killed node closes its links as the kernel would: its peers hear `Down` by the peer, then `Evidence`; behind a
-//!   partition they hear nothing until it heals.
-//! * Lock order: the hub, then a table. Wires and couriers never take the hub's lock while they hold another.
+//! * The links of a killed node end as if the kernel had closed them: its peers get `Down` with `ByPeer`, then
+//!   `Evidence`. Peers behind a partition get both when it heals, or only `Down` with `Idle` if that takes too long.
+//! * Lock order: the hub, then a table. Connections and couriers never take the hub's lock while they hold another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -32,9 +32,9 @@ use super::{Class, Closed, Counts, Identity, LinkEvent, Links, Peer, Refusal, Ro
 #[derive(Clone)]
 pub struct Hub {
     world: Arc<Mutex<World>>,
-    /// Counts every change of the network, so that couriers look again.
+    /// Counts the changes of the network and wakes the couriers.
     changes: watch::Sender<u64>,
-    /// How long a silent link lives.
+    /// Time after which a link without any data is closed.
     idle: Duration,
 }
 
@@ -57,11 +57,11 @@ struct Member {
     table: Arc<Table>,
     addr: SocketAddr,
     targets: Vec<Target>,
-    /// What was said about an address, so that it is said once.
+    /// The last event reported for each address, so that it is not repeated.
     said: BTreeMap<SocketAddr, LinkEvent>,
 }
 
-/// What travels between the two ends of a link.
+/// An item that travels between the two ends of a link.
 enum Parcel {
     Frame(Vec<u8>),
     /// The other side closed.
@@ -69,20 +69,20 @@ enum Parcel {
 }
 
 impl Hub {
-    /// A network without nodes.
+    /// Creates a network without nodes.
     #[must_use]
     pub fn new() -> Self {
         Self::with_idle(IDLE)
     }
 
-    /// A network without nodes, that gives silent links up after `idle`.
+    /// Creates a network without nodes that closes links after `idle` without data.
     #[must_use]
     pub fn with_idle(idle: Duration) -> Self {
         Self { world: Arc::default(), changes: watch::channel(0).0, idle }
     }
 
-    /// Adds a node, at an address of its own or at `addr`. An older run of the same node is killed first. Must be called
-    /// inside a tokio runtime.
+    /// Adds a node, at `addr` or at a new address. An earlier process of the same node is killed first. Must be called
+    /// on a tokio runtime.
     pub fn join(&self, identity: Identity, addr: Option<SocketAddr>) -> (MemoryLinks, Inbox) {
         self.kill(identity.node);
         let node = identity.node;
@@ -97,7 +97,7 @@ impl Hub {
         (MemoryLinks { hub: self.clone(), table, addr }, inbox)
     }
 
-    /// Cuts two nodes apart, silently and in both directions.
+    /// Cuts the connection between two nodes in both directions. Neither node is told.
     pub fn cut(&self, a: NodeId, b: NodeId) {
         if self.lock().cuts.insert(pair(a, b)) {
             self.give_up_later(a, b);
@@ -105,7 +105,7 @@ impl Hub {
         self.changed();
     }
 
-    /// Joins two nodes again.
+    /// Connects two nodes again.
     pub fn heal(&self, a: NodeId, b: NodeId) {
         self.lock().cuts.remove(&pair(a, b));
         self.changed();
@@ -119,26 +119,26 @@ impl Hub {
         }
     }
 
-    /// Joins all nodes again.
+    /// Connects all nodes again.
     pub fn heal_all(&self) {
         self.lock().cuts.clear();
         self.changed();
         self.reconcile();
     }
 
-    /// Delays what travels between two nodes, in both directions.
+    /// Delays everything between two nodes, in both directions.
     pub fn lag(&self, a: NodeId, b: NodeId, lag: Duration) {
         self.lock().lags.insert(pair(a, b), lag);
     }
 
-    /// Ends a node as SIGKILL would. Its inbox ends; the others hear of it as far as they can reach it.
+    /// Ends a node as SIGKILL would. Its inbox ends. The other nodes notice it if they can reach it.
     pub fn kill(&self, node: NodeId) {
         let Some(member) = self.lock().members.remove(&node) else { return };
         member.table.end();
         self.changed();
     }
 
-    /// Removes a member, unless a newer run of it is there by now.
+    /// Removes a node, unless a newer process of it has joined meanwhile.
     fn forget(&self, node: NodeId, table: &Arc<Table>) {
         let mut world = self.lock();
         if world.members.get(&node).is_some_and(|member| Arc::ptr_eq(&member.table, table)) {
@@ -150,7 +150,7 @@ impl Hub {
         self.lock().members.keys().copied().filter(|other| *other != node).collect()
     }
 
-    /// Makes every link that somebody wants and that can be.
+    /// Makes every link that a node wants and that is possible.
     fn reconcile(&self) {
         let mut world = self.lock();
         let wishes: Vec<(NodeId, Target)> = world
@@ -189,7 +189,7 @@ impl Hub {
         let (to_b, from_a) = mpsc::unbounded_channel();
         let (to_a, from_b) = mpsc::unbounded_channel();
         let (name_a, name_b) = (rand::random(), rand::random());
-        // As if the greater one had dialled, which no older link withstands.
+        // The greater node counts as the dialler, so an older link always gives way.
         let dialler = a.id().max(b.id());
         let wire_a = MemoryWire { hub: self.clone(), ends: (a.id(), b.id()), parcels: to_b };
         let wire_b = MemoryWire { hub: self.clone(), ends: (b.id(), a.id()), parcels: to_a };
@@ -202,7 +202,7 @@ impl Hub {
         tokio::spawn(self.clone().courier(from_b, b.id(), a.table.clone(), link_a));
     }
 
-    /// Carries parcels from `from` to the node of `table`, as late as the network wants.
+    /// Carries frames from the node `from` to the node of `table`, with the delay and the cuts of the network.
     async fn courier(
         self,
         mut parcels: mpsc::UnboundedReceiver<(Instant, Parcel)>,
@@ -240,7 +240,7 @@ impl Hub {
         }
     }
 
-    /// Reports evidence to the owner of `table` if that run of the peer is gone.
+    /// Reports evidence of death to the owner of `table` if no node is at the peer's address any more.
     fn probe(&self, table: &Table, peer: Peer) {
         let is_there = self.lock().members.values().any(|member| member.addr == peer.addr);
         if !is_there && peer.role == Role::Node {
@@ -248,7 +248,7 @@ impl Hub {
         }
     }
 
-    /// Gives up the links between two nodes if they stay cut apart for too long.
+    /// Closes the links between two nodes if they stay cut apart for too long.
     fn give_up_later(&self, a: NodeId, b: NodeId) {
         let hub = self.clone();
         tokio::spawn(async move {
@@ -266,7 +266,7 @@ impl Hub {
 
     fn reconcile_later(&self) {
         let hub = self.clone();
-        // A link may end while the runtime itself goes down.
+        // A link may end while the runtime is shutting down.
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(async move {
                 tokio::time::sleep(REDIAL).await;
@@ -291,7 +291,7 @@ impl Default for Hub {
 }
 
 impl World {
-    /// Reports something about an address, unless that is what was reported last.
+    /// Reports an event for an address, unless it was also the last one reported.
     fn say(&mut self, node: NodeId, addr: SocketAddr, event: LinkEvent) {
         let member = self.members.get_mut(&node).expect("only members dial");
         if member.said.insert(addr, event.clone()).as_ref() != Some(&event) {
@@ -305,7 +305,7 @@ impl Member {
         self.table.identity.node
     }
 
-    /// This member as its new peer sees it.
+    /// Returns this node as the other end of a new link sees it.
     fn newcomer(&self, name: u64, peers_name: u64) -> Newcomer {
         let Identity { node, incarnation, role, .. } = self.table.identity;
         Newcomer { node, incarnation, role, addr: self.addr, name, peers_name }
@@ -354,7 +354,7 @@ impl Links for MemoryLinks {
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {
             let node = self.table.identity.node;
-            // Gone for those who would dial, while the links that exist say goodbye.
+            // No node can dial this one any more, while its links send their leave messages.
             self.hub.forget(node, &self.table);
             self.table.leave(PATIENCE).await;
         })
@@ -364,7 +364,7 @@ impl Links for MemoryLinks {
 /// One end of a link in memory.
 struct MemoryWire {
     hub: Hub,
-    /// Whose end this is, and who is at the other.
+    /// The node of this end and the node of the other end.
     ends: (NodeId, NodeId),
     parcels: mpsc::UnboundedSender<(Instant, Parcel)>,
 }
@@ -384,7 +384,7 @@ impl Wire for MemoryWire {
     }
 
     fn silent_for(&self) -> Duration {
-        // A healthy socket carries pings; only a cut one is silent.
+        // The sessions on a healthy socket send pings, so only a cut one is silent.
         if self.hub.lock().cuts.contains(&pair(self.ends.0, self.ends.1)) { self.hub.idle } else { Duration::ZERO }
     }
 }
@@ -407,11 +407,11 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
     (a.min(b), a.max(b))
 }
 
-/// How long a silent link lives unless the hub says otherwise.
+/// Time after which a link without data is closed, unless the hub has another value.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// How soon a broken link is made again.
+/// Pause before a broken link is made again.
 const REDIAL: Duration = Duration::from_millis(20);
 
-/// How long a goodbye waits for the peers.
+/// Limit for waiting until the peers have closed their links.
 const PATIENCE: Duration = Duration::from_secs(1);

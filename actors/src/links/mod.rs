@@ -1,20 +1,21 @@
-//! Byte messages between nodes, over links that come and go.
+//! Links between nodes, over which they exchange messages as bytes.
 //!
-//! A link joins this process to one run of another. Whoever owns the [`Inbox`] hears when it comes up and goes down, in
-//! order with the messages that crossed it. Two implementations share everything above the bare wire: [`cluster`] speaks
-//! ractor_cluster over our own streams, [`memory`] joins several nodes of one process.
+//! A link connects this process to one process of another node, and may break at any time. The [`Inbox`] reports when a
+//! link comes up and goes down, in order with its messages. There are two implementations: [`cluster`] uses
+//! ractor_cluster over our own streams, and [`memory`] connects nodes of one process. They share everything above the
+//! bare connection.
 //!
 //! # Invariants
 //!
-//! * Nobody outside this folder knows which implementation is there, or that ractor_cluster exists.
-//! * At most one link per peer is current; a link of a newer incarnation replaces an older one at once, and what an older
-//!   link still had in the inbox is dropped when it is taken off.
-//! * What is in flight to a peer is bounded by the windows of its classes, and a window opens again only when the consumer
-//!   drops the [`Credit`] that came with a message. So neither end ever holds a growing queue.
-//! * Within one class of one link, messages arrive in the order of sending, once or not at all. Across classes and links
-//!   there is no order.
-//! * Evidence of death is reported only when the peer's side closed the link *and* a bare connection to the peer's
-//!   address was refused, both seen by this node. A link that we closed ourselves never yields evidence.
+//! * No code outside this folder knows which implementation is used, or that ractor_cluster exists.
+//! * At most one link per peer is current. A link to a newer incarnation replaces an older one, unless the older
+//!   process is alive at another address. Messages of the replaced link that are still in the inbox are dropped.
+//! * The windows of its classes limit the data in flight to a peer. A window opens again only when the consumer drops
+//!   the [`Credit`] of a message. So no queue grows without limit, at either end.
+//! * Within one class of one link, messages arrive in the order of sending, once or not at all. Across classes and
+//!   links there is no order.
+//! * Evidence of death is reported only if the peer's side closed the link *and* a new connection to its address was
+//!   refused, both seen by this node. A link that this node closed never leads to evidence.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -37,67 +38,78 @@ pub use inbox::{Credit, Inbox};
 pub use link::MAX_CONTROL;
 pub use protocol::message::Class;
 
-/// Links to other nodes. Events and messages arrive at the [`Inbox`] that came with it.
+/// Links to other nodes. Events and messages arrive at the [`Inbox`] that was created with it.
 pub trait Links: Send + Sync + 'static {
-    /// Sends `body`. `Ok` means accepted, not delivered: the link may break on the way.
+    /// Sends `body`. `Ok` means accepted, not delivered: the link may break before it arrives.
     ///
     /// # Errors
     ///
-    /// [`SendError`]: nothing was sent. A full control class is no error: the message is dropped and counted.
+    /// [`SendError`], and nothing was sent. A full window of the control class is no error: the message is dropped and
+    /// counted.
     fn send(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError>;
 
-    /// Says to whom there shall be links. Replaces the previous list; links that exist are kept.
+    /// Sets the addresses to which there must be links. Replaces the previous list; existing links are kept.
     fn set_targets(&self, targets: Vec<Target>);
 
-    /// Says which cluster we are in. Until then we are in none, and talk to nodes of any cluster of our name.
+    /// Sets the cluster of this node. Until then it is in none, and accepts nodes of any cluster with its name.
     fn set_cluster(&self, cluster: ClusterId);
 
     /// Closes the link to `node`, if there is one. It is dialled again if it is still a target.
     fn close(&self, node: NodeId);
 
-    /// Closes the link to `node` if nothing was heard on it for `silence`. For suspicions of the gossip, which are wrong
-    /// too often to close a link that talks (F15).
+    /// Closes the link to `node` if nothing was received on it for `silence`. For suspicions of the gossip, which are
+    /// wrong too often to close an active link (F15).
     fn close_if_silent(&self, node: NodeId, silence: std::time::Duration);
 
-    /// Asks for evidence about a node whose link its side closed. Done by itself for a while after each such close; this
-    /// asks again. The answer, if it is evidence, is an event.
+    /// Searches again for evidence of death of a node whose side closed the link. After each such close, this happens
+    /// for a while without a call. Evidence is reported as an event.
     fn probe(&self, node: NodeId);
 
-    /// The peers whose links are up.
+    /// Returns the peers whose links are up.
     fn peers(&self) -> Vec<Peer>;
 
-    /// The address others reach us at.
+    /// Returns the address at which other nodes reach this one.
     fn address(&self) -> SocketAddr;
 
-    /// What was dropped, since the start.
+    /// Returns the numbers of dropped messages since the start.
     fn counts(&self) -> Counts;
 
-    /// Says goodbye: waits a bounded time until the peers took what was sent to them, then closes everything. The inbox
-    /// ends after the last event.
+    /// Closes all links gracefully. Waits for a limited time until the peers have received everything. The inbox ends
+    /// after the last event.
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 }
 
-/// What a process is to the cluster.
+/// The kind of a process: node or client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// A node: it listens and is dialled.
+    /// A node. It listens, and other nodes dial it.
     Node,
-    /// An outside process that only dials and is never dialled.
+    /// A process without a node. It dials nodes and is never dialled.
     Client,
+    /// A node that has joined with a token and has no secret. It has links only to nodes that hold the log.
+    Worker,
 }
 
-/// Who this process is, as it tells its peers.
+impl Role {
+    /// Returns true if the process listens, and other nodes dial it.
+    #[must_use]
+    pub fn is_node(self) -> bool {
+        matches!(self, Self::Node | Self::Worker)
+    }
+}
+
+/// The identity that this process reports to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The name every node of the cluster was started with.
+    /// The cluster name with which every node of the cluster was started.
     pub cluster_name: String,
-    /// The cluster, or [`ClusterId::NONE`] before we are in one.
+    /// The id of the cluster, or [`ClusterId::NONE`] while this node is in none.
     pub cluster: ClusterId,
-    /// Our node.
+    /// The id of this node.
     pub node: NodeId,
-    /// This run of it.
+    /// The incarnation of this process.
     pub incarnation: Incarnation,
-    /// What we are.
+    /// Node or client.
     pub role: Role,
 }
 
@@ -106,137 +118,167 @@ pub struct Identity {
 pub struct Peer {
     /// The node.
     pub node: NodeId,
-    /// Which run of it.
+    /// The incarnation of the peer's process.
     pub incarnation: Incarnation,
-    /// What it is.
+    /// Node or client.
     pub role: Role,
-    /// Grows with every link of this process, so two links are never confused.
+    /// A number that grows with every link of this process, so that two links are never confused.
     pub generation: u64,
-    /// Where it listens; for a client, where it connected from.
+    /// The address at which a node listens, or from which a client connected.
     pub addr: SocketAddr,
 }
 
-/// An address there shall be a link to.
+/// An address to which there must be a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Target {
-    /// Where to dial.
+    /// The address to dial.
     pub addr: SocketAddr,
-    /// Who must answer there. `None` (an address of the join list) accepts anyone, and reports who it was.
+    /// The node that must answer there. `None` is for an address of the join list: any node is accepted, and reported.
     pub node: Option<NodeId>,
 }
 
-/// What happens on the links.
+/// An event on the links.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// A link works, both ways.
+    /// A link can be used in both directions.
     Up(Peer),
-    /// A link that was up is gone. What was on its way may or may not have arrived.
+    /// A link that was up has ended. Messages in flight may or may not have arrived.
     Down {
-        /// The link.
+        /// The peer of the link.
         peer: Peer,
-        /// How it ended.
+        /// The reason why it ended.
         why: Closed,
     },
-    /// This run of the node is dead, as far as one node can see (F4): its side closed the link, and its address refused a
-    /// connection. Untrusted input: it may waive manners, never a promise.
+    /// This process of the node seems to be dead: its side closed the link, and its address refused a new connection
+    /// (F4). This is only a hint from one node. It may allow an earlier election, but never shortens a promise.
     Evidence {
         /// The node.
         node: NodeId,
-        /// The run that died.
+        /// The incarnation that died.
         incarnation: Incarnation,
     },
     /// A message arrived.
     Message {
-        /// Over which link. The sender is authenticated as far as the link is.
+        /// The sender and its link. The sender is authenticated as far as the link is.
         peer: Peer,
-        /// In which window it travelled.
+        /// The class in which it was sent.
         class: Class,
-        /// What was sent.
+        /// The message.
         body: Bytes,
     },
-    /// The peer took messages off after a `Busy`: sending is worth a new try.
+    /// The window has room again after a `Busy`, so the sender can try again.
     Writable {
         /// The peer.
         node: NodeId,
-        /// The window that opened.
+        /// The class of this window.
         class: Class,
     },
-    /// Behind this target address answered that node, possibly ourselves. Said once, and again when it changes.
+    /// A node answered at a target address. It may be this node itself. Reported once, and again when the node there
+    /// changes.
     Identified {
-        /// An address of the targets.
+        /// The target address.
         addr: SocketAddr,
-        /// Who answered.
+        /// The node that answered.
         node: NodeId,
     },
-    /// No link is possible with whoever is at that address. Said once per reason.
+    /// No link is possible with the process at this address. Reported once per reason.
     Refused {
-        /// The address dialled.
+        /// The address that was dialled.
         addr: SocketAddr,
-        /// Why not.
+        /// The reason.
         why: Refusal,
     },
 }
 
-/// How a link ended.
+/// The reason why a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Closed {
-    /// The peer's side closed it: end of stream, a reset, or a goodbye.
+    /// The peer's side closed it: end of stream, a reset, or a leave message.
     ByPeer,
-    /// We closed it.
+    /// This side closed it.
     BySelf,
-    /// Nothing was heard for too long.
+    /// Nothing was received for too long.
     Idle,
     /// Bytes could not be written, or were not acknowledged, for too long.
     Stalled,
-    /// A newer link to the same node took its place.
+    /// A newer link to the same node replaced it.
     Replaced,
-    /// The peer turned out to be in another cluster.
+    /// The peer is in another cluster.
     OtherCluster,
-    /// The peer broke the rules of the link: it sent more than its windows allow, or nonsense.
+    /// The peer broke the rules of the link: it exceeded its window or sent an invalid frame.
     Violation,
 }
 
-/// Why no link is possible.
+/// The reason why no link is possible.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
     /// The other side was started with another cluster name.
     #[error("it belongs to the cluster named {theirs:?}")]
     OtherName {
-        /// The name over there.
+        /// The cluster name of the other side.
         theirs: String,
     },
-    /// Same name, but another founding.
+    /// The other side is in another cluster with the same name.
     #[error("it belongs to another cluster of the same name, {theirs}")]
     OtherCluster {
-        /// The identity over there.
+        /// The cluster id of the other side.
         theirs: ClusterId,
     },
-    /// Same name, but the other side was started with another secret.
+    /// The other side was started with another secret.
     #[error("it was started with another secret")]
     OtherSecret,
-    /// Another node than the expected one answers there.
+    /// Another node than the expected one answers at this address.
     #[error("node {found} answers there instead of {expected}")]
     OtherNode {
-        /// Who should be there.
+        /// The expected node.
         expected: NodeId,
-        /// Who is there.
+        /// The node that answers.
         found: NodeId,
     },
-    /// The address is not on loopback, and plain streams may not leave the machine.
+    /// The address is not on loopback, and unencrypted streams may not leave the machine.
     #[error("{0} is not a loopback address, and links are not encrypted")]
     NotLoopback(SocketAddr),
-    /// A later run of this node (or of the other one) is known already.
+    /// A later incarnation of one of the two nodes is known.
     #[error("a newer incarnation, {newer}, is known")]
     OldIncarnation {
-        /// The newer run.
+        /// The later incarnation.
         newer: Incarnation,
     },
-    /// It speaks another version of the protocol, or something else altogether.
-    #[error("it does not speak this protocol")]
+    /// The other side uses another version of the protocol, or another protocol.
+    #[error("it is not a Tenure node, or uses another protocol version")]
     Version,
+    /// An earlier process of the node is alive and linked, so the later one runs on a copy of its data folder.
+    #[error("this is a copy of the data folder of node {node}, which runs at {at}")]
+    RunsElsewhere {
+        /// The node.
+        node: NodeId,
+        /// The address at which the earlier process listens.
+        at: SocketAddr,
+    },
+    /// The other side has no certificate of this cluster, or the certificate of another process.
+    #[error("{why}")]
+    Untrusted {
+        /// The reason, in words.
+        why: String,
+    },
+    /// The other side encrypts its links, and this process has no secret.
+    #[error("it was started with a secret, and this process without one")]
+    SecretNeeded,
+    /// One side is a worker that has joined with a token, and the other one is no member.
+    #[error("a worker that has joined with a token has links only to members")]
+    MembersOnly,
+    /// One side is a worker that has joined with a token, and the other one does not know which of them are valid.
+    #[error("only members that hold the log accept workers that have joined with a token")]
+    NoLog,
+    /// The worker has not joined, or the member does not know it yet.
+    #[error("the worker is not known here, or not yet")]
+    UnknownWorker,
+    /// An operator has removed the worker.
+    #[error("an operator has removed this worker from the cluster")]
+    Removed,
 }
 
-/// Why a message was not sent.
+/// The reason why a message was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum SendError {
     /// The window is full. Try again after [`LinkEvent::Writable`].
@@ -245,15 +287,16 @@ pub enum SendError {
     /// There is no link to that node.
     #[error("no link to the peer")]
     NoLink,
-    /// Longer than [`protocol::wire::MAX_MESSAGE`], or than [`MAX_CONTROL`] in the control class.
+    /// The message is longer than [`protocol::wire::MAX_MESSAGE`], or than [`MAX_CONTROL`] in the control class.
     #[error("a message of {len} bytes is too long")]
     TooLong {
-        /// Its length.
+        /// Its length in bytes.
         len: usize,
     },
 }
 
-/// Log targets that tell the reader nothing and print every payload at `debug`: whoever sets up logging turns them off.
+/// Log targets without useful information that print every payload at `debug`. Code that sets up logging must turn them
+/// off.
 pub const NOISY_TARGETS: [&str; 2] = ["ractor", "ractor_cluster"];
 
 #[cfg(test)]

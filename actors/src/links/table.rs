@@ -1,10 +1,11 @@
-//! All links of a process: who is linked, which link is the current one, and where a frame belongs.
+//! The links of a process. The table knows the current link of each peer and assigns each frame to its link.
 //!
 //! # Invariants
 //!
-//! * One link per node. Installing a new one closes the old one first, and its leftovers in the inbox die with it.
-//! * A frame counts only if every field of its envelope is right; otherwise it is dropped and counted.
-//! * Lock order: the table, then a link. Nothing is called back under either.
+//! * There is one link per node. A new link closes the old one first, and the old one's messages in the inbox are
+//!   dropped.
+//! * A frame is accepted only if every field of its envelope is right. Otherwise it is dropped and counted.
+//! * Lock order: the table, then a link. No other code is called under these locks.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -33,22 +34,22 @@ pub(super) struct Table {
 #[derive(Default)]
 struct All {
     current: BTreeMap<NodeId, Arc<Link>>,
-    /// Links that ended, as long as somebody holds them: the inbox may still hold messages of theirs.
+    /// Links that ended but are still in use, because the inbox may hold messages of theirs.
     ended: Vec<Weak<Link>>,
-    /// Nothing is admitted any more.
+    /// True if no new link is accepted.
     is_shut: bool,
 }
 
-/// Who is at the other end of a new link, as the hello said.
+/// The other end of a new link, as its hello describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Newcomer {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub role: Role,
     pub addr: SocketAddr,
-    /// Our name for the link.
+    /// Our number for the link.
     pub name: u64,
-    /// The peer's name for it.
+    /// The peer's number for the link.
     pub peers_name: u64,
 }
 
@@ -66,8 +67,8 @@ impl Table {
         (Arc::new(Self { identity, common, all: RwLock::default() }), inbox)
     }
 
-    /// Makes a link the current one of its node, unless an existing one is to be kept. `generation` must come from
-    /// [`next_generation`].
+    /// Makes a new link the current one of its node. Returns `None` if the existing link is kept. `generation` must
+    /// come from [`next_generation`].
     pub(super) fn admit(
         &self,
         newcomer: Newcomer,
@@ -90,7 +91,7 @@ impl Table {
         Some(link)
     }
 
-    /// Ends a link. False if it had ended before.
+    /// Closes a link. Returns false if it was closed before.
     pub(super) fn close(&self, link: &Arc<Link>, why: Closed) -> bool {
         let mut all = self.all.write().expect("nobody panics under this lock");
         if all.current.get(&link.peer.node).is_some_and(|current| Arc::ptr_eq(current, link)) {
@@ -102,14 +103,14 @@ impl Table {
         link.close(why)
     }
 
-    /// Ends the link to `node`.
+    /// Closes the link to `node`.
     pub(super) fn close_node(&self, node: NodeId, why: Closed) {
         if let Some(link) = self.link(node) {
             self.close(&link, why);
         }
     }
 
-    /// Ends the link to `node` if it was silent for that long.
+    /// Closes the link to `node` if nothing was received on it for `silence`.
     pub(super) fn close_if_silent(&self, node: NodeId, silence: Duration) {
         if let Some(link) = self.link(node)
             && link.silent_for() >= silence
@@ -122,14 +123,14 @@ impl Table {
         self.link(to).ok_or(SendError::NoLink)?.send(class, body)
     }
 
-    /// Takes a frame that came over some wire.
+    /// Handles a frame from any connection.
     pub(super) fn receive(&self, frame: &[u8]) {
         let Ok(envelope) = Envelope::decode(frame) else {
             return self.common.counters.count(Dropped::Malformed);
         };
         let link = match self.link(envelope.from) {
             Some(link) if self.is_for(&link, &envelope) => link,
-            // The leftovers of an older link look like this too.
+            // Late frames of a link that was replaced end here as well.
             _ => return self.common.counters.count(Dropped::Foreign),
         };
         if !are_compatible(self.cluster(), envelope.cluster) {
@@ -173,7 +174,7 @@ impl Table {
         let _ = self.common.events.send(Item::Event(event));
     }
 
-    /// Says goodbye on every link and waits until the peers closed them, at most for `patience`.
+    /// Sends leave messages on all links and waits until the peers have closed them, at most for `patience`.
     pub(super) async fn leave(&self, patience: Duration) {
         let deadline = tokio::time::Instant::now() + patience;
         while tokio::time::Instant::now() < deadline && !self.links().is_empty() {
@@ -185,7 +186,7 @@ impl Table {
         self.end();
     }
 
-    /// Closes every link and ends the inbox.
+    /// Closes all links and ends the inbox.
     pub(super) fn end(&self) {
         self.all.write().expect("nobody panics under this lock").is_shut = true;
         for link in self.links() {
@@ -194,8 +195,11 @@ impl Table {
         let _ = self.common.events.send(Item::End);
     }
 
-    /// Shall `old` stay, although `new` was agreed on? Whoever dials has no link, so a link of the same two runs is half
-    /// open and gives way, except while both may be dialling at once: then the dial of the greater node counts.
+    /// Returns true if `old` stays, although both sides agreed on `new`.
+    ///
+    /// A node dials only if it has no link. So an old link between the same two processes is half open and gives way.
+    /// The exception is when both nodes may have dialled at the same time: then the link that the greater node dialled
+    /// stays.
     fn is_preferred(&self, old: &Link, new: &Link) -> bool {
         let (ours, theirs) = (self.identity.node, new.peer.node);
         match old.peer.incarnation.cmp(&new.peer.incarnation) {
@@ -217,17 +221,17 @@ impl Table {
     }
 }
 
-/// May nodes of these clusters talk? Yes if they are the same, or if one is in none yet.
+/// Returns true if nodes of these clusters may have a link: both are in the same cluster, or one is in none yet.
 pub(super) fn are_compatible(ours: ClusterId, theirs: ClusterId) -> bool {
     ours == theirs || ours == ClusterId::NONE || theirs == ClusterId::NONE
 }
 
-/// The generation of the next link of this process.
+/// Returns the generation of the next link of this process.
 pub(super) fn next_generation() -> u64 {
     GENERATIONS.fetch_add(1, atomic::Ordering::Relaxed)
 }
 
-/// For so long after a link was made, the other side may still be in the middle of its own dial.
+/// Time after a new link during which the other side may still be dialling as well.
 const SIMULTANEOUS: Duration = Duration::from_secs(1);
 
 static GENERATIONS: AtomicU64 = AtomicU64::new(1);
@@ -240,7 +244,7 @@ mod tests {
     use crate::links::envelope::{Body, MAX_PIECE};
     use crate::links::tests::identity;
 
-    /// A wire on which nothing comes and from which nothing is heard.
+    /// A connection that does nothing.
     struct NoWire;
 
     impl Wire for NoWire {
@@ -254,7 +258,7 @@ mod tests {
         }
     }
 
-    /// Node 1 with a link to node 2, and what node 2 would write on it.
+    /// Returns node 1 with a link to node 2, and a valid envelope from node 2.
     fn linked() -> (Arc<Table>, Inbox, Envelope) {
         let (table, mut inbox) = Table::new(Identity { cluster: ClusterId(5), ..identity(1) });
         let newcomer = Newcomer {

@@ -1,4 +1,4 @@
-//! What every implementation of the links promises, shown with the one in memory.
+//! Tests of the guarantees that all implementations of the links give, with the links in memory.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn target(links: &MemoryLinks) -> Target {
     Target { addr: links.address(), node: None }
 }
 
-/// Two linked nodes, after both heard `Up`.
+/// Returns two nodes with a link between them, after both got `Up`.
 async fn two(hub: &Hub) -> [(MemoryLinks, Inbox); 2] {
     let (a, mut inbox_a) = hub.join(identity(1), None);
     let (b, mut inbox_b) = hub.join(identity(2), None);
@@ -114,7 +114,7 @@ async fn what_a_receiver_asks_for_of_an_image_fits_into_the_window_and_a_heartbe
         let bytes = Bytes::from(wire::encode(&body, wire::MAX_MESSAGE).unwrap());
         a.send(NodeId(2), body.class(), bytes).unwrap();
     }
-    // Nothing of them waits for credit, although nobody took anything off yet.
+    // None of these chunks waits for credit, although the receiver has not taken any yet.
     a.send(NodeId(2), Class::Bulk, Bytes::from_static(b"a little more")).unwrap();
     a.send(NodeId(2), Class::Control, Bytes::from_static(b"beat")).unwrap();
     let mut lengths = Vec::new();
@@ -162,7 +162,7 @@ async fn a_link_that_we_close_is_no_evidence_and_comes_back() {
     assert!(second.await.generation > first.generation);
 }
 
-/// F15: gossip is wrong too often to close a link that talks.
+/// Gossip is wrong too often to close an active link (F15).
 #[tokio::test]
 async fn a_suspicion_closes_only_a_link_that_has_been_silent_for_long_enough() {
     let [(a, mut inbox_a), _b] = two(&Hub::new()).await;

@@ -1,25 +1,25 @@
-//! How much may be in flight: a window at the sender, a ledger at the receiver, cumulative credit between them.
+//! Flow control: the window of the sender and the ledger of the receiver limit the data in flight.
 //!
 //! # Invariants
 //!
-//! * In flight = taken by the sender and not yet freed by the receiver; it never exceeds the window.
-//! * Credit is cumulative: announcing a total twice, or skipping one, changes nothing. Credit for more than was sent is
-//!   ignored as far as it exceeds.
-//! * The receiver announces at the latest when an eighth of the window waits for announcement, so a full window always
-//!   opens again without a timer.
+//! * Data is in flight from when the sender takes credit until the receiver frees it. It never exceeds the window.
+//! * Credit is cumulative, so it does no harm if a total is announced twice or skipped. Credit for more than was sent
+//!   is ignored.
+//! * The receiver announces credit at the latest when it has freed an eighth of the window. So a full window opens
+//!   again without a timer.
 
 use serde::{Deserialize, Serialize};
 
 use super::Class;
 
-/// Messages and bytes, counted since the link began.
+/// Numbers of messages and bytes since the link began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Total {
     pub messages: u64,
     pub bytes: u64,
 }
 
-/// The sender's half.
+/// The sender's side.
 #[derive(Clone, Debug)]
 pub(super) struct Window {
     limit: Total,
@@ -27,7 +27,7 @@ pub(super) struct Window {
     freed: Total,
 }
 
-/// The receiver's half.
+/// The receiver's side.
 #[derive(Clone, Debug)]
 pub(super) struct Ledger {
     limit: Total,
@@ -41,7 +41,7 @@ impl Window {
         Self { limit: limit(class), sent: Total::default(), freed: Total::default() }
     }
 
-    /// Takes credit for one frame of `cost`, unless the window has no room for it.
+    /// Takes credit for one frame that costs `cost` bytes. Returns false if the window has no room for it.
     pub(super) fn take(&mut self, cost: u64) -> bool {
         let has_room = self.sent.messages - self.freed.messages < self.limit.messages
             && self.sent.bytes - self.freed.bytes + cost <= self.limit.bytes;
@@ -51,7 +51,7 @@ impl Window {
         has_room
     }
 
-    /// Notes what the receiver says it has taken off so far. True if that opened the window.
+    /// Updates the totals that the receiver has freed. Returns true if the window has more room now.
     pub(super) fn credit(&mut self, freed: Total) -> bool {
         let before = self.freed;
         self.freed.messages = before.messages.max(freed.messages.min(self.sent.messages));
@@ -65,21 +65,21 @@ impl Ledger {
         Self { limit: limit(class), received: Total::default(), freed: Total::default(), announced: Total::default() }
     }
 
-    /// Notes the arrival of one frame. False if the sender had no credit for it.
+    /// Counts one frame that arrived. Returns false if the sender had no credit for it.
     pub(super) fn receive(&mut self, cost: u64) -> bool {
         self.received.add(1, cost);
         self.received.messages - self.announced.messages <= self.limit.messages
             && self.received.bytes - self.announced.bytes <= self.limit.bytes
     }
 
-    /// Notes that frames were taken off. True if it is time to announce.
+    /// Counts frames that the consumer has handled. Returns true if credit must be announced.
     pub(super) fn free(&mut self, messages: u64, bytes: u64) -> bool {
         self.freed.add(messages, bytes);
         self.freed.messages - self.announced.messages >= self.limit.messages / ANNOUNCE_PART
             || self.freed.bytes - self.announced.bytes >= self.limit.bytes / ANNOUNCE_PART
     }
 
-    /// The total to announce now.
+    /// Returns the total to announce, and notes that it is announced.
     pub(super) fn announce(&mut self) -> Total {
         self.announced = self.freed;
         self.freed
@@ -93,12 +93,12 @@ impl Total {
     }
 }
 
-/// What a frame of `len` bytes costs: its bytes, and what carrying it takes however short it is.
+/// Returns the cost of a frame of `len` bytes: its length and a fixed overhead.
 pub(super) fn cost(len: usize) -> u64 {
     len as u64 + OVERHEAD
 }
 
-/// The limit of a class, in messages and bytes.
+/// Returns the window of a class.
 pub(super) fn limit(class: Class) -> Total {
     match class {
         Class::Control => Total { messages: 64, bytes: 64 * 1024 },
@@ -107,10 +107,10 @@ pub(super) fn limit(class: Class) -> Total {
     }
 }
 
-/// Header, allocation and queue slots of one frame, roughly, in bytes.
+/// Approximate cost of the header, allocation and queue entries of one frame, in bytes.
 pub(super) const OVERHEAD: u64 = 64;
 
-/// The receiver announces when this part of the window waits for it.
+/// Credit is announced when the receiver has freed one part in this many of the window.
 const ANNOUNCE_PART: u64 = 8;
 
 #[cfg(test)]

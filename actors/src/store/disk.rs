@@ -1,27 +1,34 @@
-//! The store on disk: a redb file, and a journal in front of it.
+//! The store on disk: a redb file with a journal in front of it.
 //!
-//! A commit of the log goes to the journal alone, with one write and one fsync: a commit of redb rewrites seven pages for it.
-//! It is kept in memory too, and reaches the file together with all that follow it, in one transaction: when the journal is
-//! full, when there is time, when something comes that the journal does not take (images, a large batch), and at the end. At
-//! the start it is done with whatever a run before us left in the journal, so that the file alone holds everything then.
+//! A commit of the log is written only to the journal, with one write and one fsync. In redb, the same commit would
+//! rewrite seven pages. The store also keeps it in memory, and later writes many commits to the redb file in one
+//! transaction. This happens when the journal is full, when the disk is idle, when a change does not fit into the
+//! journal (snapshots, large batches), and at the end. At the start, the store does it with the commits that an earlier
+//! process left in the journal, so that the redb file alone holds everything.
 //!
-//! One file for all that is kept, so that a vote, a truncation and an append can be one transaction. redb commits in one
-//! phase here: pages and header are written, then synced once, and after a crash the newer of two header slots whose
-//! whole tree has right checksums wins. So a commit that was in flight is there or not, never half. The price: a page
-//! that rots in the very last commit before an unclean end looks like a torn commit and takes that commit back. Commits
-//! in two phases would tell the two apart and cost a second fsync each. What the journal held before that commit is either
-//! still there, and is written once more, or overwritten by the next round, and then that shows.
+//! The redb file holds all data, so that a vote, a truncation and an append can be one transaction. redb commits in one
+//! phase here: it writes pages and header, then syncs once. After a crash it takes the newer of two headers whose whole
+//! tree has correct checksums. So a commit in flight exists as a whole or not at all.
+//!
+//! This has a price. If a page of the very last commit before a crash is damaged later, it looks like an unfinished
+//! commit, and that commit is undone. Commits in two phases would show the difference, but cost a second fsync each.
+//! The commits that the journal held before are then either still there and written again, or overwritten by the next
+//! round, which is detected.
 //!
 //! # Invariants
 //!
 //! * The identity is durable before [`DiskStore::open`] returns it, and so is an incarnation greater than all before.
-//! * The transaction that takes over what is in the journal ends the journal's round, so nothing is taken over twice.
-//! * No bytes on disk make us panic: what the engine panics about is reported as corruption.
+//! * The transaction that copies the journal into the redb file also ends the journal's round, so no commit is copied
+//!   twice.
+//! * No content of the disk causes a panic here. If redb panics, the file is reported as damaged.
+//! * A commit is acknowledged only if both files are still in the data folder after the sync.
+//! * A file of a newer format is refused before anything is written to it, and is never treated as damaged.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::mem;
+use std::os::unix::fs::FileExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
@@ -29,77 +36,90 @@ use bytes::Bytes;
 use protocol::durable::{Durable, GENESIS, HardState, Persist};
 use protocol::{Incarnation, LogId, NodeId};
 use redb::backends::FileBackend;
-use redb::{Builder, Database, DatabaseError, StorageBackend};
+use redb::{Builder, Database, DatabaseError, ReadOnlyDatabase, StorageBackend};
 
+use super::error::ENGINE_FORMAT;
 use super::folder::Folder;
-use super::journal::Journal;
-use super::sheet::Sheet;
-use super::shelf::Shelf;
+use super::journal::{self, Journal};
+use super::journal_file::JournalFile;
+use super::snapshots::Snapshots;
 use super::tables::{self, Extent, Reader, Writer};
 use super::{Change, LogStore, StoreError};
 
-/// Remembers in two files of the data folder.
+/// The store that uses two files of the data folder.
 #[derive(Debug)]
 pub struct DiskStore {
-    /// Stands before the folder: closing it writes, so it must happen under the lock.
+    /// Must come before `folder`: closing the redb file writes to it, and that needs the folder's lock.
     engine: Engine,
     path: PathBuf,
     node: NodeId,
     incarnation: Incarnation,
     extent: Extent,
-    /// Whether no entry is left that the base has passed.
+    /// True if all entries up to the base have been removed.
     is_swept: bool,
-    shelf: Shelf,
+    snapshots: Snapshots,
     journal: Journal,
-    /// What is in the journal and not yet in the file.
+    /// The commits that are in the journal but not yet in the redb file.
     ahead: Vec<Persist>,
-    /// The first error, which is final.
+    /// The first error. It is final.
     failed: Option<String>,
-    _folder: Option<Folder>,
+    /// `None` in tests that provide a disk.
+    folder: Option<Folder>,
 }
 
 impl DiskStore {
-    /// Opens the store in `folder`, or creates both. `unix_ms` is the wall clock, which makes the incarnation grow even
-    /// if the folder was restored from a copy; `fresh` is a random identity, taken only if there is none yet.
+    /// Opens the store in `folder`, and creates both if they do not exist. `unix_ms` is the wall clock. It makes the
+    /// incarnation grow even if the folder was restored from a backup. `fresh` is a random identity for a new store.
     ///
     /// # Errors
     ///
     /// [`StoreError`] with the path and the cause.
     pub fn open(folder: &Path, unix_ms: u64, fresh: NodeId) -> Result<Self, StoreError> {
-        let folder = Folder::claim(folder)?;
+        let mut folder = Folder::claim(folder)?;
         let path = folder.file(FILE);
         let exists = path.try_exists().map_err(|cause| StoreError::io("open", &path, cause))?;
+        check_journal(&folder.file(JOURNAL), &path, exists)?;
         let engine = guarded(&path, || if exists { reopen(&path) } else { create(&folder, &path, fresh) })?;
         let beginning = begin(&engine, &path, unix_ms)?;
+        if beginning.is_closed {
+            mend_journal(&folder, beginning.node)?;
+        }
         let journal = beginning.journal(reopen_journal(&folder.file(JOURNAL))?, folder.file(JOURNAL))?;
+        folder.watch([FILE, JOURNAL])?;
         Self::enter(engine, path, beginning, journal, Some(folder))
     }
 
-    /// Takes the files of `folder` out of the way, under names that no node opens, and marks them as those of an identity
-    /// that never votes again, if they still take the mark. Nothing in them is removed. Returns the file, and whose it was.
+    /// Renames the files of a damaged log, so that no node opens them, and marks their identity as retired if the file
+    /// can still be written. Removes nothing. Returns the new path, and the node if it can be read.
     pub(super) fn set_aside(folder: &Path) -> Result<(PathBuf, Option<NodeId>), StoreError> {
         let folder = Folder::claim(folder)?;
-        // The journal first: a file without one opens no more, so a crash in between is answered by coming here again.
+        if !folder.file(FILE).exists() {
+            return Ok((folder.set_aside(JOURNAL, JOURNAL_DAMAGED)?, None));
+        }
+        // The journal is moved first. The redb file cannot be opened without it, so after a crash in between, the next
+        // start comes here again.
         if folder.file(JOURNAL).exists() {
             folder.set_aside(JOURNAL, JOURNAL_DAMAGED)?;
         }
-        // Moved before it is marked: from then on the identity is gone from here, whatever happens to the mark.
+        // The file is moved before it is marked. From then on no node uses this identity, even if the mark fails.
         let path = folder.set_aside(FILE, DAMAGED)?;
         let node = guarded(&path, || {
             let engine = reopen(&path)?;
             let node = Reader::new(engine.db(), &path)?.row(tables::NODE)?;
             let marked = tables::transaction(engine.db(), &path, |rows| rows.put(tables::RETIRED, &true));
             if let Err(error) = marked {
-                tracing::debug!(%error, "the damaged log takes no mark");
+                tracing::debug!(%error, "the damaged log could not be marked as retired");
             }
             Ok(node)
         });
         Ok((path, node.ok()))
     }
 
-    /// What the file in `folder` still says, whatever else in it is damaged: whose it is, and who votes by the newest configuration
-    /// that can be read. `None` if it says nothing of that. The journal is not asked: it is ahead of the file only after an
-    /// unclean end, and then a damaged file does not open at all.
+    /// Returns the node of the file in `folder`, and the voters of the newest configuration that can be read, even if
+    /// other parts are damaged. Returns `None` if they cannot be read.
+    ///
+    /// The journal is not read. It is ahead of the redb file only after a crash, and then a damaged redb file cannot be
+    /// opened at all.
     pub(super) fn last_voters(folder: &Path) -> Result<Option<(NodeId, BTreeSet<NodeId>)>, StoreError> {
         let folder = Folder::claim(folder)?;
         let path = folder.file(FILE);
@@ -112,7 +132,7 @@ impl DiskStore {
         Ok(Some((node, conf.voters.into_iter().chain(conf.outgoing).collect())))
     }
 
-    /// Opens the store over a disk that a test provides; an identity means that there is nothing on it yet.
+    /// Opens the store on a disk that a test provides. `fresh` is set if the disk is empty.
     #[cfg(test)]
     pub(super) fn over(
         disk: &super::tests::platter::Platter,
@@ -131,7 +151,8 @@ impl DiskStore {
         Self::enter(engine, path, beginning, journal, None)
     }
 
-    /// Starts a run: takes over what an earlier one left in the journal and makes the new incarnation durable, in one step.
+    /// Writes the commits that an earlier process left in the journal to the redb file, and makes the new incarnation
+    /// durable, in one step.
     fn enter(
         engine: Engine,
         path: PathBuf,
@@ -139,7 +160,7 @@ impl DiskStore {
         (journal, ahead): (Journal, Vec<Persist>),
         folder: Option<Folder>,
     ) -> Result<Self, StoreError> {
-        let Beginning { node, incarnation, extent, shelf, .. } = beginning;
+        let Beginning { node, incarnation, extent, snapshots, .. } = beginning;
         let mut store = Self {
             engine,
             path,
@@ -147,14 +168,15 @@ impl DiskStore {
             incarnation,
             extent,
             is_swept: false,
-            shelf,
+            snapshots,
             journal,
             ahead,
             failed: None,
-            _folder: folder,
+            folder,
         };
         if !store.ahead.is_empty() {
-            // The engine may abort the process over a page that rotted, if it has to change it.
+            // redb may abort the process if it has to change a damaged page. Reading everything first finds such a
+            // page.
             store.read_all()?;
         }
         let path = store.path.clone();
@@ -162,7 +184,7 @@ impl DiskStore {
         Ok(store)
     }
 
-    /// Gives up the log and the right to vote under this identity, for good: the folder opens no more.
+    /// Deletes the log and retires the identity: it never votes again, and the folder cannot be opened any more.
     ///
     /// # Errors
     ///
@@ -173,21 +195,24 @@ impl DiskStore {
         self.write(|rows| rows.retire(extent))
     }
 
-    /// How many rows there are that nobody needs: chunks of neither our snapshot nor the one before, entries up to the base.
+    /// Returns the number of rows that are not needed: entries up to the base, and chunks of neither the current
+    /// snapshot nor the one before.
     #[cfg(test)]
     pub(super) fn garbage(&self) -> usize {
         let rows = Reader::new(self.engine.db(), &self.path).expect("the disk of a test");
-        rows.garbage(self.extent, &self.shelf).expect("the disk of a test")
+        rows.garbage(self.extent, &self.snapshots).expect("the disk of a test")
     }
 
-    /// Reads all that is in the file.
+    /// Reads everything in the redb file.
     fn read_all(&self) -> Result<Durable, StoreError> {
         guarded(&self.path, || {
             let rows = Reader::new(self.engine.db(), &self.path)?;
-            let snapshot = self.shelf.kept.clone().map(|kept| rows.snapshot(kept)).transpose()?;
+            let snapshot = self.snapshots.current.clone().map(|row| rows.snapshot(row)).transpose()?;
             let covered = snapshot.as_ref().map_or(GENESIS, |snapshot| snapshot.meta.last);
             if self.extent.base > covered {
-                return Err(rows.corrupt(format!("the log begins after {}, the state at {covered}", self.extent.base)));
+                return Err(
+                    rows.corrupt(format!("the log begins after {}, the snapshot ends at {covered}", self.extent.base))
+                );
             }
             Ok(Durable {
                 node: self.node,
@@ -200,13 +225,14 @@ impl DiskStore {
                 base: self.extent.base,
                 entries: rows.log(self.extent)?,
                 commit_hint: self.extent.commit_hint,
-                // Only the run that received an image can go on with it: it is garbage now, like a former snapshot.
+                // Only the process that began to receive a snapshot can continue with it. After a restart its chunks
+                // are removed, like those of an old snapshot.
                 staged: None,
             })
         })
     }
 
-    /// Makes a commit durable in the journal, if that takes it.
+    /// Makes a commit durable in the journal. Returns false if the journal does not take it.
     fn note(&mut self, changes: &[Change]) -> Result<bool, StoreError> {
         let batches: Vec<_> =
             changes.iter().map_while(|change| change.batch().filter(|b| b.install.is_none())).collect();
@@ -220,47 +246,49 @@ impl DiskStore {
         Ok(is_noted)
     }
 
-    /// Makes what the journal holds durable in the file too.
+    /// Writes the commits of the journal to the redb file.
     fn catch_up(&mut self) -> Result<(), StoreError> {
         if self.ahead.is_empty() { Ok(()) } else { self.settle(&[], false) }
     }
 
-    /// Makes all changes durable in the file, behind what the journal is ahead of it, and begins a new round. Removes a
-    /// portion of what nobody needs if it `is_tidying`.
+    /// Writes the commits of the journal and then `changes` to the redb file, in one transaction, and begins a new
+    /// round of the journal. If `is_tidying`, also removes a part of the unneeded rows.
     fn settle(&mut self, changes: &[Change], is_tidying: bool) -> Result<(), StoreError> {
         let ahead = mem::take(&mut self.ahead);
         let batches = || ahead.iter().chain(changes.iter().filter_map(Change::batch));
-        let (before, was_swept, mut shelf) = (self.extent, self.is_swept, self.shelf.clone());
+        let (before, was_swept, mut snapshots) = (self.extent, self.is_swept, self.snapshots.clone());
         let (incarnation, round) = (self.incarnation, self.journal.next_round());
+        let format = changes.iter().filter_map(Change::version).max().map(tables::of_version);
         let mut last_word = Persist::default();
         batches().for_each(|batch| fold(batch, &mut last_word));
         (self.extent, self.is_swept) = self.write(|rows| {
             rows.put(tables::INCARNATION, &incarnation)?;
             rows.put(tables::ROUND, &round)?;
+            rows.put_some(tables::FORMAT_ROW, format.as_ref())?;
             rows.put_some(tables::PROMISED, last_word.promised.as_ref())?;
             rows.put_some(tables::GENESIS_ROW, last_word.genesis.is_some().then_some(&last_word.genesis))?;
             rows.put_some(tables::HARD_STATE, last_word.hard_state.as_ref())?;
-            rows.change_shelf(changes, &mut shelf)?;
+            rows.change_snapshots(changes, &mut snapshots)?;
             let extent = rows.change_log(batches(), before)?;
             if !is_tidying {
                 return Ok((extent, false));
             }
-            rows.sweep_shelf(&mut shelf)?;
+            rows.sweep_snapshots(&mut snapshots)?;
             let appended = batches().map(|batch| batch.append.len()).sum();
             let is_swept = was_swept && extent.base == before.base || rows.sweep_log(extent.base, appended)?;
             Ok((extent, is_swept))
         })?;
-        self.shelf = shelf;
+        self.snapshots = snapshots;
         self.journal.begin_round();
         Ok(())
     }
 
-    /// Makes what `run` writes durable in the file.
+    /// Writes to the redb file with `run`, in one durable transaction.
     fn write<T>(&mut self, run: impl FnOnce(&Writer<'_>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.attempt(|store| tables::transaction(store.engine.db(), &store.path, run))
     }
 
-    /// Does what may fail, unless something has failed before.
+    /// Runs a step that may fail, unless an earlier one has failed. The first error is kept.
     fn attempt<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         if let Some(first) = &self.failed {
             return Err(StoreError::Halted { first: first.clone() });
@@ -283,32 +311,40 @@ impl LogStore for DiskStore {
         if !self.note(changes)? {
             self.settle(changes, true)?;
         }
-        Ok(!self.is_swept || !self.shelf.is_swept() || self.journal.is_half_full())
+        // Checked after the sync, so that the next start finds everything that is acknowledged.
+        self.attempt(|store| store.folder.as_ref().map_or(Ok(()), Folder::check))?;
+        Ok(!self.is_swept || !self.snapshots.is_swept() || self.journal.is_half_full())
     }
 
     fn read(&mut self, last: LogId, place: u32) -> Result<Option<(u32, Bytes)>, StoreError> {
-        let mut held = self.shelf.kept.iter().chain(&self.shelf.former);
-        let Some(kept) = held.find(|kept| kept.meta.last == last && place < kept.count) else { return Ok(None) };
+        let mut held = self.snapshots.current.iter().chain(&self.snapshots.former);
+        let Some(snapshot) = held.find(|snapshot| snapshot.meta.last == last && place < snapshot.count) else {
+            return Ok(None);
+        };
         guarded(&self.path, || {
-            let chunk = Reader::new(self.engine.db(), &self.path)?.chunk(kept, place)?;
-            Ok(Some((kept.count, chunk)))
+            let chunk = Reader::new(self.engine.db(), &self.path)?.chunk(snapshot, place)?;
+            Ok(Some((snapshot.count, chunk)))
         })
     }
 }
 
 impl Drop for DiskStore {
-    /// Leaves nothing in the journal: whatever rots from here on is told from what was torn.
+    /// Empties the journal and notes that it is empty. The next start can then replace a lost journal, and does not
+    /// take later damage for an unfinished write.
     fn drop(&mut self) {
-        let path = self.path.clone();
+        let (path, run) = (self.path.clone(), self.incarnation);
         if self.failed.is_none()
-            && let Err(error) = guarded(&path, || self.catch_up())
+            && let Err(error) = guarded(&path, || {
+                self.catch_up()?;
+                self.write(|rows| rows.put(tables::CLOSED, &run))
+            })
         {
-            tracing::warn!(%error, "the journal stays as it is: the next start takes it over");
+            tracing::warn!(%error, "the journal could not be emptied: the next start reads it");
         }
     }
 }
 
-/// Takes over what `batch` says about epoch, vote and founding, as [`Durable::apply`] would.
+/// Adds the promise, vote and genesis of `batch` to `last_word`, as [`Durable::apply`] would.
 fn fold(batch: &Persist, last_word: &mut Persist) {
     last_word.promised = batch.promised.or(last_word.promised);
     if batch.genesis.is_some() {
@@ -318,32 +354,33 @@ fn fold(batch: &Persist, last_word: &mut Persist) {
     last_word.hard_state = batch.hard_state.or(last_word.hard_state);
 }
 
-/// Checks that the file is ours to use, and reads what a run begins with.
+/// Checks that the file can be used, and reads the data that a process needs first.
 fn begin(engine: &Engine, path: &Path, unix_ms: u64) -> Result<Beginning, StoreError> {
     guarded(path, || {
         let rows = Reader::new(engine.db(), path)?;
-        let found = rows.row(tables::FORMAT_ROW)?;
-        if found != tables::FORMAT {
-            return Err(StoreError::Format { path: path.to_path_buf(), found, known: tables::FORMAT });
-        }
+        rows.check_format()?;
         let node = rows.row(tables::NODE)?;
         if rows.row(tables::RETIRED)? {
             return Err(StoreError::Retired { path: path.to_path_buf(), node });
         }
-        let incarnation = rows.row::<Incarnation>(tables::INCARNATION)?.next().max(Incarnation(unix_ms));
-        let (round, extent, shelf) = (rows.row(tables::ROUND)?, rows.extent()?, Shelf::open(&rows)?);
-        Ok(Beginning { node, incarnation, round, extent, shelf })
+        let last = rows.row::<Incarnation>(tables::INCARNATION)?;
+        let incarnation = last.next().max(Incarnation(unix_ms));
+        let is_closed = rows.row_if_any(tables::CLOSED)? == Some(last);
+        let (round, extent, snapshots) = (rows.row(tables::ROUND)?, rows.extent()?, Snapshots::open(&rows)?);
+        Ok(Beginning { node, incarnation, is_closed, round, extent, snapshots })
     })
 }
 
-/// What is known of a file when it is opened.
+/// The data that is read when a file is opened.
 struct Beginning {
     node: NodeId,
     incarnation: Incarnation,
-    /// Which round of the journal goes on from what is in the file.
+    /// True if the last process left nothing in the journal.
+    is_closed: bool,
+    /// The round of the journal that follows the content of the redb file.
     round: u64,
     extent: Extent,
-    shelf: Shelf,
+    snapshots: Snapshots,
 }
 
 impl Beginning {
@@ -353,26 +390,86 @@ impl Beginning {
     }
 }
 
-/// Opens the file of an earlier run. One without content is refused: it had some, or is not ours.
-fn reopen(path: &Path) -> Result<Engine, StoreError> {
+/// Opens an existing redb file. An empty file is refused: it has lost its content, or it is not ours.
+pub(super) fn reopen(path: &Path) -> Result<Engine, StoreError> {
+    read_format(path)?;
     Engine::new(builder().open(path), "open", path)
 }
 
-/// Opens the journal of an earlier run.
+/// Reads the format of a file without changing it. Returns `None` if only opening the file can tell it. Refuses a newer
+/// format, of redb or of ours. redb would report the first one as damaged. Opening the file finds all other errors.
+pub(super) fn read_format(path: &Path) -> Result<Option<u32>, StoreError> {
+    let mut head = [0; ENGINE_HEAD];
+    let is_read = File::open(path).and_then(|file| file.read_exact_at(&mut head, 0)).is_ok();
+    if !is_read || !head.starts_with(&ENGINE_MAGIC) {
+        return Ok(None);
+    }
+    let found = ENGINE_FORMAT_AT.map(|at| head[at]).into_iter().max().unwrap_or_default();
+    if found > ENGINE_FORMAT {
+        return Err(StoreError::Engine { path: path.to_path_buf(), found, known: ENGINE_FORMAT });
+    }
+    // After a crash, redb must repair the file first, and it cannot be read like this.
+    let format = guarded(path, || {
+        let db = ReadOnlyDatabase::open(path).map_err(|error| StoreError::engine("open", path, error))?;
+        Reader::new(&db, path)?.row(tables::FORMAT_ROW)
+    });
+    match format {
+        Ok(found) if found > tables::NEWEST_FORMAT => {
+            Err(StoreError::Format { path: path.to_path_buf(), found, known: tables::NEWEST_FORMAT })
+        }
+        other => Ok(other.ok()),
+    }
+}
+
+/// Refuses a journal of a newer format. Also refuses a used journal whose redb file is missing: otherwise an empty log
+/// would silently replace a lost one.
+pub(super) fn check_journal(journal: &Path, path: &Path, has_log: bool) -> Result<(), StoreError> {
+    let file = match File::open(journal) {
+        Ok(file) => JournalFile(file),
+        Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(cause) => return Err(StoreError::io("open", journal, cause)),
+    };
+    Journal::check_form(&file, journal)?;
+    if has_log || Journal::is_unused(&file) {
+        return Ok(());
+    }
+    Err(StoreError::corrupt(path, "missing, but the journal beside it was in use"))
+}
+
+/// Opens the journal of an earlier process.
 fn reopen_journal(path: &Path) -> Result<Box<dyn StorageBackend>, StoreError> {
     let file = OpenOptions::new().read(true).write(true).open(path);
     match file {
-        Ok(file) => Ok(Box::new(Sheet(file))),
+        Ok(file) => Ok(Box::new(JournalFile(file))),
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => Err(StoreError::corrupt(path, "missing")),
         Err(cause) => Err(StoreError::io("open", path, cause)),
     }
 }
 
-/// Creates the journal, then the file: under another name, and it gets its own once it is whole, because an engine's file
-/// that is caught half-created by a crash cannot be told from a broken one. A journal without a file is none.
+/// Replaces a journal that is missing or truncated. The caller must know that it was empty.
+fn mend_journal(folder: &Folder, node: NodeId) -> Result<(), StoreError> {
+    let path = folder.file(JOURNAL);
+    match fs::metadata(&path) {
+        Ok(found) if found.len() == journal::LEN as u64 => return Ok(()),
+        Ok(_) => drop(folder.set_aside(JOURNAL, JOURNAL_CUT)?),
+        Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
+        Err(cause) => return Err(StoreError::io("look at", &path, cause)),
+    }
+    Journal::create(&JournalFile(create_file(&path)?), &path, node)?;
+    folder.sync()?;
+    tracing::warn!(
+        "{} was missing or incomplete and was created again: it was empty when the node stopped",
+        path.display()
+    );
+    Ok(())
+}
+
+/// Creates the journal, then the redb file. The redb file has another name until it is complete, because a crash could
+/// otherwise leave a file that looks damaged. A journal without a redb file does not count.
 fn create(folder: &Folder, path: &Path, fresh: NodeId) -> Result<Engine, StoreError> {
+    folder.sync_ancestors()?;
     let (journal, draft) = (folder.file(JOURNAL), folder.file(DRAFT));
-    Journal::create(&Sheet(create_file(&journal)?), &journal, fresh)?;
+    Journal::create(&JournalFile(create_file(&journal)?), &journal, fresh)?;
     folder.sync()?;
     let db = FileBackend::new(create_file(&draft)?).and_then(|backend| builder().create_with_backend(backend));
     let engine = Engine::new(db, "create", &draft)?;
@@ -382,7 +479,7 @@ fn create(folder: &Folder, path: &Path, fresh: NodeId) -> Result<Engine, StoreEr
     Ok(engine)
 }
 
-/// Creates an empty file, or empties the one that is there.
+/// Creates an empty file, or empties the existing one.
 fn create_file(path: &Path) -> Result<File, StoreError> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path);
     file.map_err(|cause| StoreError::io("create", path, cause))
@@ -394,16 +491,16 @@ fn found(engine: &Engine, path: &Path, fresh: NodeId) -> Result<(), StoreError> 
     tables::transaction(engine.db(), path, |rows| rows.found(&Durable::fresh(fresh, Incarnation(0))))
 }
 
-/// An open redb file, which is closed without a panic even after redb has panicked over it.
+/// An open redb file. Closing it never panics, even after redb has panicked.
 #[derive(Debug)]
-struct Engine(Option<Database>);
+pub(super) struct Engine(Option<Database>);
 
 impl Engine {
     fn new(opened: Result<Database, DatabaseError>, doing: &'static str, path: &Path) -> Result<Self, StoreError> {
         opened.map(|db| Self(Some(db))).map_err(|error| StoreError::engine(doing, path, error))
     }
 
-    fn db(&self) -> &Database {
+    pub(super) fn db(&self) -> &Database {
         self.0.as_ref().expect("it is open until it is dropped")
     }
 }
@@ -417,32 +514,40 @@ impl Drop for Engine {
     }
 }
 
-/// How we open the engine.
+/// Returns the settings with which redb files are opened.
 fn builder() -> Builder {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
     builder.set_repair_callback(|repair| {
-        tracing::debug!(progress = repair.progress(), "the last run did not close the log: checking it");
+        tracing::debug!(progress = repair.progress(), "the last process did not close the log: checking it");
     });
     builder
 }
 
-/// Turns a panic over bytes that the engine did not write into the error that it is.
-fn guarded<T>(path: &Path, run: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+/// Turns a panic of redb into an error that reports the file as damaged.
+pub(super) fn guarded<T>(path: &Path, run: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(run))
         .unwrap_or_else(|panic| Err(StoreError::corrupt(path, super::thread::reason(panic.as_ref()))))
 }
 
-/// The file's name in the data folder, and the one it has before it is whole.
-const FILE: &str = "tenure.redb";
+/// The name of the redb file in the data folder, and its name until it is complete.
+pub(super) const FILE: &str = "tenure.redb";
 const DRAFT: &str = "tenure.redb.new";
 
-/// The journal's name.
-const JOURNAL: &str = "tenure.journal";
+/// The name of the journal.
+pub(super) const JOURNAL: &str = "tenure.journal";
 
-/// How the names of damaged files begin; a number follows.
-const DAMAGED: &str = "tenure.redb.damaged-";
-const JOURNAL_DAMAGED: &str = "tenure.journal.damaged-";
+/// The first bytes of a redb file, the places where its two headers have their format, and the length of all that.
+const ENGINE_MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
+const ENGINE_FORMAT_AT: [usize; 2] = [64, 192];
+const ENGINE_HEAD: usize = 320;
 
-/// How much the engine may cache. The log is read once, at the start; after that only a few pages are touched again.
+/// The first part of the names of damaged files. A number follows.
+pub(super) const DAMAGED: &str = "tenure.redb.damaged-";
+pub(super) const JOURNAL_DAMAGED: &str = "tenure.journal.damaged-";
+
+/// The first part of the names of journals that were replaced without a loss. A number follows.
+const JOURNAL_CUT: &str = "tenure.journal.cut-";
+
+/// Cache size of redb, in bytes. The log is read once, at the start. After that, only a few pages are used again.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Why a store could not do what it was asked, in words that an operator can act on.
+//! Errors of the store, with messages that tell an operator what to do.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,80 +6,104 @@ use std::path::{Path, PathBuf};
 use protocol::NodeId;
 use protocol::wire::WireError;
 
-/// Why the log store cannot be opened, read or written.
+/// The reason why the store cannot be opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The data folder or a file in it cannot be created, opened or written. Check owner, mode and mount.
     #[error("cannot {doing} {}: {cause}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The operation, as a verb.
         doing: &'static str,
         /// The folder or file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         cause: io::Error,
     },
-    /// No room is left for the log. Free some, then start the node again: nothing that was acknowledged is lost.
+    /// The disk is full. Free some space, then start the node again. Nothing that was acknowledged is lost.
     #[error("disk full: cannot {doing} {}: {cause}", path.display())]
     Full {
-        /// What was tried, as a verb.
+        /// The operation, as a verb.
         doing: &'static str,
         /// The folder or file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         cause: io::Error,
     },
-    /// Another process uses the folder. Stop it or choose another folder.
+    /// Another process uses the folder. Stop it, or choose another folder.
     #[error("data folder {} is in use by {}", path.display(), process(*pid))]
     InUse {
         /// The folder.
         path: PathBuf,
-        /// The process, if it has said who it is.
+        /// The id of the process, if it is in the lock file.
         pid: Option<u32>,
     },
-    /// The log was written by another version of the format. Use the version of the program that wrote it. None is
-    /// converted as long as there has been no release.
+    /// The folder was removed, moved or replaced while the node was running. The next start will not find what was
+    /// written since then.
+    #[error(
+        "the data folder {} was removed, moved or replaced while this node ran: its file {file} is not there any more; \
+         if the folder was moved, move it back and start the node again; if it is lost, start the node with --join, \
+         and the other nodes give it a copy of the data",
+        folder.display()
+    )]
+    Gone {
+        /// The folder.
+        folder: PathBuf,
+        /// The name of the file that is missing or was replaced.
+        file: String,
+    },
+    /// The file has another format version. Use the version of the program that wrote it. Formats are not converted
+    /// before the first release.
     #[error("{} has format {found}, this program reads format {known}", path.display())]
     Format {
         /// The file.
         path: PathBuf,
-        /// The format it has.
+        /// The format of the file.
         found: u32,
-        /// The format we read.
+        /// The format that this program reads.
         known: u32,
     },
-    /// What was read is not what was written: bit rot, or another program's doing. The node must not take part under
-    /// its identity with this log; [`super::open_or_replace`] lets it come back as another one.
+    /// The file was written by another version of the database redb. It is not changed.
+    #[error("{} has format {found} of the database redb, this program reads format {known}", path.display())]
+    Engine {
+        /// The file.
+        path: PathBuf,
+        /// The format of the file.
+        found: u8,
+        /// The format that this program reads.
+        known: u8,
+    },
+    /// The file is damaged: its content has changed since it was written. The node must not use its identity with this
+    /// log. [`super::open_or_replace`] lets it join again with a new identity.
     #[error("{} is corrupt: {what}", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong and where.
+        /// The damage and its place.
         what: String,
     },
     /// The node with this identity has given up its log and never votes again. Use an empty folder.
-    #[error("{} belonged to node {node}, which has retired", path.display())]
+    #[error("{} belongs to node {node}, which has given up this log and never votes again", path.display())]
     Retired {
         /// The file.
         path: PathBuf,
-        /// Who it was.
+        /// The retired node.
         node: NodeId,
     },
-    /// A record is larger than any record may be: a bug of the caller.
+    /// A record exceeds the size limit. This is a bug of the caller.
     #[error("cannot record entry: {0}")]
     Record(#[from] WireError),
-    /// An earlier error ended this store.
+    /// An earlier error has stopped the store.
     #[error("stopped by an earlier error: {first}")]
     Halted {
-        /// That error.
+        /// The earlier error.
         first: String,
     },
 }
 
 impl StoreError {
-    /// An error of the operating system, met while `doing` something to `path`.
+    /// Returns the error for a failed system call. `doing` is a verb.
     pub(super) fn io(doing: &'static str, path: &Path, cause: io::Error) -> Self {
         let path = path.to_path_buf();
         if matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
@@ -89,14 +113,14 @@ impl StoreError {
         }
     }
 
-    /// An error of the engine, met while `doing` something to `path`.
+    /// Returns the error for a failed operation of redb. `doing` is a verb.
     pub(super) fn engine(doing: &'static str, path: &Path, error: impl Into<redb::Error>) -> Self {
         match error.into() {
             redb::Error::DatabaseAlreadyOpen => Self::InUse { path: path.to_path_buf(), pid: None },
             redb::Error::UpgradeRequired(found) => {
-                Self::Format { path: path.to_path_buf(), found: found.into(), known: super::tables::FORMAT }
+                Self::Engine { path: path.to_path_buf(), found, known: ENGINE_FORMAT }
             }
-            // The engine reports a foreign or truncated file in this way.
+            // redb reports a truncated file, or a file of another program, in this way.
             redb::Error::Io(cause)
                 if matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) =>
             {
@@ -108,13 +132,16 @@ impl StoreError {
         }
     }
 
-    /// What was read is not what was written.
+    /// Returns the error for a damaged file.
     pub(super) fn corrupt(path: &Path, what: impl Into<String>) -> Self {
         Self::Corrupt { path: path.to_path_buf(), what: what.into() }
     }
 }
 
-/// Names the process that holds a folder.
+/// The format of redb files that our version of redb writes and reads.
+pub(super) const ENGINE_FORMAT: u8 = 3;
+
+/// Returns a description of the process that uses a folder.
 fn process(pid: Option<u32>) -> String {
     pid.map_or_else(|| String::from("another process"), |pid| format!("process {pid}"))
 }

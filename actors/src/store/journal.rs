@@ -1,26 +1,28 @@
-//! The journal: what was committed since the engine's file was last written, in one small file that is only written at its
-//! end, with one write and one fsync per commit.
+//! The journal: the commits since the redb file was last written. It is one small file, and each commit is one write
+//! and one fsync.
 //!
 //! ```text
 //! journal = head, records of this round, whatever is left of earlier rounds
 //! record  = tag u32, length u32, checksum u32, round u64, body, zeros up to a multiple of eight bytes
 //! ```
 //!
-//! Behind a record its page is filled with zeros, where the next record goes: so no write ever changes a part of a page that
-//! is not in memory yet, which the kernel would have to read first.
+//! The rest of the page after a record is filled with zeros, and the next record begins there. So a write never changes
+//! a part of a page that is not in memory, which the kernel would have to read first.
 //!
-//! The file has one length for ever and is filled with zeros when it is created, so that a commit changes no metadata of the
-//! file system. A round begins at the front again, over what is there. The tag and the checksum depend on the node, the
-//! round and the place, so nothing that is left of another round, another node or another place counts as a record.
+//! The file has a fixed length and is filled with zeros when it is created. So a commit changes no metadata of the file
+//! system. A new round begins at the front again and overwrites the old records. The tag and the checksum depend on the
+//! node, the round and the place. So remains of another round, node or place never count as records.
 //!
 //! # Invariants
 //!
-//! * A record counts as a whole or not at all, and one record is one commit.
-//! * At most the last record of a round is torn, because each is durable before the next is written: a record behind one
-//!   that does not count is rot.
-//! * The first record of a round stands where that of the round before stood. If it is of a later round than the engine's file says, that
-//!   file is an older one than the one which this journal was in front of.
-//! * What is written is never read again in the same run.
+//! * A record is one commit, and counts as a whole or not at all.
+//! * Only the last record of a round can be incomplete, because each is durable before the next is written. A valid
+//!   record after an invalid one therefore means that the file is damaged.
+//! * The first record of each round has the same place. If its round is later than the redb file expects, the redb file
+//!   is an older copy that does not belong to this journal.
+//! * A process never reads again what it has written.
+//! * The head record has an empty body in this format. A later format has its number there (like [`FORMAT`], a `u32`),
+//!   and is refused.
 
 use std::path::{Path, PathBuf};
 
@@ -30,30 +32,54 @@ use protocol::wire::{self, WireError};
 use redb::StorageBackend;
 
 use super::mutants::{Bug, is_on};
+use super::tables::FORMAT;
 use super::{StoreError, payload_bytes};
 
-/// The journal of one node, open for writing.
+/// The journal of a node, open for writing.
 #[derive(Debug)]
 pub(super) struct Journal {
     file: Box<dyn StorageBackend>,
     path: PathBuf,
     key: Key,
-    /// Where the next record goes.
+    /// The place of the next record.
     end: usize,
 }
 
 impl Journal {
     /// Fills a new file, durably. `path` is for errors.
     pub(super) fn create(file: &dyn StorageBackend, path: &Path, node: NodeId) -> Result<(), StoreError> {
-        let mut image = Key { node, round: HEAD_ROUND }.record(0, Vec::new());
-        image.resize(LEN, 0);
         file.set_len(LEN as u64)
-            .and_then(|()| file.write(0, &image))
+            .and_then(|()| file.write(0, &Self::image(node, &[])))
             .and_then(|()| file.sync_data())
             .map_err(|cause| StoreError::io("create", path, cause))
     }
 
-    /// Reads what is in the file of `round`, in order. The next round must begin before anything is appended, as every start does.
+    /// Returns true if the journal has no record after the head, or if the file is incomplete.
+    pub(super) fn is_unused(file: &dyn StorageBackend) -> bool {
+        let mut first = [0; HEADER];
+        // A shorter file was not filled completely when it was created.
+        file.len().is_ok_and(|len| len < LEN as u64)
+            || file.read(FRONT as u64, &mut first).is_ok_and(|()| first == [0; HEADER])
+    }
+
+    /// Refuses a journal of a later format. Opening the file finds all other errors.
+    pub(super) fn check_form(file: &dyn StorageBackend, path: &Path) -> Result<(), StoreError> {
+        let mut head = [0; HEADER + FORM_LEN];
+        if file.read(0, &mut head).is_err() {
+            return Ok(());
+        }
+        let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
+        let is_form = word(4) as usize == FORM_LEN && word(8) == checksum(word(0), &head[HEADER..]);
+        match word(HEADER) {
+            found if is_form && found > FORMAT => {
+                Err(StoreError::Format { path: path.to_path_buf(), found, known: FORMAT })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Opens the journal and reads the commits of `round`, in order. The caller must begin the next round before it
+    /// appends anything.
     pub(super) fn open(
         file: Box<dyn StorageBackend>,
         path: PathBuf,
@@ -64,7 +90,27 @@ impl Journal {
         Ok((Self { file, path, key: Key { node, round }, end: FRONT }, batches))
     }
 
-    /// Makes a commit durable, if there is room for it. One that is large for a journal is not worth writing twice.
+    /// Returns the records of `round` in the content of a damaged journal, up to the first one that cannot be read.
+    pub(super) fn readable(image: &[u8], node: NodeId, round: u64) -> &[u8] {
+        let key = Key { node, round };
+        let mut end = FRONT;
+        while let Some(body) = key.body(image, end).filter(|body| decode(body, &mut Vec::new()).is_ok()) {
+            end += padded(HEADER + body.len());
+        }
+        image.get(FRONT..end.min(image.len())).unwrap_or_default()
+    }
+
+    /// Returns the content of a new journal with these records, which come from [`Journal::readable`].
+    pub(super) fn image(node: NodeId, records: &[u8]) -> Vec<u8> {
+        let mut image = Key { node, round: HEAD_ROUND }.record(0, Vec::new());
+        image.resize(FRONT, 0);
+        image.extend_from_slice(records);
+        image.resize(LEN, 0);
+        image
+    }
+
+    /// Makes a commit durable. Returns false if there is no room for it, or if it is so large that it should not be
+    /// written twice.
     pub(super) fn append(&mut self, batches: &[&Persist]) -> Result<bool, StoreError> {
         if batches.iter().map(|batch| payload_bytes(batch)).sum::<usize>() > RECORD_MAX {
             return Ok(false);
@@ -83,24 +129,32 @@ impl Journal {
         Ok(true)
     }
 
-    /// Begins again at the front. The engine's file must hold all that was appended, and that this round is over.
+    /// Begins a new round at the front. The redb file must already hold all commits of this round and the number of the
+    /// next.
     pub(super) fn begin_round(&mut self) {
         self.key.round = self.next_round();
         self.end = FRONT;
     }
 
-    /// The round that follows this one.
+    /// Returns the number of the next round.
     pub(super) fn next_round(&self) -> u64 {
         self.key.round + u64::from(!is_on(Bug::NeverEndsRound))
     }
 
-    /// Whether it is time to begin a new round when nothing else is to be done.
+    /// Returns true if a new round should begin as soon as the disk is idle.
     pub(super) fn is_half_full(&self) -> bool {
         self.end > LEN / 2
     }
 }
 
-/// What makes a record one of ours and of now.
+/// Writes the head of a journal as a later format would.
+#[cfg(test)]
+pub(super) fn create_as(file: &dyn StorageBackend, node: NodeId, form: u32) {
+    let head = Key { node, round: HEAD_ROUND }.record(0, form.to_le_bytes().to_vec());
+    file.write(0, &head).expect("the disk of a test");
+}
+
+/// The values that show that a record belongs to this node and round.
 #[derive(Clone, Copy, Debug)]
 struct Key {
     node: NodeId,
@@ -108,7 +162,7 @@ struct Key {
 }
 
 impl Key {
-    /// The record of `body` at this place.
+    /// Returns the record of `body` for this place.
     fn record(self, at: usize, body: Vec<u8>) -> Vec<u8> {
         let tag = self.tag(at);
         let mut record = Vec::with_capacity(padded(HEADER + body.len()));
@@ -122,7 +176,7 @@ impl Key {
         record
     }
 
-    /// The body of the record at this place, if there is a whole one.
+    /// Returns the body of the record at this place, if it is valid.
     fn body(self, image: &[u8], at: usize) -> Option<&[u8]> {
         let (header, rest) = image.get(at..)?.split_first_chunk::<HEADER>()?;
         let word = |n: usize| u32::from_le_bytes([header[n], header[n + 1], header[n + 2], header[n + 3]]);
@@ -134,7 +188,7 @@ impl Key {
         (word(8) == checksum(tag, body) || is_on(Bug::IgnoresChecksum)).then_some(body)
     }
 
-    /// The round of which the first record says that it is, if it is a whole one.
+    /// Returns the round in the first record, if that record is valid.
     fn newest_round(self, image: &[u8]) -> Option<u64> {
         let round = image.get(FRONT..)?.get(ROUND_AT..)?.first_chunk().map(|round| u64::from_le_bytes(*round))?;
         Key { round, ..self }.body(image, FRONT).map(|_| round)
@@ -160,7 +214,7 @@ fn read(file: &dyn StorageBackend, path: &Path, key: Key) -> Result<Vec<Persist>
         return Err(corrupt(format!("not a journal of node {}", key.node)));
     }
     if let Some(round) = key.newest_round(&image).filter(|round| *round > key.round) {
-        return Err(corrupt(format!("in round {round}, the log in round {}", key.round)));
+        return Err(corrupt(format!("newer than the log file: round {round}, not {}", key.round)));
     }
     let mut batches = Vec::new();
     let mut at = FRONT;
@@ -177,10 +231,10 @@ fn read(file: &dyn StorageBackend, path: &Path, key: Key) -> Result<Vec<Persist>
     }
 }
 
-/// A batch without its entries, and how many follow it.
+/// A batch without its entries, and the number of entries that follow it.
 type Head = (Persist, u32);
 
-/// Encodes the batches of a commit: each a head and its entries, as pieces with their length in front.
+/// Encodes the batches of a commit. Each is a head and its entries, and each of these parts begins with its length.
 fn encode(batches: &[&Persist]) -> Result<Vec<u8>, WireError> {
     let mut body = Vec::new();
     let mut put = |piece: Vec<u8>| {
@@ -200,7 +254,7 @@ fn encode(batches: &[&Persist]) -> Result<Vec<u8>, WireError> {
     Ok(body)
 }
 
-/// Decodes what [`encode`] made.
+/// Decodes the body that [`encode`] made.
 fn decode(mut body: &[u8], batches: &mut Vec<Persist>) -> Result<(), WireError> {
     while !body.is_empty() {
         let (mut batch, count): Head = wire::decode(piece(&mut body)?, wire::MAX_MESSAGE)?;
@@ -212,7 +266,7 @@ fn decode(mut body: &[u8], batches: &mut Vec<Persist>) -> Result<(), WireError> 
     Ok(())
 }
 
-/// Takes the next piece off the front.
+/// Takes the next part off the front.
 fn piece<'body>(body: &mut &'body [u8]) -> Result<&'body [u8], WireError> {
     let cut = body.split_first_chunk().and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize));
     let (piece, rest) = cut.ok_or_else(|| WireError::Malformed(String::from("a piece is cut off")))?;
@@ -224,32 +278,35 @@ fn checksum(tag: u32, body: &[u8]) -> u32 {
     crc32c::crc32c_append(tag, body)
 }
 
-/// How much room something of this length takes.
+/// Returns the length rounded up to a place where the next record may begin.
 fn padded(len: usize) -> usize {
     len.next_multiple_of(ALIGN)
 }
 
-/// How long the file is. What is in a journal is written once more, in one commit that all others wait for: a millisecond
-/// or two for each thousand small entries.
+/// Length of the file, in bytes. Everything in a journal is written again in one commit, for which all others wait.
+/// That takes one or two milliseconds for each thousand small entries.
 pub(super) const LEN: usize = if cfg!(test) { 32 * 1024 } else { 1024 * 1024 };
 
-/// Where the first record of a round stands: no sector of the head is ever written again.
+/// The place of the first record of each round. It is after the first page, so the head is never written again.
 const FRONT: usize = PAGE;
 
-/// What the kernel reads and writes at least, in bytes. The length of the file is a multiple of it.
+/// The smallest unit in which the kernel reads and writes, in bytes. The length of the file is a multiple of it.
 const PAGE: usize = 4096;
 
-/// The round of the record that names the node: before the first one.
+/// The round of the head record. It comes before the first real round.
 const HEAD_ROUND: u64 = 0;
 
-/// The largest commit that is written here first.
+/// The largest commit that is written to the journal, in bytes.
 const RECORD_MAX: usize = LEN / 4;
 
-/// Where records may begin.
+/// Records begin at multiples of this, in bytes.
 const ALIGN: usize = 8;
 
-/// Tag, length, checksum and round, in bytes.
+/// Length of tag, length, checksum and round, in bytes.
 const HEADER: usize = ROUND_AT + 8;
 
-/// Where the round stands in a record.
+/// Length of the number of a later format, in bytes.
+const FORM_LEN: usize = 4;
+
+/// The place of the round in a record.
 const ROUND_AT: usize = 12;

@@ -1,4 +1,4 @@
-//! A store that forgets everything with its process.
+//! The store in memory. Its data is lost when the process ends.
 
 use bytes::Bytes;
 use protocol::durable::Durable;
@@ -6,16 +6,16 @@ use protocol::{Incarnation, LogId, NodeId};
 
 use super::{Change, LogStore, StoreError};
 
-/// Remembers in memory only, for `--ephemeral` nodes and tests. A node over it comes back as another node.
+/// A store for `--ephemeral` nodes and tests. After a restart, the node has a new identity.
 #[derive(Clone, Debug)]
 pub struct MemoryStore {
     durable: Durable,
-    /// The image of our own that is not whole yet.
+    /// The chunks of the node's own snapshot that is not complete yet.
     draft: Vec<Bytes>,
 }
 
 impl MemoryStore {
-    /// A store of a node that starts for the first time.
+    /// Creates the store of a node that starts for the first time.
     #[must_use]
     pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
         Self { durable: Durable::fresh(node, incarnation), draft: Vec::new() }
@@ -48,6 +48,7 @@ impl LogStore for MemoryStore {
                     }
                 }
                 Change::Forget { last } => self.durable.forget(*last),
+                Change::Version(_) => {}
                 Change::Stage { last, place, chunk } => self.durable.stage(*last, *place, chunk.clone()),
             }
         }

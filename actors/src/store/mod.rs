@@ -1,94 +1,109 @@
-//! Where a node keeps what it must not forget.
+//! The durable storage of a node: its log, votes and snapshots.
 //!
-//! [`LogStore`] is the whole contract: read everything once at the start, then make changes durable in order. Two stores
-//! fulfil it: [`DiskStore`], two files in the data folder, and [`MemoryStore`], for `--ephemeral` nodes and tests. A
-//! [`StoreThread`] owns whichever it is, on a thread of its own, merges all that is queued into one commit, and puts at
-//! most one chunk of a snapshot of our own into each.
+//! The trait [`LogStore`] reads everything once at the start and then makes changes durable in order. There are two
+//! stores: [`DiskStore`] uses two files in the data folder, and [`MemoryStore`] is for `--ephemeral` nodes and tests. A
+//! [`StoreThread`] owns the store and runs it on its own thread. It merges all queued changes into one commit, and adds
+//! at most one chunk of the node's own snapshot to each.
 //!
 //! # Invariants
 //!
-//! * A batch is acknowledged only after it is durable, and durable as a whole or not at all.
-//! * The first error is final: nothing is written after it and nothing is acknowledged after it. A failed fsync is never
-//!   tried again, because the kernel may have dropped the pages that it could not write.
-//! * A folder is used by one process at a time, and the identity in it is durable before anybody hears of it.
+//! * A batch is acknowledged only after it is durable. After a crash it exists as a whole or not at all.
+//! * The first error is final. After it, nothing is written and nothing is acknowledged. A failed fsync is never
+//!   repeated, because the kernel may have dropped the pages that it could not write.
+//! * One process at a time uses a folder. The identity in the folder is durable before another node learns of it.
 
 use bytes::Bytes;
 use protocol::LogId;
 use protocol::durable::{Durable, Persist, SnapMeta};
+use protocol::version::Version;
 
+pub mod backup;
 mod disk;
 mod error;
 mod folder;
+mod inspect;
 mod journal;
+mod journal_file;
 mod memory;
 mod mutants;
+mod note;
 mod record;
+mod recovery;
 mod repair;
-mod sheet;
-mod shelf;
+mod restoration;
+mod salvage;
+mod snapshots;
 mod tables;
 mod thread;
 
 pub use disk::DiskStore;
 pub use error::StoreError;
+pub use inspect::{Contents, inspect};
 pub use memory::MemoryStore;
-pub use repair::{Replaced, open_or_replace};
+pub use note::Note;
+pub(crate) use note::Noting;
+pub use recovery::{Recovery, RecoveryError, complete_recovery};
+pub use repair::{Replaced, has_given_up, has_log, open_or_replace};
+pub use restoration::{RestoreError, restore};
 pub use thread::{StoreEvent, StoreHandle, StoreThread};
 
-/// A place that remembers over a restart.
+/// A store for the data that a node needs after a restart.
 pub trait LogStore: Send {
-    /// Reads all that is remembered. Called once, before the first commit.
+    /// Reads everything in the store. Called once, before the first commit.
     ///
     /// # Errors
     ///
-    /// [`StoreError`] if it cannot be read or is not what was written.
+    /// [`StoreError`] if the data cannot be read or has changed since it was written.
     fn load(&mut self) -> Result<Durable, StoreError>;
 
-    /// Makes all `changes` durable, in order, in one step: after an error none of them may count as durable (though
-    /// after a restart they may turn out to be). Returns whether something is left to tidy up, which commits do on the
-    /// way, those without a change too.
+    /// Makes all `changes` durable, in order and in one step. After an error none of them may count as durable,
+    /// although a restart may find them.
+    ///
+    /// Returns true if unneeded data is left. Each commit removes a part of it, also a commit without changes.
     ///
     /// # Errors
     ///
-    /// [`StoreError`]; the first one is final, every later call fails too.
+    /// [`StoreError`]. The first error is final, and every later call fails too.
     fn commit(&mut self, changes: &[Change]) -> Result<bool, StoreError>;
 
-    /// Reads one chunk of our snapshot, or of the one before it, and how many there are; `None` if neither ends with
-    /// `last`, or it has no such chunk.
+    /// Reads one chunk of the node's own snapshot or of the one before it, and returns it with the number of chunks.
+    /// Returns `None` if neither snapshot ends with `last`, or if it has no such chunk.
     ///
     /// # Errors
     ///
-    /// [`StoreError`] if it cannot be read or is not what was written.
+    /// [`StoreError`] if the data cannot be read or has changed since it was written.
     fn read(&mut self, last: LogId, place: u32) -> Result<Option<(u32, Bytes)>, StoreError>;
 }
 
-/// One thing to make durable.
+/// A change to make durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// What the replica says.
+    /// A batch of the replica.
     Batch(Persist),
-    /// The next chunk of an image of our own. Place zero begins one and forgets what there was of another. An installed
-    /// snapshot ends it, because it is newer.
+    /// The next chunk of the node's own snapshot. Place zero begins a new one and drops an unfinished one. An installed
+    /// snapshot also drops it, because it is newer.
     Save {
-        /// Which chunk, counted from zero, without gaps.
+        /// The number of the chunk, counted from zero without gaps.
         place: u32,
         /// The chunk.
         chunk: Bytes,
-        /// With the last one: what the image stands for. It is our snapshot from here on, and the one before it stays
-        /// readable in this run until it is forgotten or another one takes the place of this one.
+        /// With the last chunk: the description of the snapshot. From then on it is the current one. The one before it
+        /// can still be read by this process, until it is forgotten or replaced by the next.
         whole: Option<SnapMeta>,
     },
-    /// Nobody reads the snapshot before ours any more, if it is the one that ends with `last`.
+    /// Allows the store to remove the snapshot before the current one, if it ends with `last`.
     Forget {
-        /// The last entry of it.
+        /// The last entry of that snapshot.
         last: LogId,
     },
-    /// The next chunk of an image that is being received, which counts for nothing until a batch installs it. Place zero
-    /// forgets what was staged before.
+    /// The version of the cluster. From then on, builds that do not speak it refuse the data.
+    Version(Version),
+    /// The next chunk of a snapshot from another node. It has no effect until a batch installs the snapshot. Place zero
+    /// drops an unfinished one.
     Stage {
-        /// The last entry of the snapshot that it belongs to.
+        /// The last entry of the snapshot.
         last: LogId,
-        /// Which chunk, counted from zero, without gaps.
+        /// The number of the chunk, counted from zero without gaps.
         place: u32,
         /// The chunk.
         chunk: Bytes,
@@ -96,16 +111,24 @@ pub enum Change {
 }
 
 impl Change {
-    /// The batch, if it is one.
+    /// Returns the version of the cluster, if it changes.
+    fn version(&self) -> Option<Version> {
+        match self {
+            Self::Version(version) => Some(*version),
+            Self::Batch(_) | Self::Save { .. } | Self::Forget { .. } | Self::Stage { .. } => None,
+        }
+    }
+
+    /// Returns the batch, if the change is one.
     fn batch(&self) -> Option<&Persist> {
         match self {
             Self::Batch(batch) => Some(batch),
-            Self::Save { .. } | Self::Forget { .. } | Self::Stage { .. } => None,
+            Self::Save { .. } | Self::Forget { .. } | Self::Version(_) | Self::Stage { .. } => None,
         }
     }
 }
 
-/// How many bytes the commands in a batch take.
+/// Returns the size of the commands in a batch, in bytes.
 fn payload_bytes(batch: &Persist) -> usize {
     batch.append.iter().map(|entry| entry.payload.command_bytes()).sum()
 }

@@ -1,40 +1,43 @@
-//! What becomes of a log that is damaged: another one, of another node.
+//! Repair of a damaged log: the node gets an empty log and a new identity.
 //!
-//! A node that lost a part of its log may have acknowledged what was in it. If it voted on, it could help to elect somebody
-//! who does not hold that either. So its identity ends with its log, and the folder begins again under a new one, which
-//! has promised nothing and learns everything from the others.
+//! A node that lost a part of its log may have acknowledged the lost entries. If it continued to vote, it could help to
+//! elect a leader that does not hold them either. So its identity is retired together with the log. The new identity
+//! has promised nothing, and gets its data from the other nodes.
 //!
 //! # Invariants
 //!
-//! * The damaged file is out of the way, durably, before a new identity is made.
-//! * Nothing is removed: the damaged file stays for the operator.
-//! * A log that nobody else holds is never set aside: that of the only voter, and one that does not say who votes where no
-//!   other voter is known.
-//! * Only damage is answered so. A disk that fails, is full or cannot be reached today may be well tomorrow.
+//! * The damaged file has been moved away, durably, before the new identity exists.
+//! * Nothing is removed. The damaged file stays for the operator.
+//! * A log is never replaced if it may be the only copy. That is the log of the only voter. It is also a log whose
+//!   voters cannot be read, if no other voter is known.
+//! * A node that gave up its log never creates a cluster, not even after another restart. All nodes may have lost their
+//!   logs at once, and a new cluster would replace data that can still be saved. See [`has_given_up`].
+//! * Only damage is handled in this way. If a disk fails, is full or cannot be reached, that may be temporary.
 
 use std::fmt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use protocol::NodeId;
 use protocol::durable::Durable;
 
-use super::{DiskStore, LogStore, StoreError};
+use super::{DiskStore, LogStore, StoreError, disk};
 
-/// A log that was given up, and the identity with it.
+/// A log that was given up together with its identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replaced {
-    /// Whose it was, if that could still be read.
+    /// The node of the log, if it could still be read.
     pub node: Option<NodeId>,
-    /// What was wrong with it.
+    /// A description of the damage.
     pub damage: String,
-    /// Where it is now.
+    /// The new path of the file.
     pub aside: PathBuf,
 }
 
 impl fmt::Display for Replaced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { damage, aside, .. } = self;
-        let whose = self.node.map_or_else(|| String::from("whoever wrote it"), |node| format!("node {node}"));
+        let whose = self.node.map_or_else(|| String::from("its node"), |node| format!("node {node}"));
         write!(
             f,
             "{damage}; {whose} has retired and never votes again; the damaged file is kept as {}",
@@ -43,13 +46,15 @@ impl fmt::Display for Replaced {
     }
 }
 
-/// Opens the store in `folder` and reads it. If what is there is damaged, the file is set aside and an empty store takes
-/// its place, under the new identity that `fresh` draws. For nodes that can learn from others what they lost: `knows_voters`
-/// says whether others may vote if the log itself does not say who does.
+/// Opens the store in `folder` and reads it. If it is damaged, its files are moved away, and an empty store with a new
+/// identity from `fresh` replaces it.
+///
+/// For nodes that can get their data from other nodes. `knows_voters` is true if other nodes may vote. It is used only
+/// if the damaged log does not tell which nodes vote.
 ///
 /// # Errors
 ///
-/// [`StoreError`] for everything but damage, and for that too where nobody else votes.
+/// [`StoreError`] for any error other than damage, and also for damage if no other node votes.
 pub fn open_or_replace(
     folder: &Path,
     unix_ms: u64,
@@ -66,7 +71,20 @@ pub fn open_or_replace(
     Ok((store, durable, Some(Replaced { node, damage, aside })))
 }
 
-/// Whether anybody but the owner of a damaged log votes, and so may hold what is in it.
+/// Returns true if `folder` contains a log that was given up.
+#[must_use]
+pub fn has_given_up(folder: &Path) -> bool {
+    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    names.into_iter().any(|name| name.to_string_lossy().contains(".damaged-"))
+}
+
+/// Returns true if `folder` contains the log of a node.
+#[must_use]
+pub fn has_log(folder: &Path) -> bool {
+    folder.join(disk::FILE).exists()
+}
+
+/// Returns true if other nodes vote as well, so that they may hold the data of the damaged log.
 fn may_be_held_elsewhere(folder: &Path, knows_voters: bool) -> Result<bool, StoreError> {
     let said = DiskStore::last_voters(folder)?;
     Ok(said.map_or(knows_voters, |(node, voters)| voters.iter().any(|voter| *voter != node)))

@@ -1,19 +1,21 @@
-//! What the file of a [`super::DiskStore`] holds: `meta`, a row per thing that is overwritten; `log`, a row per entry under
-//! its index, then one that says how far the log reaches; and the images, see [`super::shelf`].
+//! The tables in the redb file of a [`super::DiskStore`]. `meta` has one row for each single value. `log` has one row
+//! per entry, with its index as the key, and then one row with the extent of the log. Snapshots have a table of their
+//! own, see [`super::snapshots`].
 //!
-//! That row of the log stands behind the entries, because a commit rewrites the page of the newest entry in any case: so an
-//! append touches one leaf of one table, which is a twentieth of its time.
+//! The extent is in `log`, after the entries, because a commit rewrites the page of the newest entry anyway. So an
+//! append changes one page of one table.
 //!
 //! # Invariants
 //!
-//! * Every row of `meta` exists from the file's first commit on, so a missing one is corruption.
-//! * The extent of the log is written with every change of it, so entries that vanished from its end are corruption too.
-//! * Entries up to the base do not count. The base moves at once, whatever it passes; what it passed is removed in
-//!   portions by the commits that follow, so that none of them takes long.
+//! * Every row of `meta` except [`CLOSED`] exists from the first commit on. If one is missing, the file is damaged.
+//! * The extent is written with every change of the log. So missing entries at the end are detected as damage too.
+//! * Entries up to the base do not count. The base moves at once, and later commits remove these entries in parts, so
+//!   that no commit takes long.
 
 use std::path::Path;
 
 use protocol::durable::{ConfState, Durable, Entry, GENESIS, Genesis, Payload, Persist, SnapMeta};
+use protocol::version::Version;
 use protocol::{Index, LogId};
 use redb::{
     Database, Durability, Key, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
@@ -25,20 +27,20 @@ use std::ops::RangeInclusive;
 
 use super::StoreError;
 use super::record::{self, Rows};
-use super::shelf::{Kept, SNAPSHOT};
+use super::snapshots::{SNAPSHOT, SnapshotRow};
 
-/// How far the log reaches.
+/// The extent of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Extent {
-    /// The entry before the first one held.
+    /// The entry before the first one in the log.
     pub(super) base: LogId,
-    /// The last one held, or the base.
+    /// The index of the last entry, or of the base if there is none.
     pub(super) last: Index,
-    /// The last one known to be committed; may be behind.
+    /// The last entry known to be committed. More entries may be committed.
     pub(super) commit_hint: Index,
 }
 
-/// Reads one state of the file.
+/// A reader for one state of the file.
 pub(super) struct Reader<'a> {
     pub(super) txn: ReadTransaction,
     meta: ReadOnlyTable<&'static str, &'static [u8]>,
@@ -46,18 +48,31 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Opens the state that the last commit left. `path` is for errors.
-    pub(super) fn new(db: &Database, path: &'a Path) -> Result<Self, StoreError> {
+    /// Opens the state after the last commit. `path` is for errors.
+    pub(super) fn new(db: &impl ReadableDatabase, path: &'a Path) -> Result<Self, StoreError> {
         let txn = db.begin_read().map_err(|error| StoreError::engine("read", path, error))?;
         let meta = txn.open_table(META).map_err(|error| StoreError::engine("read", path, error))?;
         Ok(Self { txn, meta, path })
     }
 
-    /// Reads a row of `meta`, which must be there.
+    /// Returns an error if the file has another format.
+    pub(super) fn check_format(&self) -> Result<(), StoreError> {
+        match self.row(FORMAT_ROW)? {
+            FORMAT..=NEWEST_FORMAT => Ok(()),
+            found => Err(StoreError::Format { path: self.path.to_path_buf(), found, known: NEWEST_FORMAT }),
+        }
+    }
+
+    /// Reads a row of `meta`. A missing row is an error.
     pub(super) fn row<T: DeserializeOwned>(&self, name: &'static str) -> Result<T, StoreError> {
+        self.row_if_any(name)?.ok_or_else(|| self.corrupt(format!("row {name} is missing")))
+    }
+
+    /// Reads a row of `meta` that files of earlier versions do not have.
+    pub(super) fn row_if_any<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {
         let row = self.meta.get(name).map_err(|error| self.engine(error))?;
-        let row = row.ok_or_else(|| self.corrupt(format!("row {name} is missing")))?;
-        record::read::<&str, _>(&name, row.value()).map_err(|what| self.corrupt(format!("row {name}: {what}")))
+        let row = row.map(|row| record::read::<&str, _>(&name, row.value())).transpose();
+        row.map_err(|what| self.corrupt(format!("row {name}: {what}")))
     }
 
     /// Reads the extent of the log.
@@ -68,7 +83,7 @@ impl<'a> Reader<'a> {
         record::read::<u64, _>(&END, row.value()).map_err(|what| self.corrupt(format!("the end of the log: {what}")))
     }
 
-    /// Reads the log, which must reach as far as its extent says, without a gap.
+    /// Reads the log. It must have no gaps, and end where its extent says.
     pub(super) fn log(&self, extent: Extent) -> Result<Vec<Entry>, StoreError> {
         let log = self.txn.open_table(LOG).map_err(|error| self.engine(error))?;
         let mut entries = Vec::new();
@@ -86,7 +101,8 @@ impl<'a> Reader<'a> {
         Ok(entries)
     }
 
-    /// The newest configuration that can be read: of the log, of the snapshot or of the genesis. Rows that cannot are passed over.
+    /// Returns the newest configuration that can be read, from the log, the snapshot or the genesis. Rows that cannot
+    /// be read are skipped.
     pub(super) fn last_readable_conf(&self) -> Result<Option<ConfState>, StoreError> {
         let log = self.txn.open_table(LOG).map_err(|error| self.engine(error))?;
         let rows = log.range(0..END).map_err(|error| self.engine(error))?.rev().map_while(Result::ok);
@@ -95,34 +111,34 @@ impl<'a> Reader<'a> {
             Payload::Config(conf) => Some((entry.id.index, conf)),
             Payload::Noop | Payload::Commands(_) => None,
         });
-        let kept = self.row::<Option<Kept>>(SNAPSHOT).ok().flatten();
-        let kept = kept.map(|kept| (kept.meta.last.index, kept.meta.conf));
+        let snapshot = self.row::<Option<SnapshotRow>>(SNAPSHOT).ok().flatten();
+        let snapshot = snapshot.map(|snapshot| (snapshot.meta.last.index, snapshot.meta.conf));
         let genesis = self.row::<Option<Genesis>>(GENESIS_ROW).ok().flatten();
         let begun =
             genesis.map(|genesis| (GENESIS.index, ConfState { voters: genesis.voters, ..ConfState::default() }));
-        let all = changed.take(1).chain(kept).chain(begun).filter(|(_, conf)| !conf.voters.is_empty());
+        let all = changed.take(1).chain(snapshot).chain(begun).filter(|(_, conf)| !conf.voters.is_empty());
         Ok(all.max_by_key(|(index, _)| *index).map(|(_, conf)| conf))
     }
 
-    /// Names the file in an error of the engine.
+    /// Turns an error of redb into one with the path.
     pub(super) fn engine(&self, error: impl Into<redb::Error>) -> StoreError {
         StoreError::engine("read", self.path, error)
     }
 
-    /// Names the file in what is wrong with it.
+    /// Returns an error for damage in this file.
     pub(super) fn corrupt(&self, what: impl Into<String>) -> StoreError {
         StoreError::corrupt(self.path, what)
     }
 }
 
-/// Changes the file, within one transaction.
+/// A writer for one transaction.
 pub(super) struct Writer<'a> {
     pub(super) txn: &'a WriteTransaction,
     path: &'a Path,
 }
 
 impl Writer<'_> {
-    /// Writes every row for the first time, as `blank` has them.
+    /// Writes all rows of a new file, with the values of `blank`.
     pub(super) fn found(&self, blank: &Durable) -> Result<(), StoreError> {
         self.put(FORMAT_ROW, &FORMAT)?;
         self.put(NODE, &blank.node)?;
@@ -132,11 +148,11 @@ impl Writer<'_> {
         self.put(GENESIS_ROW, &blank.genesis)?;
         self.put(HARD_STATE, &blank.hard_state)?;
         self.put(ROUND, &FIRST_ROUND)?;
-        self.found_shelf()?;
+        self.found_snapshots()?;
         self.end(&mut self.log()?, Extent::default())
     }
 
-    /// Removes the whole log and marks the identity as one that never votes again.
+    /// Removes the whole log and marks the identity as retired, so that it never votes again.
     pub(super) fn retire(&self, extent: Extent) -> Result<(), StoreError> {
         let mut log = self.log()?;
         self.truncate(&mut log, Index(0))?;
@@ -151,12 +167,12 @@ impl Writer<'_> {
         record::put(&mut meta, name, &body).map_err(|error| self.engine(error))
     }
 
-    /// Writes a row of `meta` if there is something new to say.
+    /// Writes a row of `meta` if there is a new value.
     pub(super) fn put_some<T: Serialize>(&self, name: &'static str, value: Option<&T>) -> Result<(), StoreError> {
         value.map_or(Ok(()), |value| self.put(name, value))
     }
 
-    /// Applies the changes of the log in all batches. Returns the new extent.
+    /// Applies the log changes of all batches. Returns the new extent.
     pub(super) fn change_log<'b>(
         &self,
         batches: impl Iterator<Item = &'b Persist>,
@@ -173,7 +189,7 @@ impl Writer<'_> {
         Ok(extent)
     }
 
-    /// Removes a portion of what the base has passed, larger than what was `appended`. Returns whether nothing is left.
+    /// Removes a part of the entries up to the base, more than were `appended`. Returns true if none are left.
     pub(super) fn sweep_log(&self, base: LogId, appended: usize) -> Result<bool, StoreError> {
         self.sweep(&mut self.log()?, 0..=base.index.0, SWEEP_ROWS + 2 * appended)
     }
@@ -204,7 +220,7 @@ impl Writer<'_> {
         Ok(extent)
     }
 
-    /// Lets a snapshot stand for the log up to its last entry. What follows that entry stays if the log holds it.
+    /// Replaces the log up to the snapshot's last entry. Later entries stay if the log holds exactly this entry.
     fn install(&self, log: &mut Rows<'_, u64>, meta: &SnapMeta, before: Extent) -> Result<Extent, StoreError> {
         let base = meta.last;
         if self.holds(log, base, before)? {
@@ -214,7 +230,7 @@ impl Writer<'_> {
         Ok(Extent { base, last: base.index, ..before })
     }
 
-    /// Whether the log holds this very entry.
+    /// Returns true if the log holds exactly this entry.
     fn holds(&self, log: &Rows<'_, u64>, id: LogId, extent: Extent) -> Result<bool, StoreError> {
         let index = id.index;
         if index <= extent.base.index || index > extent.last {
@@ -227,7 +243,7 @@ impl Writer<'_> {
         Ok(entry.id == id)
     }
 
-    /// Removes at most about `limit` rows of a range, fewer if they are large. Returns whether none is left.
+    /// Removes at most `limit` rows of a range, and fewer if they are large. Returns true if none are left.
     pub(super) fn sweep<K: Key + 'static>(
         &self,
         rows: &mut Rows<'_, K>,
@@ -254,7 +270,7 @@ impl Writer<'_> {
         log.retain_in(from.0..END, |_, _| false).map_err(|error| self.engine(error))
     }
 
-    /// Writes the row behind the entries.
+    /// Writes the row with the extent.
     fn end(&self, log: &mut Rows<'_, u64>, extent: Extent) -> Result<(), StoreError> {
         let body = record::encode(&extent)?;
         record::put(log, END, &body).map_err(|error| self.engine(error))
@@ -264,13 +280,13 @@ impl Writer<'_> {
         self.txn.open_table(LOG).map_err(|error| self.engine(error))
     }
 
-    /// Names the file in an error of the engine.
+    /// Turns an error of redb into one with the path.
     pub(super) fn engine(&self, error: impl Into<redb::Error>) -> StoreError {
         StoreError::engine("write", self.path, error)
     }
 }
 
-/// Makes what `run` writes durable, as a whole, with one fsync. `path` is for errors.
+/// Runs `run` in one durable transaction with one fsync. `path` is for errors.
 pub(super) fn transaction<T>(
     db: &Database,
     path: &Path,
@@ -283,51 +299,65 @@ pub(super) fn transaction<T>(
     Ok(result)
 }
 
-/// Reads the entry of a row, which must follow `last`.
+/// Reads the entry in a row. It must follow `last`.
 fn follower(last: Index, index: u64, row: &[u8]) -> Result<Entry, String> {
     if Index(index) != last.next() {
-        return Err(format!("it follows entry {last}"));
+        return Err(format!("the entry before it is {last}"));
     }
     let entry: Entry = record::read::<u64, _>(&index, row)?;
     if entry.id.index != Index(index) {
-        return Err(format!("it calls itself {}", entry.id));
+        return Err(format!("its row holds entry {}", entry.id));
     }
     Ok(entry)
 }
 
-/// The version of the tables, of the rows and commands in them, and of the journal beside them. Format 1 knew no images, format 2 no
-/// journal, format 3 no effects of tasks, format 4 no rounds in the journal's records, format 5 no answers that were heard and no goodbyes that
-/// say what had begun.
+/// The format version of the tables, of their rows and commands, and of the journal. Format 2 added snapshots, 3 the
+/// journal, 4 the effects of tasks, 5 the rounds in the journal's records. Format 6 added the answers that a client has
+/// received, and leave messages that name the attempts that had begun.
+///
+/// A new file has this format. It grows with the version of the cluster, see [`of_version`].
 pub(super) const FORMAT: u32 = 6;
+
+/// The newest format that this build reads.
+pub(super) const NEWEST_FORMAT: u32 = of_version(Version::NEWEST);
+
+/// Returns the format of the data of a node whose cluster has this version.
+pub(super) const fn of_version(version: Version) -> u32 {
+    FORMAT + version.0 as u32 - Version::FIRST.0 as u32
+}
 
 const META: TableDefinition<'_, &'static str, &'static [u8]> = TableDefinition::new("meta");
 pub(super) const LOG: TableDefinition<'_, u64, &'static [u8]> = TableDefinition::new("log");
 
-/// Where the extent stands in `log`: behind any entry there can be.
+/// The key of the extent in `log`. It is greater than the index of any entry.
 const END: u64 = u64::MAX;
 
-/// How many entries that the base has passed one commit removes, beside twice as many as it appends.
+/// The number of entries up to the base that one commit removes, in addition to twice as many as it appends.
 const SWEEP_ROWS: usize = if cfg!(test) { 4 } else { 512 };
 
-/// How many bytes of rows that nobody needs one commit removes.
+/// Bytes of unneeded rows after which one commit removes no more of them.
 const SWEEP_BYTES: usize = 2 * 1024 * 1024;
 
-/// The rows of `meta`: the version, a `u32`.
+/// Row of `meta`: the format version, a `u32`.
 pub(super) const FORMAT_ROW: &str = "format";
-/// Who we are.
+/// Row of `meta`: the node id.
 pub(super) const NODE: &str = "node";
-/// Whether the identity has given up its log.
+/// Row of `meta`: true if the node has given up its log.
 pub(super) const RETIRED: &str = "retired";
-/// The last run.
+/// Row of `meta`: the incarnation of the last process.
 pub(super) const INCARNATION: &str = "incarnation";
-/// The founding promise.
+/// Row of `meta`: the promise for creating a cluster.
 pub(super) const PROMISED: &str = "promised";
-/// The genesis accepted, if any.
+/// Row of `meta`: the accepted genesis, if there is one.
 pub(super) const GENESIS_ROW: &str = "genesis";
-/// Epoch and vote.
+/// Row of `meta`: epoch and vote.
 pub(super) const HARD_STATE: &str = "hard_state";
-/// Which round of the journal goes on from here, a `u64`.
+/// Row of `meta`: the round of the journal that follows this state, a `u64`.
 pub(super) const ROUND: &str = "round";
 
-/// The first one; the journal of a new node is empty.
+/// Row of `meta`: the incarnation of the last process that emptied the journal at its end. If it equals
+/// [`INCARNATION`], the journal is empty. Earlier versions do not write this row.
+pub(super) const CLOSED: &str = "closed";
+
+/// The first round. The journal of a new node is empty.
 const FIRST_ROUND: u64 = 1;

@@ -1,21 +1,24 @@
-//! The thread that owns the store, and the queue in front of it.
+//! The thread that owns the store, and its queue.
 //!
-//! Everything that is queued when the thread comes by becomes one commit, so a slow disk makes larger commits, not a
-//! longer queue of them. The caller's way back is one call from this thread, without a hop in between.
+//! The thread takes everything in the queue as one commit. So a slow disk makes larger commits, not a longer queue.
+//! Events are passed on directly from this thread.
 //!
-//! A snapshot of our own is written beside that, chunk by chunk, each with whatever is queued by then. A chunk costs some
-//! times as much as a small batch, so after each the disk belongs to the batches for a while: a snapshot takes longer, and
-//! few batches meet one. Tidying up goes by the same rule when nothing else is to be done.
+//! The node's own snapshot is written chunk by chunk, each in a commit together with the queued batches. A chunk costs
+//! several times as much as a small batch. So after each chunk there is a pause in which only batches are written. A
+//! snapshot takes longer, but delays few batches. Unneeded data is removed in the same way when the queue is empty.
+//!
+//! The log before a snapshot is removed only when the snapshot is complete. So under heavy load there are no pauses, and
+//! several chunks follow each batch: a snapshot is written at least [`PACE`] times as fast as the log grows.
 //!
 //! # Invariants
 //!
-//! * Batches become durable in the order in which they were queued, and are acknowledged only after that.
-//! * No batch waits for more than one chunk of a snapshot of our own.
-//! * Of several snapshots of our own one is written at a time, in order. An installed one is newer than all that were
-//!   asked for before, so it stands for them.
-//! * After the first failure nothing is written, nothing is acknowledged, and what is queued is dropped.
-//! * The queue is bounded: the machines bound what may be undurable, and a queue that outgrows even
-//!   [`QUEUE_BYTES_MAX`] is a failure, not more memory. What is staged counts too.
+//! * Batches become durable in the order of the queue, and are acknowledged only after that.
+//! * A batch waits for at most one chunk of the node's own snapshot, or for [`CHUNKS_MAX`] if the log grows too fast.
+//! * If several of the node's own snapshots are queued, they are written one after another. An installed snapshot is
+//!   newer than all that were queued before, and replaces them.
+//! * After the first error nothing is written, nothing is acknowledged, and the queue is dropped.
+//! * The queue is limited. The state machines limit the data that is not durable yet. If the queue still exceeds
+//!   [`QUEUE_BYTES_MAX`], the store fails instead of using more memory. Chunks from other nodes count as well.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -31,11 +34,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use protocol::durable::{Entry, Persist, SnapMeta};
 use protocol::image::Done;
+use protocol::version::Version;
 use protocol::{LogId, NodeId};
+use tokio::sync::oneshot;
 
 use super::{Change, LogStore, payload_bytes};
 
-/// What the store's owner is told.
+/// An event for the owner of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreEvent {
     /// This batch and all before it are durable.
@@ -43,17 +48,17 @@ pub enum StoreEvent {
         /// The batch's number.
         seq: u64,
     },
-    /// Work on an image is done.
+    /// An operation on a snapshot is done.
     Image(Done),
-    /// The store has failed, for good. The node must stop: what was queued is not durable, as far as anybody knows.
+    /// The store has failed and cannot continue. The node must stop. The queued batches may or may not be durable.
     Failed {
-        /// What happened, for the operator.
+        /// The error, for the operator.
         message: String,
     },
 }
 
-/// A store at work. Dropping it commits what is queued and waits for that, so that the folder is free afterwards. A
-/// snapshot that is not whole by then is given up.
+/// A running store. Dropping it commits the queue and waits for that, so that the folder is free afterwards. A snapshot
+/// that is not complete by then is dropped.
 #[derive(Debug)]
 pub struct StoreThread {
     shared: Arc<Shared>,
@@ -65,7 +70,7 @@ impl StoreThread {
     ///
     /// # Errors
     ///
-    /// If the system gives us no thread.
+    /// The system cannot start a thread.
     pub fn start(store: Box<dyn LogStore>, on_event: Box<dyn Fn(StoreEvent) + Send>) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let queue = Arc::clone(&shared);
@@ -75,13 +80,13 @@ impl StoreThread {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// The way in.
+    /// Returns a handle that queues work.
     #[must_use]
     pub fn handle(&self) -> StoreHandle {
         StoreHandle { shared: Arc::clone(&self.shared) }
     }
 
-    /// Commits what is queued, ends the thread and closes the store.
+    /// Commits the queue, ends the thread and closes the store.
     pub fn shutdown(self) {}
 }
 
@@ -96,81 +101,109 @@ impl Drop for StoreThread {
     }
 }
 
-/// The way in to a [`StoreThread`].
+/// A handle that queues work for a [`StoreThread`]. None of its functions waits.
 #[derive(Clone, Debug)]
 pub struct StoreHandle {
     shared: Arc<Shared>,
 }
 
 impl StoreHandle {
-    /// Queues a batch; never waits. It is answered by [`StoreEvent::Persisted`], or by [`StoreEvent::Failed`] if that
-    /// has not come already. Nothing answers after the store was shut down.
+    /// Queues a batch. The answer is [`StoreEvent::Persisted`], or [`StoreEvent::Failed`], which comes only once. After
+    /// the store was shut down there is no answer.
     pub fn persist(&self, batch: Persist) {
         self.shared.push(Job::Persist(batch));
     }
 
-    /// Queues an image to write as our snapshot; never waits. Its chunks, of which there must be one, are made on the
-    /// store's thread, one per commit. It is answered by [`Done::Saved`] once it is durable.
+    /// Queues the node's own snapshot. It must have at least one chunk. The chunks are made on the store's thread, one
+    /// per commit. The answer is [`Done::Saved`] when the snapshot is durable.
     pub fn save(&self, meta: SnapMeta, chunks: impl Iterator<Item = Bytes> + Send + 'static) {
         let chunks: Box<dyn Iterator<Item = Bytes> + Send> = Box::new(chunks);
-        self.shared.push(Job::Save(Saving { meta, chunks: chunks.peekable(), place: 0 }));
+        self.shared.push(Job::Save(Saving { meta, chunks: chunks.peekable(), place: 0, written: 0, log: 0 }));
     }
 
-    /// Queues that the snapshot before ours is not needed any more, if it ends with `last`; never waits.
+    /// Allows the store to remove the snapshot before the current one, if it ends with `last`.
     pub fn forget(&self, last: LogId) {
         self.shared.push(Job::Forget { last });
     }
 
-    /// Queues a chunk of an image that is being received; never waits. It is answered by [`Done::Staged`] with `turn`.
+    /// Notes the version of the cluster. Builds that do not speak it then refuse the data folder.
+    pub fn note_version(&self, version: Version) {
+        self.shared.push(Job::Version(version));
+    }
+
+    /// Queues a chunk of a snapshot from another node. The answer is [`Done::Staged`] with `turn`.
     pub fn stage(&self, turn: u64, last: LogId, place: u32, chunk: Bytes) {
         self.shared.push(Job::Stage { turn, last, place, chunk });
     }
 
-    /// Asks for a chunk of our snapshot, or of the one before it, on behalf of `to`; never waits. It is answered by [`Done::Read`].
+    /// Reads a chunk of the current snapshot, or of the one before it, for the node `to`. The answer is [`Done::Read`].
     pub fn read(&self, to: NodeId, last: LogId, place: u32) {
         self.shared.push(Job::Read { to, last, place });
     }
+
+    /// Checks that the disk still answers. The receiver gets its answer when everything queued before is durable. If
+    /// nothing was queued, there is an empty commit. If the store has failed or was shut down, the receiver gets an
+    /// error.
+    #[must_use]
+    pub fn sign(&self) -> oneshot::Receiver<()> {
+        let (signed, sign) = oneshot::channel();
+        self.shared.push(Job::Sign(signed));
+        sign
+    }
 }
 
-/// What the thread is asked to do.
+/// A task for the thread.
 enum Job {
     Persist(Persist),
     Save(Saving),
     Forget { last: LogId },
+    Version(Version),
     Stage { turn: u64, last: LogId, place: u32, chunk: Bytes },
     Read { to: NodeId, last: LogId, place: u32 },
+    Sign(oneshot::Sender<()>),
 }
 
 impl Job {
-    /// Roughly how much memory it holds. A frozen state is shared with the replica, of which there is one.
+    /// Returns the approximate memory that the job uses, in bytes. A snapshot counts as nothing, because it shares its
+    /// memory with the replica.
     fn weight(&self) -> usize {
         let held = match self {
             Self::Persist(batch) => batch.append.len() * size_of::<Entry>() + payload_bytes(batch),
             Self::Stage { chunk, .. } => chunk.len(),
-            Self::Save(_) | Self::Forget { .. } | Self::Read { .. } => 0,
+            Self::Save(_) | Self::Forget { .. } | Self::Version(_) | Self::Read { .. } | Self::Sign(_) => 0,
         };
         size_of::<Self>() + held
     }
 }
 
-/// An image of our own on its way to the disk.
+/// A snapshot of this node that is being written.
 struct Saving {
     meta: SnapMeta,
     chunks: Peekable<Box<dyn Iterator<Item = Bytes> + Send>>,
     place: u32,
+    /// The size of the chunks that were written, in bytes.
+    written: usize,
+    /// The size of the log entries that were written since the first chunk, in bytes.
+    log: usize,
 }
 
 impl Saving {
-    /// The next chunk.
+    /// Returns the next chunk.
     fn next(&mut self) -> Change {
         let chunk = self.chunks.next().expect("an image has a chunk, and is done with its last");
         let place = self.place;
         self.place += 1;
+        self.written += chunk.len();
         Change::Save { place, chunk, whole: self.chunks.peek().is_none().then(|| self.meta.clone()) }
+    }
+
+    /// Returns true if the log grows too fast for pauses.
+    fn is_late(&self) -> bool {
+        self.written < self.log.saturating_mul(PACE)
     }
 }
 
-/// What the thread and its callers share.
+/// The data that the thread shares with the handles.
 #[derive(Default)]
 struct Shared {
     queue: Mutex<Queue>,
@@ -183,7 +216,7 @@ impl Shared {
         if queue.is_closed {
             return;
         }
-        // The thread sleeps only over an empty queue, so one wake-up serves all that follow the first.
+        // The thread sleeps only while the queue is empty, so only the first job must wake it.
         let is_first = queue.jobs.is_empty();
         queue.bytes = queue.bytes.saturating_add(job.weight());
         queue.jobs.push(job);
@@ -193,8 +226,8 @@ impl Shared {
         }
     }
 
-    /// Waits for jobs, or until it is time for something `else_at`, and takes all there are. `None` once the queue is
-    /// closed and empty.
+    /// Waits for jobs, or until `else_at`, and takes all that are queued. Returns `None` when the queue is closed and
+    /// empty.
     fn take(&self, else_at: Option<Instant>) -> Option<Queue> {
         let mut queue = self.lock();
         while queue.jobs.is_empty() && !queue.is_closed {
@@ -211,18 +244,18 @@ impl Shared {
         Some(mem::replace(&mut *queue, Queue { is_closed, ..Queue::default() }))
     }
 
-    /// Lets nothing more in.
+    /// Accepts no more jobs.
     fn close(&self) {
         self.lock().is_closed = true;
         self.wake.notify_one();
     }
 
-    /// Lets nothing more in and drops what is there.
+    /// Accepts no more jobs and drops the queued ones.
     fn abandon(&self) {
         *self.lock() = Queue { is_closed: true, ..Queue::default() };
     }
 
-    /// Nothing panics while it holds the lock, so a poisoned one is as good as any.
+    /// Locks the queue. A poisoned lock is accepted, because no code panics while it holds the lock.
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -234,7 +267,7 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// What waits for the thread.
+/// The jobs that wait for the thread.
 #[derive(Default)]
 struct Queue {
     jobs: Vec<Job>,
@@ -242,24 +275,24 @@ struct Queue {
     is_closed: bool,
 }
 
-/// What the thread has in hand.
+/// The state of the thread.
 struct Worker {
     store: Box<dyn LogStore>,
-    /// Images to write, the first of them perhaps in part.
+    /// Snapshots to write. The first one may be written in part.
     saving: VecDeque<Saving>,
-    /// Whether the store has something to tidy up.
+    /// True if the store has unneeded data to remove.
     is_untidy: bool,
-    /// Until when the disk belongs to the batches.
+    /// End of the pause in which only batches are written.
     rest_until: Instant,
 }
 
 impl Worker {
     fn new(store: Box<dyn LogStore>) -> Self {
-        // A store that was just opened may have left-overs of the last run: the first commit will tell.
+        // A store that was just opened may have unneeded data of the last process. The first commit will tell.
         Self { store, saving: VecDeque::new(), is_untidy: false, rest_until: Instant::now() }
     }
 
-    /// Commits until the queue is closed or something fails.
+    /// Commits until the queue is closed or there is an error.
     fn run(mut self, shared: &Shared, on_event: &dyn Fn(StoreEvent)) {
         while let Some(Queue { jobs, bytes, .. }) = shared.take(self.else_at()) {
             let done = if bytes > QUEUE_BYTES_MAX {
@@ -276,18 +309,19 @@ impl Worker {
         }
     }
 
-    /// When there is something to do beside what is queued.
+    /// Returns the time for the next work that does not come from the queue, if there is any.
     fn else_at(&self) -> Option<Instant> {
         (self.is_untidy || !self.saving.is_empty()).then_some(self.rest_until)
     }
 
-    /// Makes all changes among the jobs durable in one commit, answers, then reads what is asked for.
+    /// Makes the changes of all jobs durable in one commit, answers them, and then reads chunks.
     fn round(&mut self, jobs: Vec<Job>, on_event: &dyn Fn(StoreEvent)) -> Result<(), String> {
         let mut changes = Vec::with_capacity(jobs.len() + 1);
         let mut batches = 0u32;
         let mut persisted = None;
         let mut done = Vec::new();
         let mut reads = Vec::new();
+        let mut signs = Vec::new();
         for job in jobs {
             match job {
                 Job::Persist(batch) => {
@@ -295,21 +329,34 @@ impl Worker {
                         done.extend(self.saving.drain(..).map(|saving| Done::Saved { last: saving.meta.last }));
                     }
                     batches += 1;
+                    if let Some(saving) = self.saving.front_mut() {
+                        saving.log += payload_bytes(&batch);
+                    }
                     persisted = persisted.max(Some(batch.seq));
                     changes.push(Change::Batch(batch));
                 }
                 Job::Save(saving) => self.saving.push_back(saving),
                 Job::Forget { last } => changes.push(Change::Forget { last }),
+                Job::Version(version) => changes.push(Change::Version(version)),
                 Job::Stage { turn, last, place, chunk } => {
                     done.push(Done::Staged { turn, place });
                     changes.push(Change::Stage { last, place, chunk });
                 }
                 Job::Read { to, last, place } => reads.push((to, last, place)),
+                Job::Sign(signed) => signs.push(signed),
             }
+        }
+        if changes.is_empty() && !signs.is_empty() {
+            // An empty batch is one small record in the journal.
+            changes.push(Change::Batch(Persist::default()));
         }
         let begun = Instant::now();
         let has_rested = begun >= self.rest_until;
-        if has_rested && let Some(saving) = self.saving.front_mut() {
+        for place in 0..CHUNKS_MAX {
+            let Some(saving) = self.saving.front_mut() else { break };
+            if !saving.is_late() && (place > 0 || !has_rested) {
+                break;
+            }
             let change = saving.next();
             if matches!(change, Change::Save { whole: Some(_), .. }) {
                 done.push(Done::Saved { last: saving.meta.last });
@@ -327,6 +374,10 @@ impl Worker {
             on_event(StoreEvent::Persisted { seq });
         }
         done.into_iter().for_each(|done| on_event(StoreEvent::Image(done)));
+        for signed in signs {
+            // The caller may have stopped waiting.
+            let _ = signed.send(());
+        }
         for (to, last, place) in reads {
             let found = self.store.read(last, place).map_err(|error| error.to_string())?;
             on_event(StoreEvent::Image(Done::Read { to, last, place, found }));
@@ -346,17 +397,24 @@ impl Worker {
     }
 }
 
-/// What a panic said.
+/// Returns the message of a panic.
 pub(super) fn reason(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("panicked: {}", text.unwrap_or("without a word"))
+    format!("panicked: {}", text.unwrap_or("no message"))
 }
 
-/// How much may wait for the disk: far more than the machines let in, far less than a host has.
+/// The most bytes that may wait for the disk. It is far more than the state machines allow, and far less than the
+/// memory of a machine.
 const QUEUE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// How many times as long as a chunk took the disk belongs to the batches after it.
+/// The number of bytes of a snapshot that are written for each byte of the log, or more.
+const PACE: usize = 2;
+
+/// The most chunks in one commit.
+const CHUNKS_MAX: usize = 8;
+
+/// The pause after a chunk is so many times as long as the chunk took.
 const REST_PART: u32 = 3;
 
-/// A disk that takes longer than this for a chunk has no time for batches in any case.
+/// The longest pause. If a chunk takes a disk longer than this, a pause does not help the batches.
 const REST_MAX: Duration = Duration::from_millis(20);

@@ -1,4 +1,4 @@
-//! What an engine is told, and what it answers.
+//! The input and the effects of the [`Engine`](super::Engine).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,43 +6,43 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::{Epoch, Incarnation, NodeId};
 
-use crate::board;
+use crate::broadcasts;
 use crate::member::{Event, MAX_TAGS, Tags};
 use crate::timing::Timing;
 
-/// What an engine must know from the start.
+/// The initial settings of an engine.
 #[derive(Clone, Debug)]
 pub struct Setup {
     /// This node.
     pub node: NodeId,
-    /// This run of it; greater than that of every earlier run.
+    /// The number of this process. It must be greater than that of every earlier process of the node.
     pub incarnation: Incarnation,
     /// The cluster's name.
     pub cluster: String,
-    /// Where others reach this node's gossip.
+    /// The address at which other nodes send gossip to this node.
     pub addr: SocketAddr,
-    /// Where others reach this node's links.
+    /// The address at which this node accepts links.
     pub link: SocketAddr,
-    /// Where other nodes may be found.
+    /// Gossip addresses of other nodes, to join the cluster.
     pub seeds: Vec<SocketAddr>,
     /// The timers.
     pub timing: Timing,
-    /// What this node says of itself.
+    /// The tags of this node.
     pub tags: CheckedTags,
-    /// Whether addresses outside loopback are spoken to.
+    /// Allows sending to addresses outside loopback.
     pub insecure: bool,
-    /// Where this engine's choices start.
+    /// The seed of the engine's random choices.
     pub seed: u64,
 }
 
-/// Tags that are short enough to spread.
+/// Tags of at most [`MAX_TAGS`] bytes when encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckedTags {
     pub(super) tags: Arc<Tags>,
     pub(super) encoded: Bytes,
 }
 
-/// These tags are too long to spread.
+/// The tags take more than [`MAX_TAGS`] bytes when encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the tags take more than {MAX_TAGS} bytes")]
 pub struct TagsTooLong;
@@ -51,42 +51,44 @@ impl TryFrom<Tags> for CheckedTags {
     type Error = TagsTooLong;
 
     fn try_from(tags: Tags) -> Result<Self, TagsTooLong> {
-        let encoded = board::encode_tags(&tags).map_err(|_| TagsTooLong)?;
+        let encoded = broadcasts::encode_tags(&tags).map_err(|_| TagsTooLong)?;
         Ok(Self { tags: Arc::new(tags), encoded })
     }
 }
 
-/// What an engine is told.
+/// An input of the engine.
 #[derive(Clone, Debug)]
 pub enum Input<'a> {
     /// A datagram arrived.
     Datagram {
-        /// From where.
+        /// The address of the sender.
         from: SocketAddr,
         /// Its bytes.
         bytes: &'a [u8],
     },
-    /// Time has passed. Must come after every datagram that had arrived by then, or a stall of this process would be
-    /// held against the others.
+    /// Time has passed. The caller must first pass every datagram that has already arrived. Otherwise the engine would
+    /// suspect other members after a stall of its own process.
     Time,
-    /// This node now says this of itself.
+    /// The new tags of this node.
     Tags(CheckedTags),
-    /// This master was elected.
+    /// The new seeds. Those that were known before are forgotten.
+    Seeds(Vec<SocketAddr>),
+    /// A master was elected.
     Master {
         /// Its epoch.
         epoch: Epoch,
         /// The master.
         node: NodeId,
     },
-    /// Say farewell.
+    /// Send leave messages and stop.
     Leave,
 }
 
-/// What must follow.
+/// The results of a step, which the caller carries out.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Datagrams to send.
     pub sends: Vec<(SocketAddr, Vec<u8>)>,
-    /// What the application should know, in order.
+    /// Events for the application, in order.
     pub events: Vec<Event>,
 }

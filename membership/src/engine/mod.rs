@@ -1,28 +1,32 @@
-//! The failure detector without a socket or a clock: datagrams and time in, datagrams and events out.
+//! The failure detector as a state machine without a socket or a clock: it takes datagrams and the time, and returns
+//! datagrams and events.
 //!
-//! foca is the core of the protocol and is never driven raw. Around it stand the rules that its measured behaviour asks
-//! for: a refuted suspicion is not passed on (`suspicion`), a node that nobody answers keeps asking, whole tables are
-//! compared now and then (`sync`), what foca does not tell is found by comparing its table with ours (`picture`), and a
-//! stall of this very process is not held against the others.
+//! foca implements the core of the protocol. The engine adds rules for problems that tests of foca have shown:
+//!
+//! * A refuted suspicion is not passed on (`suspicion`).
+//! * A node without an answer continues to contact others, and whole member tables are compared from time to time
+//!   (`sync`).
+//! * Changes that foca does not report are found by comparing its table with the view (`member_view`).
+//! * A stall of this process does not make it suspect the other members.
 //!
 //! # Invariants
 //!
 //! * The same inputs at the same times with the same seed give the same outputs.
-//! * No input panics; every table and queue has a bound.
-//! * After the farewell nothing that arrives is looked at, so a node that left cannot be talked back into life.
-//! * A name is given up only because somebody holds it to be down.
+//! * No input causes a panic, and every table and queue has a bound.
+//! * After its leave message, the engine ignores everything that arrives. Otherwise foca would join the cluster again.
+//! * The node renews its identity only if another node holds the old one to be down.
 
 mod input;
+mod member_view;
 mod outbox;
-mod picture;
+mod self_status;
 mod settings;
-mod standing;
 mod suspicion;
 mod sync;
 mod timers;
 
 #[cfg(test)]
-mod canaries;
+mod foca_defects;
 #[cfg(test)]
 mod tests;
 
@@ -36,7 +40,7 @@ use protocol::{Epoch, Nanos, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::board::{self, Item, SharedBoard};
+use crate::broadcasts::{self, Item, SharedBroadcasts};
 use crate::codec::{self, Codec};
 use crate::identity::Identity;
 use crate::member::{Event, View};
@@ -44,17 +48,17 @@ use crate::packet::{self, Message, Opened, Refused};
 use crate::stats::Stats;
 use crate::timing::Timing;
 pub use input::{CheckedTags, Effects, Input, Setup, TagsTooLong};
+use member_view::Peer;
 use outbox::Outbox;
-use picture::Peer;
 use settings::foca_config;
 use timers::{Due, Timers};
 
-/// The machine.
+/// The state machine of the membership.
 pub struct Engine {
-    foca: Foca<Identity, Codec, SmallRng, SharedBoard>,
+    foca: Foca<Identity, Codec, SmallRng, SharedBroadcasts>,
     outbox: Outbox,
     timers: Timers,
-    board: SharedBoard,
+    broadcasts: SharedBroadcasts,
     peers: BTreeMap<NodeId, Peer>,
 
     cluster: u64,
@@ -66,16 +70,18 @@ pub struct Engine {
     phase: Phase,
     tags: CheckedTags,
     tags_version: u64,
-    /// foca's own refutation counter, which it shows only in what it sends.
+    /// foca's refutation counter of this node. foca shows it only in the packets that it sends.
     generation: u16,
-    /// Whether foca is known to somebody under its present name.
+    /// True if at least one active member knows this node under its present identity.
     is_joined: bool,
-    /// What the application was told last about being connected.
+    /// The connection state that the application was told last.
     is_connected: bool,
-    /// The probe whose answer would tell a round-trip time.
+    /// The latest direct probe: its target, number and time. The answer gives the round-trip time.
     ping: Option<(Identity, u8, Nanos)>,
-    /// When another bearer of our identity was met, of late.
+    /// Recent times at which another process with this node's identity was seen.
     doubles: VecDeque<Nanos>,
+    /// True if the application was told of another process with this node's identity.
+    is_doubled: bool,
 
     born: Nanos,
     rejoin_at: Nanos,
@@ -84,7 +90,7 @@ pub struct Engine {
     sync_down_at: Nanos,
     maintain_at: Nanos,
     urgent_at: Nanos,
-    /// Push-pull answers given in full in the present round of maintenance.
+    /// Number of push-pull answers since the last maintenance. Only the first `FULL_ANSWERS` are complete.
     full_answers: u32,
 
     version: u64,
@@ -95,34 +101,32 @@ pub struct Engine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Running,
-    /// Farewells that are still to be said, and when the next one is.
+    /// The leave message is sent `left` more times. The next step is due at `at`.
     Leaving {
         left: u32,
         at: Nanos,
     },
-    /// Another process bears our identity; the view stays for those who ask.
-    Muted,
-    /// Nothing more will be said.
+    /// The node has left and sends nothing more.
     Gone,
 }
 
 impl Engine {
-    /// A node that knows nobody yet. It asks its seeds at the first [`Input::Time`].
+    /// Creates the engine of a node that knows no other node. It contacts its seeds at the first [`Input::Time`].
     #[must_use]
     pub fn new(setup: Setup, now: Nanos) -> Self {
         let Setup { node, incarnation, cluster, addr, link, seeds, timing, tags, insecure, seed } = setup;
         let mut rng = SmallRng::seed_from_u64(seed);
-        let board = SharedBoard::default();
+        let broadcasts = SharedBroadcasts::default();
         let identity = Identity { node, incarnation, bump: 0, addr, link };
         let foca_rng = SmallRng::seed_from_u64(rng.random());
         let mut engine = Self {
-            foca: Foca::with_custom_broadcast(identity, foca_config(&timing), foca_rng, Codec, board.clone()),
+            foca: Foca::with_custom_broadcast(identity, foca_config(&timing), foca_rng, Codec, broadcasts.clone()),
             outbox: Outbox::default(),
             timers: Timers::default(),
-            board,
+            broadcasts,
             peers: BTreeMap::new(),
             cluster: packet::cluster_hash(&cluster),
-            seeds: seeds.into_iter().filter(|seed| *seed != addr).take(MAX_SEEDS).collect(),
+            seeds: checked(seeds, addr),
             timing,
             is_insecure: insecure,
             rng,
@@ -134,6 +138,7 @@ impl Engine {
             is_connected: false,
             ping: None,
             doubles: VecDeque::new(),
+            is_doubled: false,
             born: now,
             rejoin_at: now,
             sync_at: Nanos::NEVER,
@@ -150,31 +155,31 @@ impl Engine {
         engine
     }
 
-    /// Handles one input. Whatever must follow from it is added to `effects`.
+    /// Handles one input and adds the results to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input<'_>, effects: &mut Effects) {
         match (self.phase, input) {
-            (Phase::Muted, Input::Leave) => self.phase = Phase::Gone,
-            (Phase::Muted | Phase::Gone, _) => {}
+            (Phase::Gone, _) => {}
             (Phase::Leaving { left, at }, Input::Time) if at <= now => self.say_farewell(now, left, effects),
             (Phase::Leaving { .. }, _) => {}
             (Phase::Running, Input::Datagram { from, bytes }) => self.on_datagram(now, from, bytes, effects),
             (Phase::Running, Input::Time) => self.on_time(now, effects),
             (Phase::Running, Input::Tags(tags)) => self.on_tags(now, tags, effects),
+            (Phase::Running, Input::Seeds(seeds)) => self.on_seeds(now, seeds, effects),
             (Phase::Running, Input::Master { epoch, node }) => self.on_master(now, epoch, node, effects),
             (Phase::Running, Input::Leave) => self.on_leave(now, effects),
         }
     }
 
-    /// The present picture, if it changed since this was last asked.
+    /// Returns the present view if it may have changed since the last call.
     pub fn take_view(&mut self) -> Option<Arc<View>> {
         std::mem::take(&mut self.is_view_stale).then(|| Arc::new(self.view()))
     }
 
-    /// When the next [`Input::Time`] is needed.
+    /// Returns the time at which the next [`Input::Time`] is needed.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         match self.phase {
-            Phase::Muted | Phase::Gone => Nanos::NEVER,
+            Phase::Gone => Nanos::NEVER,
             Phase::Leaving { at, .. } => at,
             Phase::Running => [self.rejoin_at, self.sync_at, self.sync_down_at, self.maintain_at]
                 .into_iter()
@@ -184,16 +189,16 @@ impl Engine {
         }
     }
 
-    /// Whether the farewell is over and the engine may be dropped.
+    /// Returns true if all leave messages are sent. The engine may then be dropped.
     #[must_use]
     pub fn is_gone(&self) -> bool {
         self.phase == Phase::Gone
     }
 
-    /// What was counted so far.
+    /// Returns the counters since the start.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let noise = self.board.lock().malformed;
+        let noise = self.broadcasts.lock().malformed;
         Stats { malformed: self.stats.malformed + noise, ..self.stats }
     }
 
@@ -215,14 +220,24 @@ impl Engine {
         };
         let names = || std::iter::once(&header.src).chain(members.iter().map(foca::Member::id));
         if names().any(|name| self.is_double(name)) {
-            // foca would declare our later run down. It is right and we are not.
             self.on_double(now, effects);
+        }
+        if self.is_unwelcome(&header.src) {
+            self.stats.refused += 1;
             return;
+        }
+        if members.iter().any(|member| self.is_unwelcome(member.id())) {
+            let Ok(packet) = codec::retain(packet, |name| !self.is_unwelcome(name)) else { return };
+            return self.take_gossip(now, &packet, effects);
         }
         if header.src.node == self.me().node || (self.is_full() && names().any(|name| !self.knows(name.node))) {
             self.stats.refused += 1;
             return;
         }
+        self.take_gossip(now, packet, effects);
+    }
+
+    fn take_gossip(&mut self, now: Nanos, packet: &[u8], effects: &mut Effects) {
         let outcome = self.foca.handle_data(packet, &mut self.outbox);
         self.count(outcome);
         self.settle(now, effects);
@@ -274,6 +289,14 @@ impl Engine {
         self.gossip_now(now, effects);
     }
 
+    /// Replaces the seeds. A node that has not joined contacts the new ones at once.
+    fn on_seeds(&mut self, now: Nanos, seeds: Vec<SocketAddr>, effects: &mut Effects) {
+        self.seeds = checked(seeds, self.me().addr);
+        if !self.is_joined {
+            self.rejoin(now, effects);
+        }
+    }
+
     fn on_master(&mut self, now: Nanos, epoch: Epoch, node: NodeId, effects: &mut Effects) {
         self.add_item(&Item::Master { epoch, node });
         self.settle(now, effects);
@@ -286,7 +309,7 @@ impl Engine {
         self.settle(now, effects);
     }
 
-    /// Sends news at once instead of with the next round of gossip.
+    /// Sends news at once instead of in the next round of gossip.
     fn gossip_now(&mut self, now: Nanos, effects: &mut Effects) {
         for _ in 0..2 {
             let outcome = self.foca.gossip(&mut self.outbox);
@@ -295,10 +318,11 @@ impl Engine {
         self.flush(now, effects);
     }
 
-    /// Does what foca asked for in its last calls, and finds out what they changed.
+    /// Updates the view after a call into foca, and carries out what foca asked for.
     fn settle(&mut self, now: Nanos, effects: &mut Effects) {
         self.heed_farewells();
-        // The picture first: who was heard must be in it, and the last one fails before nobody is left.
+        // The view is updated first. So a member is in the view before it is marked as heard, and the last member fails
+        // before the application is told that none is left.
         let is_urgent = self.refresh(now, effects);
         self.flush(now, effects);
         if is_urgent && self.urgent_at <= now {
@@ -307,7 +331,7 @@ impl Engine {
         }
     }
 
-    /// Empties the outbox.
+    /// Sets the timers, handles the notifications and sends the packets that foca asked for.
     fn flush(&mut self, now: Nanos, effects: &mut Effects) {
         for (timer, after) in std::mem::take(&mut self.outbox.timers) {
             let due = match timer {
@@ -337,7 +361,8 @@ impl Engine {
         }
     }
 
-    /// If our own timers are late, this process stood still; the others did not get their time to answer either.
+    /// Delays all timers if the first one is late by more than half a probe period. This process was stalled then, so
+    /// the other members did not have their full time to answer.
     fn forgive_stall(&mut self, now: Nanos) {
         let late = self.timers.first().map_or(Duration::ZERO, |first| now.since(first));
         if late > self.timing.probe_period / 2 {
@@ -355,7 +380,7 @@ impl Engine {
     }
 
     fn add_item(&mut self, item: &Item) {
-        let bytes = board::item(item).expect("checked tags and fixed-size facts fit an item");
+        let bytes = broadcasts::item(item).expect("checked tags and fixed-size facts fit an item");
         self.add_broadcast(&bytes);
     }
 
@@ -371,7 +396,8 @@ impl Engine {
         }
     }
 
-    /// Addresses come from other nodes; without sealing nobody may point us at the world outside.
+    /// Sends a datagram. Addresses outside loopback are refused without `insecure`: they come from other nodes, and
+    /// without encryption an attacker could make this node send to any address.
     fn send(&mut self, to: SocketAddr, datagram: Vec<u8>, effects: &mut Effects) {
         if !self.is_insecure && !to.ip().is_loopback() {
             self.stats.refused += 1;
@@ -394,7 +420,7 @@ impl Engine {
         }
     }
 
-    /// Between half of `span` and all of it.
+    /// Returns a random duration between half of `span` and all of it.
     fn jitter(&mut self, span: Duration) -> Duration {
         span.mul_f64(self.rng.random_range(0.5..1.0))
     }
@@ -412,10 +438,15 @@ impl Engine {
     }
 }
 
-/// How many members are remembered, absent ones included.
+/// Returns the seeds without this node's own address, and at most [`MAX_SEEDS`].
+fn checked(seeds: Vec<SocketAddr>, own: SocketAddr) -> Vec<SocketAddr> {
+    seeds.into_iter().filter(|seed| *seed != own).take(MAX_SEEDS).collect()
+}
+
+/// Maximum number of known members, including those that are down or have left.
 const MAX_MEMBERS: usize = 4096;
 
-/// How many seeds are heeded.
+/// Maximum number of seeds. Further ones are ignored.
 const MAX_SEEDS: usize = 64;
 
 /// Rounds of gossip between two rounds of maintenance.

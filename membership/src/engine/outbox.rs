@@ -1,7 +1,7 @@
-//! What foca wants done, kept until the engine has time for it.
+//! The requests of foca, kept until the engine handles them.
 //!
-//! foca calls back in the middle of its own work; the engine takes everything out when the call is over, so that no
-//! decision is made on a half-changed table.
+//! foca calls back while it changes its own state. The engine therefore handles the requests after the call has
+//! returned, and no decision is made on a half-changed member table.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use foca::{Notification, OwnedNotification, Runtime, Timer};
 
 use crate::identity::Identity;
 
-/// Everything that one call into foca asked for.
+/// The requests of one or more calls into foca.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// Packets to send.
     pub(crate) sends: Vec<(Identity, Vec<u8>)>,
     /// Timers to set.
     pub(crate) timers: Vec<(Timer<Identity>, Duration)>,
-    /// What happened.
+    /// Notifications of foca.
     pub(crate) notes: Vec<OwnedNotification<Identity>>,
 }
 
 impl Runtime<Identity> for Outbox {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
-        // Ups, downs and new names are found by comparing tables, which cannot miss one.
+        // The engine finds these changes by comparing member tables, which cannot miss one.
         if matches!(notification, Notification::MemberUp(_) | Notification::MemberDown(_) | Notification::Rename(..)) {
             return;
         }

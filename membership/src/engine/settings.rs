@@ -8,7 +8,8 @@ use foca::PeriodicParams;
 use crate::packet::MAX_BODY;
 use crate::timing::Timing;
 
-/// foca's settings that follow from ours. None of them may change later: foca cannot take a larger packet size.
+/// Returns foca's settings for these timers. They are never changed later, because foca cannot take a larger packet
+/// size.
 pub(super) fn foca_config(timing: &Timing) -> foca::Config {
     let fanout = NonZeroUsize::new(timing.fanout).unwrap_or(NonZeroUsize::MIN);
     foca::Config {
@@ -22,14 +23,14 @@ pub(super) fn foca_config(timing: &Timing) -> foca::Config {
         max_packet_size: NonZeroUsize::new(MAX_BODY).expect("a packet has a size"),
         notify_down_members: true,
         periodic_announce: Some(PeriodicParams { frequency: ANNOUNCE_EVERY, num_members: NonZeroUsize::MIN }),
-        // Push-pull with an absent member does more, and does not stop when nobody is left.
+        // `sync_with_absent` does more, and it does not stop when no member is active.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams { frequency: timing.gossip, num_members: fanout }),
     }
 }
 
-/// How often each piece of news is sent. foca's own formula gives two for three nodes, and news gets lost.
+/// Number of times that each piece of news is sent. foca's own formula gives two for three nodes, and news gets lost.
 const TRANSMISSIONS: u8 = 16;
 
-/// How often a member is asked for others it knows.
+/// Time between two requests to a random member for the members that it knows.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(30);

@@ -1,13 +1,14 @@
-//! When a suspect is declared down.
+//! The end of a suspicion: the suspected member is declared down, or the suspicion is dropped.
 //!
-//! foca lets a suspicion end after a fixed time and then tells the suspect that it is down, even if it refuted in the
-//! meantime. And a node whose own packets wait in a queue suspects everybody. Two rules answer that.
+//! Two rules prevent false alarms. foca ends a suspicion after a fixed time and then tells the member that it is down,
+//! even if the member has refuted in the meantime. And a node whose own packets wait in a queue suspects all other
+//! members.
 //!
 //! # Invariants
 //!
 //! * A suspicion that was refuted is dropped.
-//! * Nobody is declared down by a node that has not itself been heard from by others of late (half of them, at most
-//!   three), unless that lasted for three more times the time to refute: the contact rule.
+//! * The contact rule: a node declares a member down only if it has recently heard from enough other members, that is
+//!   half of them, or three. If contact is missing for three more suspicion times, it declares the member down anyway.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use super::{Effects, Engine, Identity};
 use crate::packet::Message;
 
 impl Engine {
-    /// The suspect's time to refute is over.
+    /// Handles the end of the time in which a suspected member can refute.
     pub(super) fn on_suspicion_over(&mut self, now: Nanos, timer: Timer<Identity>, held: u32, effects: &mut Effects) {
         let Timer::ChangeSuspectToDown { member_id: suspect, incarnation, .. } = &timer else {
             return self.pass_on(now, timer, effects);
@@ -34,8 +35,9 @@ impl Engine {
         }
     }
 
-    /// Somebody holds `name` to be down; to us it is there. Its bearer is told, so that it takes a new name before news
-    /// of the old one's end can spread. If it is dead in truth, it will not answer, and is declared down here too.
+    /// Handles a report that `name` is down, although the member is active here. The member is told, so that it renews
+    /// its identity before the news about the old one can spread. A dead member does not answer, and is then declared
+    /// down here too.
     pub(super) fn doubt(&mut self, now: Nanos, name: Identity, effects: &mut Effects) {
         let Some(peer) = self.peers.get_mut(&name.node).filter(|peer| peer.id == name && peer.is_active()) else {
             return;
@@ -47,7 +49,8 @@ impl Engine {
         self.send_message(name.addr, &Message::SeenDown { name }, effects);
     }
 
-    /// A doubted name should be given up or silent by now.
+    /// Checks a member that was told that its identity is down. By now it should have renewed the identity or be
+    /// silent.
     pub(super) fn on_doubt_over(
         &mut self,
         now: Nanos,
@@ -61,7 +64,7 @@ impl Engine {
         };
         let was_heard = peer.heard.is_some_and(|at| at > since);
         if was_heard && tries >= DOUBT_TRIES {
-            // It lives and did not get our word. The next push-pull raises the doubt anew.
+            // The member is alive but did not get the message. The next push-pull repeats the report.
             peer.is_doubted = false;
         } else if was_heard {
             self.timers.set(now + self.timing.suspicion / 2, Due::Doubt { name, since: now, tries: tries + 1 });
@@ -81,7 +84,7 @@ impl Engine {
             .any(|member| member.id() == name && member.incarnation() == generation && member.state() == State::Suspect)
     }
 
-    /// Whether enough members other than this one were heard within the time to refute.
+    /// Returns true if enough members other than the suspected one were heard within the suspicion time.
     fn hears_others(&self, now: Nanos, suspect: &Identity) -> bool {
         let span: Duration = self.timing.suspicion;
         let others = || self.peers.values().filter(|peer| peer.is_active() && peer.id.node != suspect.node);
@@ -90,11 +93,11 @@ impl Engine {
     }
 }
 
-/// How many contacts are always enough.
+/// Number of members that are always enough for the contact rule.
 const CONTACTS: usize = 3;
 
-/// How often a suspicion is kept back for a quarter of the time to refute.
+/// Number of times that the end of a suspicion is delayed, each time by a quarter of the suspicion time.
 const HELD_MAX: u32 = 12;
 
-/// How often the bearer of a doubted name is told.
+/// Number of times that a member is told that its identity is down.
 const DOUBT_TRIES: u32 = 3;

@@ -1,15 +1,16 @@
-//! Push-pull: two nodes tell each other everything they know.
+//! Push-pull: two nodes exchange their whole member tables.
 //!
-//! Gossip alone forgets: a missed piece of news stays missed, late joiners never hear the old, and two halves that each
-//! hold the other to be down never speak again. So whole tables are compared when a node joins, now and then with a
-//! random member, and with somebody who is absent, which heals a partition in seconds. The same message is the hello to
-//! a seed of which only the address is known.
+//! Gossip alone has gaps. A lost piece of news stays lost, late joiners never hear old news, and two halves of a
+//! cluster that hold each other to be down never speak again. So a node compares tables when it joins, from time to
+//! time with a random member, and with an absent node, which heals a partition in seconds. The same message is the
+//! first one to a seed, of which only the address is known.
 //!
 //! # Invariants
 //!
-//! * Our own entry is heeded first: a node that is held to be down takes a new name before it answers.
-//! * A member that is present here is not declared down on hearsay; see `doubt`.
-//! * Each datagram stands for itself: any of them may be lost, repeated or come late.
+//! * A node handles the entry about itself first. If another node holds it to be down, it renews its identity before it
+//!   answers.
+//! * A member that is active here is not declared down only because another node says so; see `doubt`.
+//! * Each datagram is complete in itself. Any of them may be lost, repeated or late.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,11 +23,11 @@ use rand::RngExt;
 use rand::seq::IteratorRandom;
 
 use super::{Effects, Engine, Identity};
-use crate::board::{self, Item};
+use crate::broadcasts::{self, Item};
 use crate::packet::{Entry, EntryState, MAX_BODY, Message, Sync};
 
 impl Engine {
-    /// Nobody answers us: asks the seeds and some whom we knew.
+    /// Contacts seeds and known members as long as the node has not joined.
     pub(super) fn rejoin(&mut self, now: Nanos, effects: &mut Effects) {
         if self.is_joined {
             self.rejoin_at = Nanos::NEVER;
@@ -43,7 +44,7 @@ impl Engine {
         }
     }
 
-    /// Compares tables with a random member.
+    /// Compares member tables with a random active member.
     pub(super) fn sync_with_active(&mut self, now: Nanos, effects: &mut Effects) {
         self.sync_gap = (self.sync_gap * 2).min(self.timing.sync);
         self.sync_at = now + self.jitter(self.sync_gap);
@@ -53,7 +54,7 @@ impl Engine {
         }
     }
 
-    /// Tries somebody who is absent: a member that is down, or a seed where nobody is.
+    /// Contacts one absent node: a member that is down, or a seed address without an active member.
     pub(super) fn sync_with_absent(&mut self, now: Nanos, effects: &mut Effects) {
         self.sync_down_at = now + self.jitter(self.timing.sync_down);
         let is_due = |since: Nanos, tried: Option<Nanos>| {
@@ -74,7 +75,7 @@ impl Engine {
         self.send_sync(addr, true, usize::MAX, effects);
     }
 
-    /// Takes in what another node knows, and answers.
+    /// Merges the member table of another node into this one, and answers.
     pub(super) fn on_sync(&mut self, now: Nanos, from: SocketAddr, sync: &Sync, effects: &mut Effects) {
         let sender = sync.from;
         if sender.node == self.me().node {
@@ -83,14 +84,12 @@ impl Engine {
             }
             return;
         }
-        if self.is_full() && !self.knows(sender.node) {
+        if self.is_unwelcome(&sender) || (self.is_full() && !self.knows(sender.node)) {
             self.stats.refused += 1;
             return;
         }
         let name = *self.me();
-        if !self.heed_own_entry(now, &sync.entries, effects) {
-            return;
-        }
+        self.heed_own_entry(now, &sync.entries, effects);
         for item in &sync.items {
             self.add_broadcast(item);
         }
@@ -100,14 +99,14 @@ impl Engine {
         if sync.wants_reply {
             self.answer(from, effects);
         } else if name != *self.me() {
-            // We took a new name just now, and the sender waits for no answer: it must learn the name all the same.
+            // This node has just renewed its identity. The sender must learn it, although it expects no answer.
             self.send_sync(from, false, usize::MAX, effects);
         } else if self.peers.get(&sender.node).is_some_and(|peer| peer.id == sender && !peer.is_active()) {
             self.send_message(from, &Message::SeenDown { name: sender }, effects);
         }
     }
 
-    /// Somebody holds our name to be down: takes a new one and introduces it.
+    /// Renews this node's identity because another node holds it to be down, and sends the new one to that node.
     pub(super) fn on_seen_down(&mut self, now: Nanos, from: SocketAddr, name: Identity, effects: &mut Effects) {
         if name != *self.me() {
             return;
@@ -118,11 +117,11 @@ impl Engine {
         self.send_sync(from, true, usize::MAX, effects);
     }
 
-    /// Tells the tags that somebody misses, as far as they are known here.
+    /// Sends the tags that another node asked for, as far as they are known here.
     pub(super) fn on_want_tags(&mut self, nodes: &[NodeId], to: SocketAddr, effects: &mut Effects) {
         let items: Vec<Bytes> = {
-            let board = self.board.lock();
-            nodes.iter().take(WANTED_MAX).filter_map(|node| board.tags_item(*node)).collect()
+            let broadcasts = self.broadcasts.lock();
+            nodes.iter().take(WANTED_MAX).filter_map(|node| broadcasts.tags_item(*node)).collect()
         };
         let mut items = items.into_iter().peekable();
         while items.peek().is_some() {
@@ -136,7 +135,7 @@ impl Engine {
         }
     }
 
-    /// Takes in items that came outside gossip.
+    /// Handles items that were sent directly instead of by gossip.
     pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut Effects) {
         for item in items {
             self.add_broadcast(item);
@@ -144,27 +143,25 @@ impl Engine {
         self.settle(now, effects);
     }
 
-    /// Heeds what is said of ourselves. False if somebody else bears our identity, and all of it is void.
-    fn heed_own_entry(&mut self, now: Nanos, entries: &[Entry], effects: &mut Effects) -> bool {
+    /// Handles the entry about this node: refutes a suspicion, and renews the identity if it is down.
+    fn heed_own_entry(&mut self, now: Nanos, entries: &[Entry], effects: &mut Effects) {
         let me = *self.me();
-        let Some(own) = entries.iter().find(|entry| entry.id.node == me.node) else { return true };
+        let Some(own) = entries.iter().find(|entry| entry.id.node == me.node) else { return };
         if self.is_double(&own.id) {
             self.on_double(now, effects);
-            return false;
         }
         if own.id == me && own.state != EntryState::Alive {
             let outcome = self.foca.apply_many(std::iter::once(row(own)), true, &mut self.outbox);
             self.count(outcome);
             self.settle(now, effects);
         }
-        true
     }
 
     fn merge(&mut self, now: Nanos, sync: &Sync, effects: &mut Effects) {
         let me = self.me().node;
         let mut rows = vec![foca::Member::new(sync.from, sync.generation, State::Alive)];
         for entry in sync.entries.iter().filter(|entry| entry.id.node != me && entry.id.node != sync.from.node) {
-            if self.is_full() && !self.knows(entry.id.node) {
+            if self.is_unwelcome(&entry.id) || (self.is_full() && !self.knows(entry.id.node)) {
                 continue;
             }
             match entry.state {
@@ -190,9 +187,9 @@ impl Engine {
 
     fn ask_for_newer_tags(&mut self, sync: &Sync, from: SocketAddr, effects: &mut Effects) {
         let nodes: Vec<NodeId> = {
-            let board = self.board.lock();
+            let broadcasts = self.broadcasts.lock();
             let is_newer = |entry: &&Entry| {
-                entry.tags_version > board.tags_version(entry.id.node, entry.id.incarnation)
+                entry.tags_version > broadcasts.tags_version(entry.id.node, entry.id.incarnation)
                     && entry.id.node != self.me().node
             };
             sync.entries.iter().filter(is_newer).map(|entry| entry.id.node).take(WANTED_MAX).collect()
@@ -202,14 +199,15 @@ impl Engine {
         }
     }
 
-    /// Answers with everything, or with one datagram if many ask at once (a whole cluster that starts asks one seed).
+    /// Answers with the whole table, or with one datagram if many nodes ask at the same time. That happens when all
+    /// nodes of a cluster start and contact one seed.
     fn answer(&mut self, to: SocketAddr, effects: &mut Effects) {
         let datagrams = if self.full_answers < FULL_ANSWERS { usize::MAX } else { 1 };
         self.full_answers += 1;
         self.send_sync(to, false, datagrams, effects);
     }
 
-    /// Sends what we know, in at most so many datagrams. Only the last one asks for an answer.
+    /// Sends the member table in at most `datagrams` datagrams. Only the last one asks for an answer.
     fn send_sync(&mut self, to: SocketAddr, wants_reply: bool, datagrams: usize, effects: &mut Effects) {
         let mut chunks = self.chunks(datagrams);
         let last = chunks.pop().expect("there is always a first datagram");
@@ -245,17 +243,18 @@ impl Engine {
         chunks
     }
 
-    /// Our tags, and who is master.
+    /// Returns this node's tags and the current master, as broadcast items.
     fn own_items(&self) -> Vec<Bytes> {
-        let board = self.board.lock();
-        let master = board.master.and_then(|(epoch, node)| board::item(&Item::Master { epoch, node }).ok());
-        board.tags_item(self.me().node).into_iter().chain(master).collect()
+        let broadcasts = self.broadcasts.lock();
+        let master = broadcasts.master.and_then(|(epoch, node)| broadcasts::item(&Item::Master { epoch, node }).ok());
+        broadcasts.tags_item(self.me().node).into_iter().chain(master).collect()
     }
 
-    /// Everything in the table, beginning at a random place so that a shortened answer is not always the same.
+    /// Returns the member table, beginning at a random place. So a shortened answer does not always have the same
+    /// members.
     fn entries(&mut self) -> Vec<Entry> {
         let me = self.me().node;
-        let board = self.board.lock();
+        let broadcasts = self.broadcasts.lock();
         let mut entries: Vec<Entry> = self
             .foca
             .iter_membership_state()
@@ -265,16 +264,16 @@ impl Engine {
                 let state = match member.state() {
                     State::Alive => EntryState::Alive,
                     State::Suspect => EntryState::Suspect,
-                    State::Down if board.is_leaving(id.node, id.incarnation) => EntryState::Left,
+                    State::Down if broadcasts.is_leaving(id.node, id.incarnation) => EntryState::Left,
                     State::Down => EntryState::Down,
                 };
-                // A later run's tags belong to a member that the table does not show yet.
-                let version = board.tags_version(id.node, id.incarnation);
+                // These are the tags of a later process of the node, which is not in the table yet.
+                let version = broadcasts.tags_version(id.node, id.incarnation);
                 let tags_version = if version == u64::MAX { 0 } else { version };
                 Entry { id, generation: member.incarnation(), state, tags_version }
             })
             .collect();
-        drop(board);
+        drop(broadcasts);
         if !entries.is_empty() {
             let start = self.rng.random_range(0..entries.len());
             entries.rotate_left(start);
@@ -292,24 +291,24 @@ fn row(entry: &Entry) -> foca::Member<Identity> {
     foca::Member::new(entry.id, entry.generation, state)
 }
 
-/// The most that a push-pull takes beside its items and entries: the format byte, the message, the sender (node,
-/// incarnation, bump, two IPv6 addresses), generation, flag, and two lengths.
+/// Maximum size in bytes of a push-pull datagram without its items and entries: the format byte, the message, the
+/// sender (node, incarnation, bump, two IPv6 addresses), generation, flag, and two lengths.
 const HEAD: usize = 1 + 1 + (9 + 9 + 5 + 20 + 20) + 3 + 1 + 3 + 3;
 
-/// How many former members are asked at once to take us back.
+/// Number of known members that a node contacts at once to join again.
 const REJOIN_AT_ONCE: usize = 3;
 
-/// How many seeds are asked at once.
+/// Number of seeds that a node contacts at once.
 const SEEDS_AT_ONCE: usize = 8;
 
-/// For how long an absent member is tried in every round.
+/// Time after its failure in which a member may be contacted in every round.
 const SOON: Duration = Duration::from_secs(600);
 
-/// How often afterwards.
+/// Minimum time between two contacts after that.
 const SELDOM: Duration = Duration::from_secs(60);
 
-/// Of how many nodes the tags are told at once.
+/// Maximum number of nodes in one request for tags.
 const WANTED_MAX: usize = 64;
 
-/// How many full answers are given between two rounds of maintenance.
+/// Number of complete answers between two rounds of maintenance.
 const FULL_ANSWERS: u32 = 32;

@@ -1,4 +1,4 @@
-//! The engine against everything that a network can bring, well-formed or not.
+//! Tests of the engine with random datagrams, valid and invalid.
 
 use bytes::Bytes;
 use foca::Codec as _;
@@ -15,7 +15,7 @@ use crate::packet::{Entry, EntryState, Sync, wrap_gossip, wrap_message};
 
 const CLUSTER: &str = "noise";
 
-/// An engine of node 1, which is one of the few nodes that [`drawn`] makes names of.
+/// Returns an engine of node 1. [`drawn`] returns identities of this node and of a few others.
 fn engine(seed: u64) -> Engine {
     let addr = SocketAddr::from(([127, 0, 0, 1], 1));
     let setup = Setup {
@@ -35,14 +35,14 @@ fn engine(seed: u64) -> Engine {
 
 fn drawn_item(rng: &mut SmallRng) -> Bytes {
     let name = drawn(rng);
-    let tags = board::encode_tags(&Tags::from([("label".into(), format!("{}", name.bump))])).unwrap();
+    let tags = broadcasts::encode_tags(&Tags::from([("label".into(), format!("{}", name.bump))])).unwrap();
     let item = match rng.random_range(0..4u8) {
         0 => Item::Master { epoch: Epoch(rng.random_range(0..9)), node: name.node },
         1 => Item::Tags { node: name.node, incarnation: name.incarnation, version: rng.random_range(0..5), tags },
         2 => Item::Leave { node: name.node, incarnation: name.incarnation },
         _ => return Bytes::from_static(b"noise"),
     };
-    board::item(&item).unwrap()
+    broadcasts::item(&item).unwrap()
 }
 
 fn drawn_message(rng: &mut SmallRng, me: Identity) -> Message {
@@ -132,7 +132,7 @@ fn no_sequence_of_datagrams_breaks_the_engine() {
 
 fn check(before: &View, after: &View, replayed: &View) {
     assert!(after.version >= before.version && after.master >= before.master);
-    assert!(!after.members.contains_key(&after.me.node), "a node is no member of its own picture");
+    assert!(!after.members.contains_key(&after.me.node), "a node is no member of its own view");
     for (node, member) in &before.members {
         let now = after.members.get(node).expect("nobody is forgotten so soon");
         assert!(now.incarnation >= member.incarnation, "an earlier run came back");

@@ -1,9 +1,11 @@
-//! One queue for every timer of foca and the engine's own judgement of suspects, in the order of their deadlines.
+//! One queue for all timers, in the order of their deadlines: those of foca, and the engine's own for suspected
+//! members.
 //!
 //! # Invariants
 //!
-//! * Timers come out in the order of their deadlines, equal ones in the order in which they were set: foca requires it.
-//! * A stall moves all of them by the same span, so their order and their distances stay as they were.
+//! * Timers expire in the order of their deadlines, and equal ones in the order in which they were set. foca requires
+//!   it.
+//! * A stall delays all timers by the same duration, so their order and distances stay the same.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,30 +15,31 @@ use protocol::Nanos;
 
 use crate::identity::Identity;
 
-/// What is due at some time.
+/// A timer that expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// A timer of foca other than the one below.
+    /// A timer of foca, except the one for the end of a suspicion.
     Foca(Timer<Identity>),
-    /// The time of a suspect to refute is over.
+    /// The time in which a suspected member can refute has expired.
     Suspicion {
         /// foca's timer.
         timer: Timer<Identity>,
-        /// How often the engine kept it back for want of contact with others.
+        /// Number of times that the engine has delayed this timer because it heard too few other members.
         held: u32,
     },
-    /// Somebody held this name to be down, and it was told so: it should bear another by now.
+    /// Another node reported this identity as down, and the member was told. By now it should have renewed its
+    /// identity.
     Doubt {
-        /// The name.
+        /// The identity.
         name: Identity,
-        /// Since when it is doubted.
+        /// The time at which the member was last told.
         since: Nanos,
-        /// How often it was told.
+        /// The number of this check, counted from one.
         tries: u32,
     },
 }
 
-/// The queue.
+/// The queue of timers.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     queue: BTreeMap<(Nanos, u64), Due>,
@@ -50,7 +53,7 @@ impl Timers {
         self.next += 1;
     }
 
-    /// Takes the earliest timer that is due.
+    /// Removes and returns the earliest timer if it has expired.
     pub(crate) fn pop(&mut self, now: Nanos) -> Option<Due> {
         let first = self.queue.first_entry()?;
         if first.key().0 > now {
@@ -59,18 +62,18 @@ impl Timers {
         Some(first.remove())
     }
 
-    /// Moves every timer by `span`.
+    /// Delays every timer by `span`.
     pub(crate) fn shift(&mut self, span: Duration) {
         let queue = std::mem::take(&mut self.queue);
         self.queue = queue.into_iter().map(|((at, order), due)| ((at + span, order), due)).collect();
     }
 
-    /// Forgets every timer.
+    /// Removes every timer.
     pub(crate) fn clear(&mut self) {
         self.queue.clear();
     }
 
-    /// When the earliest is due.
+    /// Returns the earliest deadline.
     pub(crate) fn first(&self) -> Option<Nanos> {
         self.queue.first_key_value().map(|((at, _), _)| *at)
     }

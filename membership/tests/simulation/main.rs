@@ -1,8 +1,15 @@
-//! The engine under loss, stalls, crashes and partitions, in virtual time. Every run follows from its seed.
+//! Tests of the engine with packet loss, stalls, crashes and partitions, in virtual time. A seed determines the whole
+//! run.
 //!
-//! The letters are those of the design: (a) tables become exact after faults, (b) a crash is known in time, (c) nobody is
-//! declared down for a short stall or lost packets, (d) a restart is told if and only if the process changed, (e) no name
-//! is given up unless somebody held it to be down, (f) a farewell is known at once and final, (g) idling is cheap.
+//! The tests check these requirements:
+//!
+//! * (a) The member tables become exact after faults.
+//! * (b) All nodes know of a crash in time.
+//! * (c) A short stall or lost packets make no member fail.
+//! * (d) A restart is reported if and only if the process has changed.
+//! * (e) A node renews its identity only if another node held the old one to be down.
+//! * (f) All nodes know of a leave message at once, and it is final.
+//! * (g) An idle cluster sends little.
 
 mod world;
 
@@ -15,7 +22,7 @@ use world::{World, id};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// (a) on joining.
+/// Requirement (a), for nodes that join.
 #[test]
 fn everybody_who_starts_together_meets() {
     for seed in 0..3 {
@@ -29,7 +36,7 @@ fn everybody_who_starts_together_meets() {
     }
 }
 
-/// (b)
+/// Requirement (b).
 #[test]
 fn everybody_knows_of_a_crash_in_time() {
     for seed in 0..40 {
@@ -45,7 +52,7 @@ fn everybody_knows_of_a_crash_in_time() {
     }
 }
 
-/// (c)
+/// Requirement (c).
 #[test]
 fn a_short_stall_and_lost_packets_fail_nobody() {
     for seed in 0..10 {
@@ -62,7 +69,8 @@ fn a_short_stall_and_lost_packets_fail_nobody() {
     }
 }
 
-/// (c) for a node whose timers run while its datagrams wait: it must not take its own trouble for everybody else's.
+/// Requirement (c), for a node whose timers run while its datagrams wait. It must not suspect the others because of
+/// that.
 #[test]
 fn a_deaf_node_declares_nobody_down() {
     for (seed, size) in [(0, 3), (1, 3), (2, 5), (3, 5), (4, 5), (5, 8)] {
@@ -74,7 +82,7 @@ fn a_deaf_node_declares_nobody_down() {
     }
 }
 
-/// (c) for two nodes that cannot hear each other while others hear both.
+/// Requirement (c), for two nodes that cannot reach each other while the others reach both.
 #[test]
 fn a_link_cut_between_two_fails_neither() {
     for seed in 0..4 {
@@ -89,7 +97,7 @@ fn a_link_cut_between_two_fails_neither() {
     }
 }
 
-/// (c) with nobody else there whose contact could tell.
+/// Requirement (c), without a third node whose messages could show that the network works.
 #[test]
 fn a_node_that_stood_still_gives_its_suspect_the_time_it_missed() {
     for seed in 0..5 {
@@ -105,7 +113,7 @@ fn a_node_that_stood_still_gives_its_suspect_the_time_it_missed() {
     }
 }
 
-/// (d)
+/// Requirement (d).
 #[test]
 fn a_restart_is_told_once_by_everybody_with_both_incarnations() {
     for seed in 0..10 {
@@ -127,7 +135,7 @@ fn a_restart_is_told_once_by_everybody_with_both_incarnations() {
     }
 }
 
-/// (f)
+/// Requirement (f).
 #[test]
 fn a_farewell_is_known_at_once_and_final() {
     for seed in 0..20 {
@@ -145,7 +153,7 @@ fn a_farewell_is_known_at_once_and_final() {
     }
 }
 
-/// (a) after a partition long enough that everybody forgot how the other side was.
+/// Requirement (a), after a partition of one minute, in which each side has declared the others down.
 #[test]
 fn a_long_partition_heals_in_seconds() {
     for (seed, sides) in [
@@ -176,7 +184,7 @@ fn a_long_partition_heals_in_seconds() {
     }
 }
 
-/// (g)
+/// Requirement (g).
 #[test]
 fn idling_is_cheap() {
     let mut world = World::settled(1, Timing::LAN, 8);
@@ -205,7 +213,7 @@ fn the_same_seed_tells_the_same_story() {
     assert_ne!(storm(7).trace(), storm(8).trace());
 }
 
-/// (a), (d), (e) and the replay of events, under everything at once.
+/// Requirements (a), (d) and (e), and the replay of events, with all faults together.
 #[test]
 fn whatever_happened_the_tables_become_exact() {
     let seeds = std::env::var("TENURE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(40);
@@ -216,7 +224,7 @@ fn whatever_happened_the_tables_become_exact() {
     }
 }
 
-/// Twenty seconds of faults drawn from the seed, and the healing.
+/// Returns a cluster after about twenty seconds of random faults and its recovery from them.
 fn storm(seed: u64) -> World {
     let mut world = World::new(seed, Timing::LAN);
     let size = world.rng.random_range(2..7);
@@ -269,7 +277,7 @@ fn restarts_are_real(world: &World) {
     }
 }
 
-/// Each new name of a node follows a moment at which some other node held the last one to be down.
+/// Checks that a node renews its identity only after another node has reported it as failed or left.
 fn renewals_have_a_reason(world: &World) {
     let mut reasons = vec![0; world.nodes.len()];
     for (at, who, event) in &world.history {
@@ -287,8 +295,8 @@ fn count(world: &World, is_it: impl Fn(&Event) -> bool) -> usize {
     world.history.iter().filter(|(_, _, event)| is_it(event)).count()
 }
 
-/// Prints what the design promises beside what is so: `cargo test -p tenure-membership --test simulation figures --
-/// --ignored --nocapture`.
+/// Prints measured times, to compare them with the design: `cargo test -p tenure-membership --test simulation figures
+/// -- --ignored --nocapture`.
 #[test]
 #[ignore = "prints figures, decides nothing"]
 fn figures() {

@@ -1,4 +1,4 @@
-//! A network, a clock and faults for engines: everything that happens follows from one seed.
+//! A simulated network for engines, with a virtual clock and faults. The seed determines everything that happens.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -10,13 +10,13 @@ use protocol::{Incarnation, Nanos, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-/// Engines on a virtual network.
+/// The simulated nodes and their network.
 pub struct World {
     pub now: Nanos,
     pub nodes: Vec<Node>,
-    /// The part of all datagrams that is lost.
+    /// The share of all datagrams that is lost, from 0 to 1.
     pub loss: f64,
-    /// Links that are cut in one direction, from the first to the second.
+    /// Node pairs without a connection in one direction, from the first to the second.
     pub cut: BTreeSet<(usize, usize)>,
     pub rng: SmallRng,
     /// Every event of every node, in order.
@@ -34,13 +34,13 @@ pub struct Node {
     pub incarnation: Incarnation,
     pub engine: Option<Engine>,
     pub has_left: bool,
-    /// Nodes hear only those of the same side.
+    /// The partition of this node. Only nodes with the same number reach each other.
     pub side: usize,
-    /// Until then the process stands still.
+    /// The process is stalled until this time.
     pub stalled: Nanos,
-    /// Until then its timers run but its datagrams wait.
+    /// Until this time, the node's timers run, but its datagrams wait.
     pub deaf: Nanos,
-    /// The first snapshot with every event since applied to it.
+    /// The first snapshot, with all later events applied to it.
     pub replayed: Option<View>,
     inbox: VecDeque<(SocketAddr, Vec<u8>)>,
 }
@@ -69,14 +69,14 @@ impl World {
         }
     }
 
-    /// A world of so many nodes that all know each other.
+    /// Returns a world with `size` nodes that all know each other.
     pub fn settled(seed: u64, timing: Timing, size: usize) -> Self {
         let mut world = Self::new(seed, timing);
         for _ in 0..size {
             world.add();
         }
         world.run_until(Duration::from_secs(30), "everybody meets", Self::is_exact);
-        // What the meeting left to gossip about is said.
+        // Gossip about the start ends within this time.
         world.run(Duration::from_secs(3));
         world
     }
@@ -123,7 +123,7 @@ impl World {
         node.engine = Some(engine);
     }
 
-    /// Kills a node without a word.
+    /// Kills a node. It sends no leave message.
     pub fn crash(&mut self, index: usize) {
         self.nodes[index].engine = None;
         self.nodes[index].inbox.clear();
@@ -147,18 +147,19 @@ impl World {
         self.step(index, &Given::Tags(tags));
     }
 
-    /// Lets so much time pass.
+    /// Runs the simulation for `span`.
     pub fn run(&mut self, span: Duration) {
         let end = self.now + span;
         while self.advance(end) {}
         self.now = end;
     }
 
-    /// Runs until the condition on what nodes see holds, and tells how long that took.
+    /// Runs until `holds` returns true, and returns the time that this took. The condition must depend only on the
+    /// nodes' views.
     pub fn run_until(&mut self, limit: Duration, what: &str, holds: impl Fn(&Self) -> bool) -> Duration {
         let start = self.now;
         let mut looked_at = usize::MAX;
-        // What nodes see changes only with an event.
+        // The views change only with an event.
         while looked_at == self.history.len() || !holds(self) {
             looked_at = self.history.len();
             if !self.advance(start + limit) {
@@ -169,7 +170,7 @@ impl World {
         self.now.since(start)
     }
 
-    /// Whether everybody who runs sees everybody else as they are.
+    /// Returns true if every running node has the right state and tags of all other nodes.
     pub fn is_exact(&self) -> bool {
         (0..self.nodes.len()).filter(|index| self.runs(*index)).all(|index| self.sees_truth(index))
     }
@@ -186,12 +187,12 @@ impl World {
         self.view(at).members.get(&id(of)).map(|member| member.state)
     }
 
-    /// What stands for everything that happened.
+    /// Returns a hash of all events, to compare two runs.
     pub fn trace(&self) -> u64 {
         self.trace
     }
 
-    /// What must hold at every moment: the events tell what the view shows.
+    /// Checks that the events of every node lead to its present view.
     pub fn check_replay(&self) {
         for (index, node) in self.nodes.iter().enumerate() {
             let (Some(engine), Some(replayed)) = (&node.engine, &node.replayed) else { continue };
@@ -227,7 +228,7 @@ impl World {
         })
     }
 
-    /// Handles the next thing that happens; false if nothing does before `end`.
+    /// Handles the next datagram or timer. Returns false if there is none before `end`.
     fn advance(&mut self, end: Nanos) -> bool {
         let flight = self.flights.first_key_value().map(|((at, _), _)| *at);
         let wake = (0..self.nodes.len()).filter_map(|index| Some((self.wakes(index)?, index))).min();
@@ -244,7 +245,7 @@ impl World {
         true
     }
 
-    /// When a node must act next.
+    /// Returns the time at which the node must act next.
     fn wakes(&self, index: usize) -> Option<Nanos> {
         let node = &self.nodes[index];
         let deadline = node.engine.as_ref()?.next_deadline();

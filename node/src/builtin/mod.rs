@@ -8,7 +8,7 @@
 //! | `tenure.render` | the number of a frame of the demo | the frame as a PNG file; with the feature `cli` |
 //! | `exec` | [`exec::Exec`] as JSON | [`exec::Report`] as JSON; only on nodes that allow it |
 //!
-//! The first four are always there: benchmarks and trials need something to run.
+//! All kinds but `exec` are always available, because benchmarks and trials need something to run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +21,26 @@ use serde::{Deserialize, Serialize};
 use crate::task::{RawHandler, TaskCx, TaskError, TaskHandler, Typed};
 
 pub mod exec;
+#[doc(hidden)]
+pub mod janitor;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod render;
+#[doc(hidden)]
+pub mod word;
 
-/// The handlers that every node has.
+/// Returns the handlers that every node has.
 pub(crate) fn always() -> Vec<(&'static str, Arc<dyn RawHandler>)> {
     vec![
         #[cfg(feature = "cli")]
-        (crate::demo::handler::KIND, Arc::new(crate::demo::handler::Render)),
+        (render::KIND, Arc::new(render::Render)),
         ("tenure.noop", Arc::new(Noop)),
         ("tenure.echo", Arc::new(Echo)),
         (Sleep::NAME, Arc::new(Typed(Sleep))),
     ]
 }
 
-/// Does nothing.
+/// The handler of `tenure.noop`, which does nothing.
 struct Noop;
 
 impl RawHandler for Noop {
@@ -42,7 +49,7 @@ impl RawHandler for Noop {
     }
 }
 
-/// Gives back what it got.
+/// The handler of `tenure.echo`, which returns its payload.
 struct Echo;
 
 impl RawHandler for Echo {
@@ -51,13 +58,13 @@ impl RawHandler for Echo {
     }
 }
 
-/// Waits.
+/// The handler of `tenure.sleep`, which waits.
 struct Sleep;
 
 /// The input of `tenure.sleep`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SleepInput {
-    /// For how long.
+    /// The time to wait, in milliseconds.
     ms: u64,
 }
 

@@ -1,8 +1,8 @@
-//! A file that remembers the highest fence of its writers.
+//! A file that refuses writers with an old fence.
 //!
-//! The fence stands in a second file beside it (`stock.json.fence`), which is also what writers lock. A write raises it
-//! first and replaces the file then, so a crash between the two leaves a fence that is too high, never one that is too low:
-//! the same holder may simply write again.
+//! A second file next to it (`stock.json.fence`) stores the highest fence, and writers lock it. A write first raises
+//! the fence and then replaces the file. So a crash between the two steps can leave a fence that is too high, but never
+//! one that is too low. The same holder can then write again.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -14,22 +14,20 @@ use protocol::Fence;
 
 use super::Error;
 
-/// A file, opened by the holder of a right. Every write looks at the fence again.
+/// A file that refuses writes of a former holder.
 ///
-/// Works between all processes that use it, on file systems where `flock` does (local ones, and network file systems that
-/// say so). Calls block: from async code use `tokio::task::spawn_blocking` for large files.
+/// ```no_run
+/// use tenure::{LockGuard, fenced};
 ///
+/// fn save(guard: &LockGuard) -> Result<(), fenced::Error> {
+///     let stock = fenced::File::open("stock.json", guard)?; // refuses earlier holders from here on
+///     stock.write(b"{\"apples\": 3}") // fails if a later holder has opened the file
+/// }
 /// ```
-/// # use tenure::fenced;
-/// # use tenure::Fence;
-/// # let folder = tempfile::tempdir()?;
-/// # let path = folder.path().join("stock.json");
-/// let older = fenced::File::open(&path, Fence(7))?;
-/// let newer = fenced::File::open(&path, Fence(12))?;
-/// newer.write(b"{\"apples\": 3}")?;
-/// assert!(older.write(b"{}").is_err_and(|error| error.is_stale()), "it was replaced");
-/// # Ok::<_, Box<dyn std::error::Error>>(())
-/// ```
+///
+/// Every write checks the fence again. This works between all processes that use the type, on file systems that support
+/// `flock`: local ones, and some network file systems. The calls block. In async code, use
+/// `tokio::task::spawn_blocking` for large files.
 #[derive(Clone, Debug)]
 pub struct File {
     path: PathBuf,
@@ -38,8 +36,8 @@ pub struct File {
 }
 
 impl File {
-    /// Opens a file under the fence of a guard, which is taken at once: whoever comes with a lower one is refused from here
-    /// on. Neither the file nor its fence need be there.
+    /// Opens a file under the fence of a guard. The fence is stored at once, and lower ones are refused from then on.
+    /// The file and its fence need not exist.
     ///
     /// ```
     /// # use tenure::fenced;
@@ -52,7 +50,7 @@ impl File {
     ///
     /// # Errors
     ///
-    /// [`Error::Stale`] if a later holder was here, and what the file system says.
+    /// [`Error::Stale`] if a later holder has opened the file, or an error of the file system.
     pub fn open(path: impl Into<PathBuf>, fence: impl Into<Fence>) -> Result<Self, Error> {
         let path = path.into();
         let file = Self { beside: beside(&path), path, fence: fence.into() };
@@ -60,9 +58,11 @@ impl File {
         Ok(file)
     }
 
-    /// Replaces what is in the file, durably: readers see the old content or the new one, never a part. The mode of the file stays as it is,
-    /// and so do its owner and group where this process may give a file to them; other attributes, and further names of it, do not. A crash
-    /// may leave the new content in a file of the same folder whose name begins with `.tenure-new-`.
+    /// Replaces the content of the file durably. Readers see the old content or the new one, never a part.
+    ///
+    /// The mode of the file stays the same. Its owner and group also stay the same if this process may set them. Other
+    /// attributes and hard links are not kept. After a crash, the new content may remain in a file of the same folder
+    /// whose name begins with `.tenure-new-`.
     ///
     /// ```
     /// # use tenure::fenced;
@@ -80,11 +80,11 @@ impl File {
     pub fn write(&self, content: &[u8]) -> Result<(), Error> {
         let _lock = self.admit()?;
         let folder = folder(&self.path);
-        // Under a name that nobody else has. What replaces something is for nobody else before it is as that was; what is new is as wide
-        // as the process makes files.
+        // The new file has a unique name. If it replaces a file, it is private until it has the permissions of that
+        // file. If not, it has the usual permissions of this process.
         let permissions = fs::Permissions::from_mode(if self.path.exists() { 0o600 } else { 0o666 });
         let made = tempfile::Builder::new().prefix(".tenure-new-").permissions(permissions).tempfile_in(folder);
-        let mut new = made.map_err(failed("make a file in", folder))?;
+        let mut new = made.map_err(failed("create a file in", folder))?;
         let written = like(new.as_file(), &self.path).and_then(|()| {
             new.write_all(content)?;
             new.as_file().sync_all()
@@ -94,7 +94,7 @@ impl File {
         sync_folder(&self.path)
     }
 
-    /// Adds to the end of the file, durably. A crash may leave a part of it.
+    /// Appends to the file durably. After a crash, only a part may be written.
     ///
     /// ```
     /// # use tenure::fenced;
@@ -121,7 +121,7 @@ impl File {
         if is_new { sync_folder(&self.path) } else { Ok(()) }
     }
 
-    /// What is in the file; nothing if it is not there.
+    /// Returns the content of the file. It is empty if the file does not exist.
     ///
     /// ```
     /// # use tenure::fenced;
@@ -135,7 +135,7 @@ impl File {
     ///
     /// # Errors
     ///
-    /// What the file system says.
+    /// An error of the file system.
     pub fn read(&self) -> Result<Vec<u8>, Error> {
         match fs::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -143,7 +143,7 @@ impl File {
         }
     }
 
-    /// The highest fence that was taken for the file at this path, if any was.
+    /// Returns the highest fence that was stored for the file at this path, if there is one.
     ///
     /// ```
     /// # use tenure::fenced;
@@ -158,7 +158,7 @@ impl File {
     ///
     /// # Errors
     ///
-    /// If it cannot be read.
+    /// If the fence cannot be read.
     pub fn current(path: impl AsRef<Path>) -> Result<Option<Fence>, Error> {
         let beside = beside(path.as_ref());
         match fs::File::open(&beside) {
@@ -167,7 +167,7 @@ impl File {
         }
     }
 
-    /// Looks at the fence and raises it, durably. Nobody else writes while the answer is held.
+    /// Checks the fence and raises it durably. No other process can write while the returned file is open.
     fn admit(&self) -> Result<fs::File, Error> {
         let at = &self.beside;
         let is_new = !at.exists();
@@ -179,7 +179,8 @@ impl File {
             Some(current) if current == self.fence => return Ok(file),
             _ => {}
         }
-        // One sector, written at once and of one length, so that it is the old fence or the new one.
+        // The text has a fixed length and fits into one sector. So after a crash, the file contains the old fence or
+        // the new one.
         let raised = file
             .rewind()
             .and_then(|()| file.write_all(format!("{:020}\n", self.fence.0).as_bytes()))
@@ -192,7 +193,7 @@ impl File {
     }
 }
 
-/// Reads the fence in an open file; none in an empty one, which is one that was just made.
+/// Reads the fence from an open file. An empty file was just created and has no fence.
 fn highest(file: &mut fs::File, path: &Path) -> Result<Option<Fence>, Error> {
     let mut text = String::new();
     let mut reader = file.take(TEXT_MAX);
@@ -204,7 +205,7 @@ fn highest(file: &mut fs::File, path: &Path) -> Result<Option<Fence>, Error> {
     }
 }
 
-/// Gives a file the mode of the one that it is to replace, and the owner and group if that is allowed.
+/// Gives the new file the mode of the file that it replaces, and its owner and group if that is allowed.
 fn like(new: &fs::File, old: &Path) -> io::Result<()> {
     let old = match fs::metadata(old) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -213,7 +214,8 @@ fn like(new: &fs::File, old: &Path) -> io::Result<()> {
     let mine = new.metadata()?;
     let has_owner = old.uid() == mine.uid() || fchown(new, Some(old.uid()), None).is_ok();
     let has_group = old.gid() == mine.gid() || fchown(new, None, Some(old.gid())).is_ok();
-    // What runs as its owner must not run as somebody else, and another group may do no more than everybody.
+    // Without the same owner or group, the setuid and setgid bits are removed. Another group gets the permissions of
+    // all other users.
     let mode = if has_owner && has_group { old.mode() } else { old.mode() & 0o777 };
     let mode = if has_group { mode } else { mode & !0o070 | (mode & 0o007) << 3 };
     new.set_permissions(fs::Permissions::from_mode(mode & 0o7777))
@@ -223,7 +225,7 @@ fn folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes a new name in a folder durable.
+/// Makes a new file name in a folder durable.
 fn sync_folder(path: &Path) -> Result<(), Error> {
     let folder = folder(path);
     fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed("sync", folder))
@@ -244,7 +246,7 @@ fn failed(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |cause| Error::Io { what, path, cause }
 }
 
-/// A fence has twenty digits; whatever is longer is none.
+/// Maximum length of the text. A fence has twenty digits.
 const TEXT_MAX: u64 = 64;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The rule itself, for a service of your own, and the header in which a fence travels to it.
+//! The fence check for your own service, and the HTTP header for the fence.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,21 +7,21 @@ use protocol::Fence;
 
 use super::Error;
 
-/// The header in which a fence travels with a request: `Tenure-Fence: 4711`.
-///
-/// A service that changes something under a right compares it with the highest it has taken for that thing, and answers
-/// `409 Conflict` to a lower one. A request without it is from somebody who does not take part: refuse it with
-/// `428 Precondition Required`.
+/// The HTTP header that carries the fence of a request: `Tenure-Fence: 4711`.
 ///
 /// ```
-/// # use tenure::Fence;
+/// use tenure::Fence;
 /// use tenure::fenced::HEADER;
 ///
 /// assert_eq!(format!("{HEADER}: {}", Fence(4711)), "Tenure-Fence: 4711");
 /// ```
+///
+/// A service compares it with the highest fence that it has accepted for the same resource, and answers `409 Conflict`
+/// to a lower one. If the header is missing, the client does not use fences. Refuse such a request with `428
+/// Precondition Required`.
 pub const HEADER: &str = "Tenure-Fence";
 
-/// Reads the value of [`HEADER`]; nothing if it is not a fence.
+/// Parses the value of [`HEADER`]. Returns `None` if it is not a fence.
 ///
 /// ```
 /// use tenure::Fence;
@@ -36,25 +36,28 @@ pub fn parse_header(value: &str) -> Option<Fence> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok().map(Fence)).flatten()
 }
 
-/// The highest fence per thing, in memory: for a service that holds the things in memory as well. One that restarts and
-/// goes on with what it had must keep the fences with it, in the same transaction: see [`super::Sql`].
-///
-/// Holds one number for every name it was asked about; the names are yours to bound.
+/// The highest fence of each resource, in memory.
 ///
 /// ```
-/// # use tenure::Fence;
-/// # use tenure::fenced;
+/// use tenure::{Fence, fenced};
+///
 /// let gate = fenced::Gate::default();
 /// assert!(gate.run("stock", Fence(12), || "written").is_ok());
 /// assert!(gate.run("stock", Fence(7), || "too late").is_err(), "it was replaced");
 /// ```
+///
+/// Use it for a service that also holds its resources in memory. A service that stores them must store the fences in
+/// the same transaction: see [`super::Sql`].
+///
+/// The gate stores one number for every name, and the caller must limit the number of names.
 #[derive(Debug, Default)]
 pub struct Gate {
     highest: Mutex<BTreeMap<String, Fence>>,
 }
 
 impl Gate {
-    /// Runs `effect` under this fence, unless a higher one was here for `name`. No other effect of any name runs meanwhile.
+    /// Runs `effect` under this fence, unless a higher one was accepted for `name`. Only one effect runs at a time, for
+    /// all names together.
     ///
     /// ```
     /// # use tenure::Fence;
@@ -67,10 +70,10 @@ impl Gate {
     ///
     /// # Errors
     ///
-    /// [`Error::Stale`]; `effect` has not run then.
+    /// [`Error::Stale`] if a higher fence was accepted. Then `effect` has not run.
     pub fn run<T>(&self, name: &str, fence: impl Into<Fence>, effect: impl FnOnce() -> T) -> Result<T, Error> {
         let held = fence.into();
-        // An effect that panics leaves the fences as right as they were.
+        // The fences are still correct after a panic of an effect.
         let mut highest = self.highest.lock().unwrap_or_else(PoisonError::into_inner);
         match highest.get_mut(name) {
             Some(current) if *current > held => return Err(Error::Stale { held, current: *current }),

@@ -1,18 +1,32 @@
-//! Sinks that look at fences: what makes a right safe where clocks and timeouts cannot.
+//! Fenced storage: targets that refuse writes of a former lock holder.
 //!
-//! A guard ends by its holder's clock before anybody else gets the right. That is enough only as long as clocks run as
-//! they should and no process is frozen between its last look at the guard and its write. A sink that remembers the
-//! highest fence it has seen, and refuses every lower one, needs neither: a holder that was replaced can do no harm there,
-//! however late it wakes up. See M. Kleppmann, "How to do distributed locking" (2016), for the argument.
+//! ```no_run
+//! use tenure::fenced;
+//! use tenure::prelude::*;
+//!
+//! async fn save(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//!     let guard = client.lock("stock").wait_long().await?;
+//!     let stock = fenced::File::open("stock.json", &guard)?; // refuses earlier holders from here on
+//!     stock.write(b"{\"apples\": 3}")?;
+//!     guard.release().await?;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! A guard ends by its holder's clock before the cluster grants the right to another session. That is not enough if a
+//! clock is wrong, or if the process is frozen between its last check and its write. A target that remembers the
+//! highest fence and refuses every lower one is safe in these cases, too. A holder that was replaced cannot change
+//! anything there, no matter how late it wakes up. The argument is in M. Kleppmann, "How to do distributed locking"
+//! (2016).
 //!
 //! * [`File`]: a file that is written as a whole, or appended to.
-//! * [`Sql`]: the statements for a database that knows `ON CONFLICT` (SQLite, PostgreSQL).
-//! * [`Gate`] and [`HEADER`]: a service of your own, and how the fence travels to it.
+//! * [`Sql`]: the statements for a database with `ON CONFLICT` (SQLite, PostgreSQL).
+//! * [`Gate`] and [`HEADER`]: for your own service, with the HTTP header for the fence.
 //!
 //! # Invariants
 //!
-//! * A sink never takes a fence below one that it has taken before. An equal one is the same holder again.
-//! * Looking and writing are one step: no other writer comes between.
+//! * A target never accepts a fence that is lower than an accepted one. An equal fence comes from the same holder.
+//! * The check and the write are one step: no other writer can come between them.
 
 mod file;
 mod gate;
@@ -29,7 +43,7 @@ pub use sql::{Dialect, Sql};
 
 use crate::diagnostic::{Code, Diagnostic};
 
-/// Why a fenced sink did not take a write.
+/// The reason why a fenced target refused a write.
 ///
 /// ```
 /// use tenure::Fence;
@@ -44,31 +58,31 @@ use crate::diagnostic::{Code, Diagnostic};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A later holder of the right was here: this one was replaced, and nothing was written.
-    #[error("fence {held} was replaced: {current} was here already")]
+    /// The right was granted to a later holder. Nothing was written.
+    #[error("fence {held} was replaced by fence {current}")]
     Stale {
         /// The fence of this write.
         held: Fence,
-        /// The highest that was taken.
+        /// The highest fence that was accepted.
         current: Fence,
     },
-    /// The highest fence cannot be read, so nothing is taken.
-    #[error("{}: the fence in it cannot be read", .0.display())]
+    /// The highest fence cannot be read, so every write is refused.
+    #[error("cannot read the fence in {}", .0.display())]
     Unreadable(PathBuf),
-    /// The file system failed. What was there before is whole; what was to be written may be there or not.
-    #[error("{}: cannot {what} it: {cause}", path.display())]
+    /// The file system reported an error. The old content is complete. The new content may be written or not.
+    #[error("cannot {what} {}: {cause}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// Where.
+        /// The path.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         cause: io::Error,
     },
 }
 
 impl Error {
-    /// Whether the holder was replaced: there is no use in trying again.
+    /// Returns true if the holder was replaced. A retry is useless then.
     ///
     /// ```
     /// # use tenure::Fence;
@@ -89,10 +103,10 @@ impl From<Error> for Diagnostic {
         let message = error.to_string();
         match error {
             Error::Stale { .. } => Self::new(Code::Fenced, message)
-                .hint("the right has passed to a later holder; nothing was written: stop, and ask for it again"),
-            Error::Unreadable(_) => {
-                Self::new(Code::DataFolder, message).hint("if nobody holds the right, remove the file and begin again")
-            }
+                .hint("a later holder has the right, and nothing was written: stop, and claim the right again"),
+            Error::Unreadable(_) => Self::new(Code::DataFolder, message).hint(
+                "claim the right again, and write its fence, a number, into the file: it keeps out earlier holders",
+            ),
             Error::Io { .. } => Self::new(Code::DataFolder, message),
         }
     }

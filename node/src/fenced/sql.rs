@@ -1,8 +1,8 @@
-//! The rule in SQL: one table, one statement, in the transaction of the effect.
+//! The fence check in SQL: one table and one statement, in the same transaction as the write.
 
 use protocol::Fence;
 
-/// How a database writes the places of parameters.
+/// The syntax of a database for parameters.
 ///
 /// ```
 /// use tenure::fenced::{Dialect, Sql};
@@ -18,24 +18,41 @@ pub enum Dialect {
     Postgres,
 }
 
-/// The statements that fence a database.
-///
-/// Begin a transaction, run [`Sql::claim`] with the name of what is written and the fence, and go on only if **one** row
-/// was changed. None means that a later holder was here: roll back. The row stays locked until the transaction ends, so
-/// nobody comes between. Compare the number yourself in a statement of your own only if it does the same in one step.
+/// The SQL statements for fences in a database.
 ///
 /// ```
+/// use rusqlite::Connection;
+/// use tenure::Fence;
 /// use tenure::fenced::{Dialect, Sql};
 ///
-/// let sql = Sql::new(Dialect::Sqlite);
-/// assert!(sql.schema().starts_with("CREATE TABLE IF NOT EXISTS tenure_fences"));
-/// assert!(sql.claim().contains("VALUES (?1, ?2)"));
+/// /// Returns false if a later holder has written.
+/// fn write(connection: &mut Connection, fence: Fence, apples: u32) -> rusqlite::Result<bool> {
+///     let sql = Sql::new(Dialect::Sqlite);
+///     connection.execute(sql.schema(), ())?;
+///     let transaction = connection.transaction()?;
+///     if transaction.execute(sql.claim(), ("stock", sql.number(fence)))? != 1 {
+///         return Ok(false); // the transaction is rolled back when it is dropped
+///     }
+///     transaction.execute("UPDATE stock SET apples = ?1", [apples])?;
+///     transaction.commit()?;
+///     Ok(true)
+/// }
+/// # let mut connection = Connection::open_in_memory()?;
+/// # connection.execute_batch("CREATE TABLE stock (apples INTEGER); INSERT INTO stock VALUES (0)")?;
+/// # assert!(write(&mut connection, Fence(12), 3)?);
+/// # assert!(!write(&mut connection, Fence(7), 4)?);
+/// # Ok::<_, rusqlite::Error>(())
 /// ```
+///
+/// Begin a transaction, and run [`Sql::claim`] with the name of the resource and the fence. Continue only if **one**
+/// row was changed. If no row was changed, a later holder has written: roll back. The row stays locked until the
+/// transaction ends, so no other writer can come between. If you write your own statement, it must also compare and
+/// store the fence in one step.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sql(Dialect);
 
 impl Sql {
-    /// For this kind of database.
+    /// Returns the statements for this kind of database.
     ///
     /// ```
     /// use tenure::fenced::{Dialect, Sql};
@@ -48,7 +65,7 @@ impl Sql {
         Self(dialect)
     }
 
-    /// Creates the table, once.
+    /// Returns the statement that creates the table if it does not exist.
     ///
     /// ```
     /// use tenure::fenced::{Dialect, Sql};
@@ -60,8 +77,8 @@ impl Sql {
         "CREATE TABLE IF NOT EXISTS tenure_fences (name TEXT PRIMARY KEY, fence BIGINT NOT NULL)"
     }
 
-    /// Takes a fence: parameters are the name and [`Sql::number`] of the fence. Changes one row, or none if a higher one
-    /// was taken.
+    /// Returns the statement that stores a fence. Its parameters are the name and the [`Sql::number`] of the fence. It
+    /// changes one row, or none if a higher fence is stored.
     ///
     /// ```
     /// use tenure::fenced::{Dialect, Sql};
@@ -82,7 +99,7 @@ impl Sql {
         }
     }
 
-    /// A fence as databases store it. Fences are revisions, and stay below 2^63 for longer than anything lasts.
+    /// Converts a fence to the integer type of databases. Fences are revisions, which never reach 2^63 in practice.
     ///
     /// ```
     /// use tenure::Fence;

@@ -1,17 +1,28 @@
-//! Who may ask: programs on this machine, not web pages from elsewhere.
+//! Protection against requests from other web sites.
 //!
-//! A page in a browser can send requests to a port of this machine. It cannot forge the headers `Host` and `Origin`, so a
-//! foreign name in either is refused: the first also when a name of the attacker's resolves to this machine.
+//! A web page can make a browser send requests to a port of this machine. But the page cannot forge the headers `Host`
+//! and `Origin`, so a foreign name in either of them is refused. The check of `Host` also stops an attacker whose own
+//! host name resolves to this machine.
+//!
+//! Browsers request images and scripts without `Origin`. For these, the header `Sec-Fetch-Site` shows if the page
+//! belongs to another site. A link that a user follows is allowed, because the page with the link cannot read the
+//! answer.
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, header, uri::Authority};
+use axum::http::{HeaderMap, Version, header, uri::Authority};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::diagnostic::{Code, Diagnostic};
 
-/// Lets a request through, or answers it.
+/// Passes a request on, or refuses it.
 pub(super) async fn check(is_guarded: bool, request: Request, next: Next) -> Response {
+    // RFC 9112, section 3.2.
+    let hosts = request.headers().get_all(header::HOST).iter().count();
+    if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
+        let why = format!("the request has {hosts} headers `Host`");
+        return Diagnostic::new(Code::Usage, why).hint("send exactly one `Host`").into_response();
+    }
     if is_guarded && let Err(refusal) = judge(request.headers(), request.uri().authority()) {
         return refusal.into_response();
     }
@@ -19,7 +30,7 @@ pub(super) async fn check(is_guarded: bool, request: Request, next: Next) -> Res
 }
 
 fn judge(headers: &HeaderMap, authority: Option<&Authority>) -> Result<(), Diagnostic> {
-    // A request line with a full address overrides the header.
+    // A full address in the request line takes precedence over the header.
     let host = match authority {
         Some(authority) => Some(authority.host().to_owned()),
         None => text(headers, header::HOST.as_str())?
@@ -28,30 +39,38 @@ fn judge(headers: &HeaderMap, authority: Option<&Authority>) -> Result<(), Diagn
     };
     match host {
         Some(host) if is_local(&host) => {}
-        Some(host) => return Err(refused(format!("the host `{host}` is not this machine"))),
-        None => return Err(refused("the request names no host".to_owned())),
+        Some(host) => return Err(refused(format!("the host `{host}` is not a loopback address"))),
+        None => return Err(refused("the request has no valid header `Host`".to_owned())),
     }
-    let Some(origin) = text(headers, header::ORIGIN.as_str())? else { return Ok(()) };
+    let Some(origin) = text(headers, header::ORIGIN.as_str())? else {
+        let says = |name: &str, word: &str| headers.get(name).is_some_and(|value| value == word);
+        let is_link = says("sec-fetch-mode", "navigate") && says("sec-fetch-dest", "document");
+        if says("sec-fetch-site", "cross-site") && !is_link {
+            return Err(refused("requests from other web sites are refused".to_owned()));
+        }
+        return Ok(());
+    };
     let page = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
     match page.and_then(|page| page.parse::<Authority>().ok()) {
         Some(page) if is_local(page.host()) => Ok(()),
-        _ => Err(refused(format!("a page of `{}` may not use this node", origin.escape_debug()))),
+        _ => Err(refused(format!("requests from the web site `{}` are refused", origin.escape_debug()))),
     }
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Diagnostic> {
     let value = headers.get(name).map(|value| value.to_str());
-    value.transpose().map_err(|_| refused(format!("the header `{name}` is no text")))
+    value.transpose().map_err(|_| refused(format!("the header `{name}` is not ASCII text")))
 }
 
-fn is_local(host: &str) -> bool {
+/// Returns true if the host is this machine.
+pub(super) fn is_local(host: &str) -> bool {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     bare.eq_ignore_ascii_case("localhost") || bare.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-fn refused(why: String) -> Diagnostic {
+pub(super) fn refused(why: String) -> Diagnostic {
     Diagnostic::new(Code::Foreign, why)
-        .hint("ask by a loopback address such as 127.0.0.1; a node started with --insecure answers all")
+        .hint("use a loopback address such as 127.0.0.1; a node with --insecure accepts every host and web site")
 }
 
 #[cfg(test)]
@@ -85,6 +104,20 @@ mod tests {
         for origin in ["https://example.org", "null", "file://", "http://localhost.example.org"] {
             assert!(!judged("127.0.0.1", Some(origin)), "{origin}");
         }
+    }
+
+    #[test]
+    fn what_a_foreign_page_embeds_is_refused_and_what_a_person_opens_is_not() {
+        let asked = |site: &str, mode: &str, dest: &str| {
+            let mut headers = HeaderMap::new();
+            let said =
+                [("host", "127.0.0.1"), ("sec-fetch-site", site), ("sec-fetch-mode", mode), ("sec-fetch-dest", dest)];
+            said.into_iter().for_each(|(name, value)| drop(headers.insert(name, value.parse().unwrap())));
+            judge(&headers, None).is_ok()
+        };
+        assert!(!asked("cross-site", "no-cors", "image") && !asked("cross-site", "navigate", "iframe"));
+        assert!(asked("cross-site", "navigate", "document") && asked("none", "navigate", "document"));
+        assert!(asked("same-origin", "cors", "empty") && asked("same-site", "no-cors", "script"));
     }
 
     #[test]

@@ -1,13 +1,12 @@
-//! Whether anybody can run a kind of task.
+//! Check of the task kind at a submission over HTTP.
 //!
-//! The cluster accepts every kind: its worker may start later. For a person or program that submits over HTTP, a kind that
-//! no live node has a handler for is nearly always a typing error, so it is refused here unless the request says `"queue":
-//! true`.
+//! The cluster accepts every kind, because a worker for it may start later. But if no live node has a handler, the name
+//! is nearly always wrong. So a submission over HTTP is then refused, unless the request says `"queue": true`.
 //!
 //! # Invariants
 //!
-//! * A kind that some node was seen to offer is not asked about again: the check costs nothing in the common case.
-//! * If the question cannot be answered, the task is accepted: the check is a courtesy, not a right.
+//! * The kinds of the last check are remembered, so the check costs nothing in the common case.
+//! * If the check cannot be done, the task is accepted. The check is only a help for users.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -17,21 +16,21 @@ use protocol::state::{Answer, Query};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
-use crate::site::Site;
+use crate::node_access::NodeAccess;
 
-/// The kinds that were seen.
+/// The known kinds.
 #[derive(Default)]
 pub(super) struct Known(Mutex<BTreeSet<String>>);
 
 impl Known {
-    /// Refuses a kind that no live node runs.
-    pub(super) async fn check(&self, site: &dyn Site, kind: &str) -> Result<(), Diagnostic> {
-        if site.identity().kinds.contains(kind) || self.lock().contains(kind) {
+    /// Returns an error if no live node runs this kind.
+    pub(super) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
+        if node.identity().kinds.contains(kind) || self.lock().contains(kind) {
             return Ok(());
         }
-        // What this node has applied answers nearly always, and at once; only a kind that is missing there is worth the way
-        // to the master.
-        let client = site.client().timeout(PATIENCE);
+        // The state of this node is nearly always sufficient, and is read at once. The master is asked only if the kind
+        // is missing there.
+        let client = node.client().timeout(PATIENCE);
         let mut live = kinds(client.read_stale(Query::Nodes).await);
         if !live.contains(kind) {
             match client.read(Query::Nodes).await {
@@ -39,7 +38,7 @@ impl Known {
                 Err(_) => return Ok(()),
             }
         }
-        live.extend(site.identity().kinds.iter().cloned());
+        live.extend(node.identity().kinds.iter().cloned());
         let is_known = live.contains(kind);
         let list = live.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
         let mut known = self.lock();
@@ -54,7 +53,7 @@ impl Known {
         Err(match kind {
             crate::builtin::exec::KIND => diagnostic.hint("start a node with --allow-exec"),
             _ => diagnostic
-                .hint("start a node that has a handler for it, or accept the wait with `--queue` (`\"queue\": true`)"),
+                .hint("start a node that has a handler for it, or wait for one with `--queue` (`\"queue\": true`)"),
         })
     }
 
@@ -70,8 +69,8 @@ fn kinds(answer: Result<Answer, Error>) -> BTreeSet<String> {
     }
 }
 
-/// How long the check may take; an election should fit in.
+/// Time limit for the check. It is long enough for an election.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A longer list helps nobody.
+/// Maximum number of kinds in the error message.
 const SHOWN: usize = 20;

@@ -1,86 +1,224 @@
-//! Connections of the HTTP face: how many there are, and how long one may say nothing.
+//! The HTTP connections of a node: their number and their timeouts.
+//!
+//! A request that waits (`wait=`, `watch`) occupies its connection for the whole time. To keep the node reachable, some
+//! connections are reserved. When all others are in use, a new connection comes from this reserve. It serves one short
+//! request, and no wait. So renewals of sessions, releases, `status` and health checks work, even if very many clients
+//! wait.
 //!
 //! # Invariants
 //!
-//! * At most [`Bounds::connections`] are open; one more is closed at once, so that the node keeps descriptors for its links and files.
-//! * A connection on which no whole head of a request comes in [`Bounds::head`] is closed, be it new or kept alive. What is answered has no
-//!   such bound, if its reader takes all but the last of it: a stream or a long wait is bounded by its route.
-//! * A client that keeps its connection open does not keep the node alive: when it stops, answers under way have [`GOODBYE`].
+//! * At most [`Bounds::connections`] and [`Bounds::reserve`] connections are open. A further one gets an error and is
+//!   closed at once.
+//! * Connections take only a part of the node's files ([`open_files::for_http`]). The others are for links, disk and
+//!   commands.
+//! * At least a quarter of the connections is not used by streams.
+//! * A new or idle connection is closed if the complete head of a request does not arrive within [`Bounds::head`].
+//!   Answers have no such limit. Each route limits its streams and long waits.
+//! * Clients without a valid token get fewer HTTPS connections, for a shorter time: see `newcomers`.
+//! * With HTTPS, a new connection first does its handshake, in its own task: see `handshakes`.
+//! * Open connections do not keep the node alive. When it stops, running answers have [`GOODBYE`] to finish.
+//! * A stopping node still answers the next request of each connection, if it arrives within [`NOTICE`]. If the node
+//!   closed the connection at once, a request in flight would be lost, and its client could not know that.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
+use axum::extract::Request;
+use axum::http::{HeaderValue, header};
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse as _, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
-use nix::sys::resource::{Resource, getrlimit};
+use nix::errno::Errno;
+use security::HttpsServer;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// What strangers can make a node hold.
+use super::handshakes::Handshakes;
+use super::newcomers::{self, Connection, FIRST_MAX, Newcomers};
+use super::problem;
+use super::streams::{STREAMS_MAX, reconnecting};
+use crate::diagnostic::{Code, Diagnostic};
+use crate::open_files;
+
+/// Limits for the connections of a node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// How many connections.
+    /// Number of connections without restrictions.
     pub(super) connections: usize,
-    /// How long each of them waits for the head of a request.
+    /// Number of additional connections when these are in use. Each serves one short request.
+    pub(super) reserve: usize,
+    /// Number of connections that may be streams.
+    pub(super) streams: usize,
+    /// Time limit for the head of a request.
     pub(super) head: Duration,
 }
 
 impl Bounds {
-    /// Half of the descriptors that this process may have: with the usual thousand, room for all streams and as many others.
+    /// Uses the files that this process has for HTTP.
     pub(super) fn of_this_process() -> Self {
-        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(FILES, |(files, _)| files);
-        let connections = usize::try_from(files / 2).map_or(CONNECTIONS_MAX, |half| half.min(CONNECTIONS_MAX));
-        Self { connections, head: HEAD_MAX }
+        Self::of(usize::try_from(open_files::for_http()).unwrap_or(usize::MAX))
+    }
+
+    /// Divides this number of files. An eighth is the reserve.
+    fn of(files: usize) -> Self {
+        let reserve = (files / 8).min(RESERVE_MAX);
+        let connections = (files - reserve).min(CONNECTIONS_MAX);
+        Self { connections, reserve, streams: (connections * 3 / 4).min(STREAMS_MAX), head: HEAD_MAX }
+    }
+
+    /// Describes the limit that is reached.
+    fn in_words(&self) -> String {
+        format!("all {} HTTP connections of this node are in use", self.connections)
+    }
+
+    /// Returns the cause of the limit, and the way to raise it if there is one.
+    fn cause(&self) -> String {
+        if self.connections < CONNECTIONS_MAX { open_files::advice() } else { "no node serves more".into() }
     }
 }
 
-/// Serves until it is told to stop, and then what is under way.
-pub(super) async fn serve(listener: std::net::TcpListener, app: Router, bounds: Bounds, stop: CancellationToken) {
+/// Serves connections until `stop` is cancelled, and then lets running answers finish. Without `https`, it serves plain
+/// HTTP.
+pub(super) async fn serve(
+    listener: std::net::TcpListener,
+    https: Option<Arc<HttpsServer>>,
+    app: Router,
+    bounds: Bounds,
+    stop: CancellationToken,
+) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve HTTP"),
     };
-    let places = Arc::new(Semaphore::new(bounds.connections));
-    // Dropped, it closes those that are left.
-    let mut connections = JoinSet::new();
+    let app = parting(app, &stop);
+    let short =
+        app.clone().layer(from_fn(move |request, next| short(bounds, request, next))).layer(from_fn(reconnecting));
+    let (places, reserve) = (Arc::new(Semaphore::new(bounds.connections)), Arc::new(Semaphore::new(bounds.reserve)));
+    // Without encryption, all clients are on this machine, or the operator trusts the network.
+    let most_newcomers = if https.is_some() { (bounds.connections / 4).max(1) } else { usize::MAX };
+    let newcomers = Newcomers::default();
+    let mut warnings = Warnings::default();
+    let handshakes = https.map(|https| Arc::new(Handshakes::new(https, bounds.connections)));
+    let mut served = Served { connections: JoinSet::new(), handshakes, stop: stop.clone() };
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
-            Some(_) = connections.join_next() => {}
+            Some(_) = served.connections.join_next() => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => {
-                    if let Ok(place) = places.clone().try_acquire_owned() {
-                        connections.spawn(attend(stream, app.clone(), bounds.head, place, stop.clone()));
+                Ok((stream, from)) => {
+                    let (connection, count) = newcomers.add(from);
+                    if count > most_newcomers {
+                        warnings.say(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
+                    } else if let Ok(place) = places.clone().try_acquire_owned() {
+                        let kept = Kept { _place: place, head: bounds.head, is_short: false };
+                        served.add(stream, connection, &app, kept);
+                        continue;
+                    } else {
+                        warnings.say(&format!("{}; {}", bounds.in_words(), bounds.cause()));
+                    }
+                    if let Ok(place) = reserve.clone().try_acquire_owned() {
+                        let kept = Kept { _place: place, head: bounds.head.min(SHORT_MAX), is_short: true };
+                        served.add(stream, connection, &short, kept);
+                    } else if served.handshakes.is_none() {
+                        // The request itself is not read. Most clients still read this answer.
+                        let _ = stream.try_write(problem::unread(&busy(&bounds)).as_bytes());
                     }
                 }
-                // One that is gone already, or no descriptor is left for it: others may be given back.
                 Err(error) => {
-                    tracing::debug!(%error, "a connection was not accepted");
+                    let errno = error.raw_os_error().map(Errno::from_raw);
+                    if matches!(errno, Some(Errno::EMFILE | Errno::ENFILE)) {
+                        let advice = open_files::advice();
+                        warnings.say(&format!("cannot accept an HTTP connection: {error}; {advice}"));
+                    } else {
+                        tracing::debug!(%error, "a connection was not accepted");
+                    }
                     tokio::time::sleep(PAUSE).await;
                 }
             }
         }
     }
-    drop(listener);
+    // The kernel resets the connections that are still in the queue of a closed listener.
+    if let Ok(listener) = listener.into_std() {
+        while let Ok((stream, from)) = listener.accept() {
+            let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
+            let (Ok(stream), Ok(place)) = (stream, places.clone().try_acquire_owned()) else { break };
+            let kept = Kept { _place: place, head: bounds.head, is_short: false };
+            served.add(stream, newcomers.add(from).0, &app, kept);
+        }
+    }
+    finish(served.connections).await;
+}
+
+/// The open connections of a listener. If this is dropped, they are closed.
+struct Served {
+    connections: JoinSet<()>,
+    handshakes: Option<Arc<Handshakes>>,
+    stop: CancellationToken,
+}
+
+impl Served {
+    fn add(&mut self, stream: TcpStream, connection: Connection, app: &Router, kept: Kept) {
+        let (app, stop, head) = (app.clone(), self.stop.clone(), kept.head);
+        match &self.handshakes {
+            None => self.connections.spawn(connection.serve(head, attend(stream, app, kept, stop))),
+            Some(handshakes) => {
+                let handshakes = handshakes.clone();
+                self.connections.spawn(async move {
+                    match handshakes.accept(stream).await {
+                        Ok(stream) => connection.serve(head.min(FIRST_MAX), attend(stream, app, kept, stop)).await,
+                        Err(error) => tracing::trace!(%error, "a TLS handshake has failed"),
+                    }
+                })
+            }
+        };
+    }
+}
+
+/// Waits for the running answers of a stopping node, and closes the other connections.
+pub(super) async fn finish(mut connections: JoinSet<()>) {
     let _ = tokio::time::timeout(GOODBYE, async { while connections.join_next().await.is_some() {} }).await;
 }
 
-/// Answers one request after the other.
-async fn attend(stream: TcpStream, app: Router, head: Duration, _place: OwnedSemaphorePermit, stop: CancellationToken) {
+/// The permit and the settings of one connection.
+pub(super) struct Kept {
+    _place: OwnedSemaphorePermit,
+    /// Time limit for the head of a request.
+    head: Duration,
+    /// True if the connection is closed after one answer.
+    is_short: bool,
+}
+
+impl Kept {
+    /// Returns the settings of a connection without restrictions.
+    pub(super) fn new(place: OwnedSemaphorePermit) -> Self {
+        Self { _place: place, head: HEAD_MAX, is_short: false }
+    }
+}
+
+/// Serves one connection until it is closed.
+pub(super) async fn attend<S>(stream: S, app: Router, kept: Kept, stop: CancellationToken)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let mut builder = Builder::new(TokioExecutor::new()).http1_only();
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(head);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(kept.head).keep_alive(!kept.is_short);
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));
     let mut connection = std::pin::pin!(connection);
-    // How a connection ends is the client's business.
+    // An error of a connection matters only to its client, so it is not logged as a problem.
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = stop.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+        () = stop.cancelled() => match tokio::time::timeout(NOTICE, connection.as_mut()).await {
+            Ok(ended) => ended,
+            Err(_) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
         }
     };
     if let Err(error) = ended {
@@ -88,20 +226,80 @@ async fn attend(stream: TcpStream, app: Router, head: Duration, _place: OwnedSem
     }
 }
 
-/// How many descriptors a process commonly may have.
-const FILES: u64 = 1_024;
+/// Lets a stopping node close each connection after the answer, and tell the client so.
+pub(super) fn parting(app: Router, stop: &CancellationToken) -> Router {
+    let stop = stop.clone();
+    app.layer(from_fn(move |request: Request, next: Next| {
+        let stop = stop.clone();
+        async move {
+            newcomers::on_request();
+            let mut response = next.run(request).await;
+            if stop.is_cancelled() {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        }
+    }))
+}
 
-/// How many connections there are at most, however many descriptors there may be.
-const CONNECTIONS_MAX: usize = 4_096;
+/// Answers a request on a reserved connection. Refuses it if it would wait.
+async fn short(bounds: Bounds, request: Request, next: Next) -> Response {
+    let is_read = request.method().is_safe();
+    let parts = request.uri().query().unwrap_or_default().split('&');
+    let mut names = parts.map(|part| part.split_once('=').map_or(part, |(name, _)| name));
+    if names.any(|name| name == "wait" || name == "watch") {
+        return busy(&bounds).into_response();
+    }
+    match tokio::time::timeout(SHORT_MAX, next.run(request)).await {
+        Ok(response) => response,
+        Err(_) => busy(&bounds).maybe_applied(!is_read).into_response(),
+    }
+}
 
-/// Clients of ours let go of a connection that is idle for thirty seconds: nobody's next request meets one that is about to be closed.
+fn busy(bounds: &Bounds) -> Diagnostic {
+    Diagnostic::new(Code::Busy, format!("{}: no more requests can wait at this node", bounds.in_words()))
+        .hint(format!("use another node, or try again later; {}", bounds.cause()))
+}
+
+/// Logs a warning at most once per [`QUIET`].
+#[derive(Default)]
+struct Warnings {
+    last: Option<Instant>,
+}
+
+impl Warnings {
+    fn say(&mut self, what: &str) {
+        if self.last.is_none_or(|last| last.elapsed() >= QUIET) {
+            self.last = Some(Instant::now());
+            tracing::warn!("{what}");
+        }
+    }
+}
+
+/// Maximum number of connections, even if more files may be open. Each takes 15 to 35 KiB of memory.
+const CONNECTIONS_MAX: usize = 16_384;
+
+/// Maximum size of the reserve. A small one is enough, because its requests are short.
+const RESERVE_MAX: usize = 512;
+
+/// Time limit for the head of a request. Tenure's own clients close a connection after thirty idle seconds, so they
+/// never send a request on one that the node is about to close.
 const HEAD_MAX: Duration = Duration::from_secs(60);
 
-/// The wait before the next connection is accepted when one could not be.
+/// Time limit on a reserved connection, for the head of the request and for the answer.
+const SHORT_MAX: Duration = Duration::from_secs(5);
+
+/// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long answers under way may take when the node stops.
+/// Time for which a stopping node waits for the next request on an open connection.
+const NOTICE: Duration = Duration::from_millis(100);
+
+/// Time limit for running answers when the node stops.
 const GOODBYE: Duration = Duration::from_secs(1);
+
+/// Minimum time between two warnings.
+const QUIET: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -112,7 +310,22 @@ mod tests {
 
     use super::*;
 
-    /// Answers at once, or slowly in two parts, until the guard is dropped.
+    fn bounds(connections: usize, head: Duration) -> Bounds {
+        Bounds { connections, reserve: 2, streams: 1, head }
+    }
+
+    #[test]
+    fn streams_leave_connections_for_other_requests() {
+        for files in [16, 128, 640, 15_000, usize::MAX] {
+            let Bounds { connections, reserve, streams, .. } = Bounds::of(files);
+            assert!(reserve > 0 && connections <= files - reserve, "{files} files");
+            assert!(streams > 0 && streams <= connections - connections / 4, "{files} files");
+        }
+        assert_eq!(Bounds::of(usize::MAX).streams, STREAMS_MAX);
+    }
+
+    /// Starts a server that runs until the guard is dropped. It has a fast route, and a slow one that answers in two
+    /// parts.
     async fn serving(bounds: Bounds) -> (std::net::SocketAddr, tokio_util::sync::DropGuard) {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -128,16 +341,16 @@ mod tests {
                 Body::from_stream(parts)
             }),
         );
-        tokio::spawn(serve(listener, app, bounds, stop.clone()));
+        tokio::spawn(serve(listener, None, app, bounds, stop.clone()));
         (address, stop.drop_guard())
     }
 
-    /// All that comes until the other side closes.
+    /// Reads until the other side closes the connection.
     async fn rest(stream: &mut TcpStream) -> String {
         let mut text = String::new();
         match stream.read_to_string(&mut text).await {
             Ok(_) => text,
-            // Closed with something of ours unread.
+            // The server has closed the connection before it read the whole request.
             Err(error) => format!("{text}{error}"),
         }
     }
@@ -160,35 +373,58 @@ mod tests {
     const LONG: Duration = Duration::from_secs(3600);
 
     #[tokio::test]
-    async fn one_connection_too_many_is_closed_and_there_is_room_when_one_goes() {
-        let (address, _serving) = serving(Bounds { connections: 200, head: LONG }).await;
+    async fn those_who_wait_leave_room_for_short_requests() {
+        let (address, _serving) = serving(bounds(50, LONG)).await;
         let connect = || async { TcpStream::connect(address).await.unwrap() };
-        let mut silent = Vec::new();
-        for _ in 0..199 {
-            silent.push(connect().await);
+        let mut waiting = Vec::new();
+        for _ in 0..49 {
+            waiting.push(connect().await);
         }
         let mut last = connect().await;
         ask(&mut last, "/").await;
         until(&mut last, "here").await;
-        for _ in 0..100 {
-            assert_eq!(rest(&mut connect().await).await, "");
+        for _ in 0..20 {
+            let mut short = connect().await;
+            ask(&mut short, "/?prefix=watch").await;
+            assert!(rest(&mut short).await.ends_with("here"), "it is answered, and closed");
+            let mut wait = connect().await;
+            ask(&mut wait, "/?after=7&wait=30s").await;
+            let refused = rest(&mut wait).await;
+            assert!(refused.contains("503") && refused.contains("LimitNOFILE="), "{refused}");
         }
-        ask(&mut last, "/").await;
+        let mut browser = connect().await;
+        let head = "GET /?watch HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n";
+        browser.write_all(head.as_bytes()).await.unwrap();
+        let told = rest(&mut browser).await;
+        assert!(told.contains("200 OK") && told.contains("retry: "), "it tries again: {told}");
+        ask(&mut last, "/?wait=30s").await;
         until(&mut last, "here").await;
-        drop(silent);
+        drop(waiting);
         loop {
             let mut next = connect().await;
-            ask(&mut next, "/").await;
-            let mut byte = [0];
-            if matches!(next.read(&mut byte).await, Ok(1)) {
+            ask(&mut next, "/?wait=30s").await;
+            let mut status = [0; 12];
+            next.read_exact(&mut status).await.unwrap();
+            if status.ends_with(b"200") {
                 break;
             }
         }
     }
 
     #[tokio::test]
+    async fn a_connection_beyond_the_reserve_is_told_so_and_closed() {
+        let (address, _serving) = serving(bounds(1, LONG)).await;
+        let mut silent = Vec::new();
+        for _ in 0..3 {
+            silent.push(TcpStream::connect(address).await.unwrap());
+        }
+        let refused = rest(&mut TcpStream::connect(address).await.unwrap()).await;
+        assert!(refused.contains("503") && refused.contains("all 1 HTTP connections"), "{refused}");
+    }
+
+    #[tokio::test]
     async fn silence_is_heard_for_so_long_and_no_longer() {
-        let (address, _serving) = serving(Bounds { connections: 200, head: HEAD }).await;
+        let (address, _serving) = serving(bounds(200, HEAD)).await;
         let mut silent = Vec::new();
         for _ in 0..100 {
             silent.push(TcpStream::connect(address).await.unwrap());
@@ -207,7 +443,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_may_take_longer_than_a_question() {
-        let (address, _serving) = serving(Bounds { connections: 2, head: HEAD }).await;
+        let (address, _serving) = serving(bounds(2, HEAD)).await;
         let mut stream = TcpStream::connect(address).await.unwrap();
         ask(&mut stream, "/slow").await;
         until(&mut stream, "late").await;

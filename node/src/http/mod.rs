@@ -1,88 +1,181 @@
-//! The HTTP face of a node: JSON in, JSON out, problems as RFC 9457 documents.
+//! The HTTP interface of a node. Requests and answers are JSON, and errors are problem documents (RFC 9457).
 //!
-//! | verb, path | what |
+//! | method and path | purpose |
 //! |---|---|
-//! | `POST /v1/tasks` | record a task; `Idempotency-Key` is its once key |
-//! | `POST /v1/tasks:batch` | record many, all or none |
-//! | `GET /v1/tasks?after=&limit=&state=` | tasks, oldest first; `newest`, `before=`: newest first |
-//! | `GET /v1/tasks/{id}?wait=30s` | one task, as soon as it has ended or the wait is over |
-//! | `POST /v1/tasks/{id}/cancel` | end it |
-//! | `GET /v1/members` | the nodes: gossip's view and the sessions that the master gives work to; `watch`: the sessions as events |
-//! | `GET /v1/status` | master, epoch and lease read atomically; commit, applied, state hash, voters |
-//! | `GET\|PUT\|DELETE /v1/kv/{key}` | keys; `If-Match: REVISION`, `If-None-Match: *`, `X-Revision`; `?session=s42`, `?ttl=30s`, `?seq` |
-//! | `GET /v1/kv?prefix=&after=&limit=` | keys in order; `keys_only`, `stale` |
-//! | `GET /v1/kv?watch&prefix=&from=`, `GET /v1/kv/{prefix}?watch` | what happens, as server-sent events; `snapshot` first; `wait=30s`: once, as JSON |
-//! | `POST /v1/txn` | `{"when": [], "then": [], "or_else": []}`: several keys in one step |
-//! | `POST /v1/sessions` | open a session: `{"ttl_ms": 6000, "label": ""}`; renew it in time. Without a `ttl_ms` it outlives a slow failover |
-//! | `GET /v1/sessions?after=&limit=`, `GET\|PUT\|DELETE /v1/sessions/{id}` | look, renew (`valid_for_ms`), end |
-//! | `POST /v1/locks/{name}` | claim for a session: `{"session": "s42", "wait_ms": 5000}`; `"stay": true` stays in line |
-//! | `GET /v1/locks/{name}?after=REVISION&wait=30s` | who holds it, as soon as that is not as it was; a page, the next one with `after_fence=`; `?watch`: all that is, as server-sent events |
-//! | `GET\|PUT\|DELETE /v1/locks/{name}/claims/{claim}` | where a claim stands (`?wait=30s`; with `held-by=s42`, when it is over), its value, give it back (`?session=s42`) |
-//! | `POST /v1/once/{name}/claims/{claim}/settle?session=s42` | done: the outcome of a once, or an item of a queue |
+//! | `POST /v1/tasks` | record a task; `Idempotency-Key` is its once key; `start_at`, `start_in_ms`, `deadline_at`, `deadline_in_ms`, `after` |
+//! | `POST /v1/tasks:batch` | record several tasks, all or none |
+//! | `POST /v1/tasks:purge` | remove waiting tasks: `{"kind": "render", "since_ms": 60000}`, `after`, `before`; or `{"all": true}` |
+//! | `GET /v1/tasks?after=&limit=` | tasks, oldest first; `newest`, `before=`: newest first; filters `state=failed,lost`, `kind=`, `since=1h` |
+//! | `GET /v1/tasks/{id}?wait=30s` | one task, as soon as it has ended or the wait has expired |
+//! | `GET /v1/tasks?ended=t1,t2&wait=30s` | the ended ones of these tasks, as soon as one has ended or the wait has expired |
+//! | `GET /v1/tasks/{id}/explain` | the reasons why a task waits, and why it had more than one attempt |
+//! | `POST /v1/tasks/{id}/cancel` | cancel a task |
+//! | `GET /v1/tasks/{id}/logs?attempt=1&offset=0` | the output of an attempt, also while it runs; `follow`: until it ends; `wait=30s`: the next part |
+//! | `GET /v1/tasks?dead` | dead tasks: those that failed for good or were lost, and were not replayed; with the same parameters |
+//! | `POST /v1/tasks:replay` | submit dead tasks again: `{"tasks": ["t42"]}`; or `kind`, `since_ms`, `after`, `before`, `lost`, `all` |
+//! | `POST /v1/tasks:drop` | remove the records of dead tasks, with the same fields |
+//! | `POST /v1/workers` | register a program that runs tasks: `{"kinds": ["resize"], "slots": 4}`; it must send a request at least every `ttl_ms` |
+//! | `POST /v1/workers/{id}/poll` | attempts for it, as soon as there are any: `{"max": 1, "wait_ms": 5000, "held": []}` |
+//! | `POST /v1/workers/{id}/heartbeat` | it lives; returns those of the `held` attempts that must stop |
+//! | `POST /v1/workers/{id}/complete`, `/fail` | the result of an attempt; 409 with the reason if it came too late |
+//! | `POST /v1/workers/{id}/checkpoint` | the state with which the next attempt continues |
+//! | `POST /v1/workers/{id}/undo` | a task that runs if the attempt ends without a result: `{"fence": 7, "kind": "refund"}` |
+//! | `POST /v1/workers/{id}/log` | output of an attempt that runs |
+//! | `POST /v1/workers/{id}/drain`, `DELETE /v1/workers/{id}` | take no more attempts; leave, and hand the rest back |
+//! | `GET /v1/schedules?after=&limit=`, `GET /v1/schedules/{name}?next=5` | schedules, with their next dates |
+//! | `PUT\|DELETE /v1/schedules/{name}` | add, replace or remove: `{"cron": "0 2 * * *", "zone": "Europe/Berlin", "task": {"kind": "report"}}`; or `every_ms`; `overlap`, `missed` |
+//! | `POST /v1/schedules/{name}/run`, `pause`, `resume` | submit the task at once; stop and continue |
+//! | `GET /v1/limits?after=&limit=`, `GET\|PUT\|DELETE /v1/limits/{name}` | limits by name: `{"at_once": 5}`, `{"starts": 100, "per_ms": 60000}`, or both |
+//! | `GET /v1/kinds?after=&limit=` | kinds of task, with their state and the numbers of their unfinished tasks |
+//! | `POST /v1/kinds/{kind}/pause`, `drain`, `resume` | start no attempt of a kind; accept no new tasks; end both |
+//! | `GET /v1/events?after=120-1&wait=30s` | what has happened in the cluster, in causal order; `watch`: as server-sent events |
+//! | `GET /v1/members` | the nodes that gossip sees, with their sessions; `watch`: changes of the sessions as events |
+//! | `GET /v1/status` | master, epoch and lease, read atomically; commit, applied, state hash, voters |
+//! | `GET\|PUT\|DELETE /v1/kv/{key}` | keys; `If-Match: REVISION`, `If-None-Match: *`, `X-Revision`, `ETag`; `?session=s42`, `?ttl=30s`, `?seq` |
+//! | `GET /v1/kv?prefix=&after=&limit=` | keys in order; `keys_only` |
+//! | `GET /v1/kv?watch&prefix=&from=`, `GET /v1/kv/{prefix}?watch` | changes as server-sent events; `snapshot` first; `wait=30s`: once, as JSON |
+//! | `POST /v1/txn` | `{"when": [], "then": [], "or_else": []}`: read and write several keys in one step |
+//! | `POST /v1/sessions` | open a session: `{"ttl_ms": 6000, "label": ""}`; the client must renew it; the default `ttl_ms` survives a slow failover |
+//! | `GET /v1/sessions?after=&limit=`, `GET\|PUT\|DELETE /v1/sessions/{id}` | list or show; renew (`valid_for_ms`); end |
+//! | `POST /v1/locks/{name}` | claim for a session: `{"session": "s42", "wait_ms": 5000}`; `"stay": true` keeps waiting after the answer |
+//! | `GET /v1/locks/{name}?after=REVISION&wait=30s` | the holders, after a change; next page: `after_fence=`; `?watch`, `?watch=changes`: server-sent events |
+//! | `GET\|PUT\|DELETE /v1/locks/{name}/claims/{claim}` | state (`?wait=30s`; with `held-by=s42`, at its end); value; release (`?session=s42`) |
+//! | `POST /v1/once/{name}/claims/{claim}/settle?session=s42` | record the outcome of a once, or remove the item of a queue |
 //! | the same for `elections` (`/campaign`, `/leader`), `semaphores`, `groups`, `barriers`, `once`, `queues` (`/items`) | |
 //! | `GET /v1/rights?kind=&after=&limit=` | the rights that are in use |
-//! | `GET\|POST\|DELETE /v1/counters/{name}` | a counter; `{"by": 1}` adds, `Idempotency-Key` makes it count once |
-//! | `GET /v1/roster` | who votes, who shall, and what the next step waits for |
-//! | `POST /v1/nodes/{node}/promote`, `demote`, `remove` | change who shall vote |
-//! | `GET /v1/master` | who is master, in which epoch, and where it serves HTTP |
-//! | `POST /v1/master/transfer` | hand mastership over; `{"to": NODE}` names the heir |
-//! | `POST /v1/found` | found without the addresses in `without` |
-//! | `GET /livez`, `/readyz`, `/metrics` | health (`?verbose`) and figures |
+//! | `GET\|POST\|DELETE /v1/counters/{name}` | a counter; `{"by": 1}` adds, and `Idempotency-Key` prevents a second addition |
+//! | `GET\|PUT /v1/quota` | the memory that all kept data may take, and how much is taken; `{"quota_bytes": 4294967296}` sets it |
+//! | `GET\|POST /v1/tokens`, `DELETE /v1/tokens/{name}` | list, create and revoke tokens: `{"name": "grafana", "role": "observer", "prefix": "", "ttl_ms": 60000}` |
+//! | `GET /v1/backup` | the data of the cluster after one log entry, as a file; `tenure backup` checks and restores it |
+//! | `GET /v1/roster` | the voters, the requested changes, and the reason if the next step must wait |
+//! | `POST /v1/nodes/{node}/promote`, `demote`, `remove` | request a change of the voters |
+//! | `POST /v1/nodes/{node}/drain?wait=30s`, `undrain` | the worker of the node gets no attempts, even after a restart; it gets them again |
+//! | `POST /v1/join-tokens` | a token with which a worker joins without the secret: `{"role": "worker", "ttl_ms": 600000}` |
+//! | `GET /v1/master` | the master, its epoch, and its HTTP address |
+//! | `POST /v1/master/transfer` | transfer the leadership; `{"to": NODE}` selects the target |
+//! | `POST /v1/found` | create the cluster without the addresses in `without` |
+//! | `GET /v1/masters` | the masters that the asked node has seen since its start, with the gaps between them |
+//! | `GET /v1/access` | the role and the prefix of the client |
+//! | `GET /livez`, `/readyz`, `/metrics` | health (`?verbose`) and metrics |
+//! | `GET /ui` | the page for browsers |
+//! | `GET /` | a short overview; a browser is sent to `/ui` |
 //!
-//! A request may say for how long it wants to wait (`X-Timeout-Ms`). Any node answers; what only the master can do is forwarded.
+//! Every `GET` of cluster data accepts `?stale`: the asked node then answers from its own state, even without a quorum.
+//! Such an answer is marked (`stale`, `X-Stale`).
+//!
+//! A request can set its time limit with `X-Timeout-Ms`, which `HttpState::client` reads (in `explain`). Any node
+//! answers. It forwards the requests that need the master.
+//!
+//! Where a client needs a token, it sends `Authorization: Bearer TOKEN`. Without a valid one, the answer is 401. If the
+//! token does not allow a request, the answer is 403 and names the role that does. `/livez`, `/readyz` and the files of
+//! the page need no token.
+//!
+//! `router` names the handler of each route. The types of its requests and answers are in the file of the same name in
+//! `types`.
 //!
 //! # Invariants
 //!
-//! * Only requests that name a loopback host and come from no foreign web page are answered, unless the node is `insecure`.
-//! * Every body and every wait has a bound, and so has the number of streams: one more is `busy`.
-//! * So have the connections of a node, and the time in which a request must come: see `listening`.
-//! * An error says whether it may have been done: 503, 409, 412 certainly not; 504 with `maybe_applied: true` maybe.
+//! * A client beyond loopback uses HTTPS and has a token, unless the node is `insecure`: see `protection` and `access`.
+//! * A node that needs no token answers only requests that name a loopback host and do not come from another web site,
+//!   unless it is `insecure`.
+//! * Every body, every wait and the number of streams are limited. One stream more gets the error `busy`.
+//! * The connections of a node are also limited, and so is the time for the head of a request: see `listening` and
+//!   `newcomers`.
+//! * An error says if the request may have been executed. After 503, 409 and 412 it was certainly not. After 504 with
+//!   `maybe_applied: true` it may have been.
+//! * Bytes from clients are stored and returned unchanged. In JSON, a second field such as `value_encoding` gives the
+//!   encoding: `utf-8`, or `base64` for bytes that are not text.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
+use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
+use futures_util::future::OptionFuture;
+use security::Keyring;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use self::access::Admission;
+use self::protection::Protection;
+use self::socket::Socket;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::site::Site;
+use crate::error::StartError;
+use crate::node_access::NodeAccess;
+use crate::start;
 
+mod access;
+mod backup;
+mod body;
+pub mod client;
 mod cluster;
+mod dead_tasks;
+mod drains;
+mod ended;
+mod events;
 mod explain;
+mod exposition;
 mod guard;
+mod handshakes;
 mod health;
-pub mod json;
+mod join_tokens;
 mod kinds;
 mod kv;
+mod limits;
 mod listening;
+mod masters;
 pub mod metrics;
+mod newcomers;
+mod origins;
+mod page;
+mod pauses;
+mod payloads;
+mod peers;
 mod problem;
+pub(crate) mod protection;
 mod query;
+mod quota;
+mod refusals;
+mod right_watch;
 mod rights;
 mod roster;
+mod schedules;
 mod sessions;
+mod socket;
+mod stale;
 mod streams;
+mod task_answer;
+mod task_logs;
 mod tasks;
+mod tokens;
+pub mod types;
+mod workers;
 
-pub(crate) use rights::word_of;
+pub use rights::word_of;
 
-pub use json::{SCHEMA, base64, coded, decoded, encoded, from_base64};
+pub use types::{SCHEMA, base64, from_base64};
 
-/// What every route works with.
+/// The shared state of all HTTP handlers.
 #[derive(Clone)]
-pub(crate) struct Door {
-    site: Arc<dyn Site>,
+pub(crate) struct HttpState {
+    node: Arc<dyn NodeAccess>,
     kinds: Arc<kinds::Known>,
-    /// Ends long waits when the node stops.
+    payloads: Arc<payloads::Payloads>,
+    /// Cancelled when the node stops, to end long waits.
     stopping: CancellationToken,
     streams: streams::Streams,
+    right_readers: right_watch::Readers,
+    /// The masters that this node has seen.
+    masters: Arc<masters::Record>,
+    /// True if no other machine can read the answers: they are encrypted, or stay on this machine.
+    is_private: bool,
+    /// The secret with which this node asks other nodes.
+    keyring: Option<Arc<Keyring>>,
 }
 
 /// A running HTTP server.
@@ -93,34 +186,60 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Serves `site` on a listener that is bound already, on a runtime that no handler of the application can hold up.
+    /// Serves `node`. The application's handlers must not be able to block `runtime`.
     pub(crate) fn start(
-        listener: std::net::TcpListener,
-        site: Arc<dyn Site>,
-        is_insecure: bool,
+        settings: protection::Settings,
+        node: Arc<dyn NodeAccess>,
+        keyring: Option<Arc<Keyring>>,
         runtime: &Handle,
-    ) -> io::Result<Self> {
-        listener.set_nonblocking(true)?;
-        let address = listener.local_addr()?;
+    ) -> Result<Self, StartError> {
+        Self::within(listening::Bounds::of_this_process(), settings, node, keyring, runtime)
+    }
+
+    /// Like [`Server::start`], with these limits.
+    fn within(
+        bounds: listening::Bounds,
+        settings: protection::Settings,
+        node: Arc<dyn NodeAccess>,
+        keyring: Option<Arc<Keyring>>,
+        runtime: &Handle,
+    ) -> Result<Self, StartError> {
+        settings.listener.set_nonblocking(true).map_err(start::thread)?;
+        let address = settings.listener.local_addr().map_err(start::thread)?;
+        let protection = settings.protection(address.ip(), &node, keyring.clone()).map_err(StartError::new)?;
+        let socket = settings.socket.as_deref().map(Socket::bind).transpose().map_err(StartError::new)?;
         let stopping = CancellationToken::new();
-        let door = Door {
-            site,
+        let state = HttpState {
+            node,
             kinds: Arc::default(),
-            streams: streams::Streams::new(stopping.clone()),
+            payloads: Arc::default(),
+            streams: streams::Streams::new(bounds.streams, stopping.clone()),
             stopping: stopping.clone(),
+            right_readers: right_watch::Readers::default(),
+            masters: Arc::default(),
+            is_private: address.ip().is_loopback() || protection.https.is_some(),
+            keyring,
         };
-        let app = router(door, is_insecure);
-        let task =
-            runtime.spawn(listening::serve(listener, app, listening::Bounds::of_this_process(), stopping.clone()));
+        let Protection { https, admission, is_guarded } = protection;
+        let app = router(state.clone(), admission, is_guarded);
+        let tcp = listening::serve(settings.listener, https, app, bounds, stopping.clone());
+        let masters = masters::watch(state.clone());
+        let unix = socket.map(|socket| {
+            let state = HttpState { is_private: true, ..state };
+            socket::serve(socket, router(state, Admission::Open, false), stopping.clone())
+        });
+        let task = runtime.spawn(async move {
+            tokio::join!(tcp, OptionFuture::from(unix), masters);
+        });
         Ok(Self { address, stopping, task })
     }
 
-    /// Where it listens.
+    /// Returns the address of the server.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Ends waits, lets answers under way leave, and stops.
+    /// Ends all waits, lets running answers finish, and stops the server.
     pub(crate) async fn stop(mut self) {
         self.stopping.cancel();
         let _ = (&mut self.task).await;
@@ -133,13 +252,37 @@ impl Drop for Server {
     }
 }
 
-fn router(door: Door, is_insecure: bool) -> Router {
-    let is_guarded = !is_insecure;
+/// Returns the routes of a listener. If `is_guarded`, it answers only requests for a loopback host.
+fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
+    let (admitting, sharing) = (state.clone(), state.clone());
     rights::routes(Router::new())
         .route("/v1/tasks", post(tasks::submit).get(tasks::list))
         .route("/v1/tasks:batch", post(tasks::submit_batch))
+        .route("/v1/tasks:purge", post(tasks::purge))
+        .route("/v1/tasks:replay", post(dead_tasks::replay))
+        .route("/v1/tasks:drop", post(dead_tasks::drop))
         .route("/v1/tasks/{id}", get(tasks::show))
+        .route("/v1/tasks/{id}/explain", get(tasks::explain))
         .route("/v1/tasks/{id}/cancel", post(tasks::cancel))
+        .route("/v1/tasks/{id}/logs", get(task_logs::show))
+        .route("/v1/workers", post(workers::register))
+        .route("/v1/workers/{id}", delete(workers::leave))
+        .route("/v1/workers/{id}/poll", post(workers::poll))
+        .route("/v1/workers/{id}/heartbeat", post(workers::heartbeat))
+        .route("/v1/workers/{id}/complete", post(workers::complete))
+        .route("/v1/workers/{id}/fail", post(workers::fail))
+        .route("/v1/workers/{id}/checkpoint", post(workers::checkpoint))
+        .route("/v1/workers/{id}/undo", post(workers::undo))
+        .route("/v1/workers/{id}/log", post(workers::log))
+        .route("/v1/workers/{id}/drain", post(workers::drain))
+        .route("/v1/schedules", get(schedules::list))
+        .route("/v1/schedules/{name}", get(schedules::show).put(schedules::set).delete(schedules::remove))
+        .route("/v1/schedules/{name}/{verb}", post(schedules::change))
+        .route("/v1/limits", get(limits::list))
+        .route("/v1/limits/{name}", get(limits::show).put(limits::set).delete(limits::remove))
+        .route("/v1/kinds", get(pauses::list))
+        .route("/v1/kinds/{kind}/{verb}", post(pauses::change))
+        .route("/v1/events", get(events::list))
         .route("/v1/members", get(cluster::members))
         .route("/v1/status", get(cluster::status))
         .route("/v1/kv", get(kv::list))
@@ -147,24 +290,45 @@ fn router(door: Door, is_insecure: bool) -> Router {
         .route("/v1/kv/{*key}", get(kv::read).put(kv::write).delete(kv::remove))
         .route("/v1/sessions", get(sessions::list).post(sessions::open))
         .route("/v1/sessions/{id}", get(sessions::show).put(sessions::renew).delete(sessions::end))
+        .route("/v1/quota", get(quota::show).put(quota::set))
+        .route("/v1/tokens", get(tokens::list).post(tokens::create))
+        .route("/v1/tokens/{name}", delete(tokens::revoke))
+        .route("/v1/backup", get(backup::save))
         .route("/v1/roster", get(roster::show))
         .route("/v1/nodes/{node}/{verb}", post(roster::change))
+        .route("/v1/nodes/{node}/drain", post(drains::drain))
+        .route("/v1/nodes/{node}/undrain", post(drains::undrain))
+        .route("/v1/join-tokens", post(join_tokens::create))
         .route("/v1/master", get(cluster::master))
         .route("/v1/master/transfer", post(roster::transfer))
         .route("/v1/found", post(roster::found))
+        .route("/v1/masters", get(masters::list))
+        .route("/v1/access", get(tokens::own))
+        .route("/", get(cluster::about))
+        .route("/ui", get(page::index))
+        .route("/ui/{file}", get(page::file))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .route("/metrics", get(metrics::show))
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
         .layer(DefaultBodyLimit::max(BODY_MAX))
+        .layer(axum::middleware::from_fn(stale::answer))
         .layer(axum::middleware::from_fn(readable))
         .layer(axum::middleware::from_fn(bounded))
+        .layer(axum::middleware::from_fn(move |request, next| {
+            access::admit(admitting.clone(), admission.clone(), request, next)
+        }))
+        .layer(axum::middleware::from_fn(move |request, next| {
+            origins::share(sharing.clone(), is_guarded, request, next)
+        }))
         .layer(axum::middleware::from_fn(move |request, next| guard::check(is_guarded, request, next)))
-        .with_state(door)
+        .layer(axum::middleware::from_fn(fresh))
+        .layer(axum::middleware::from_fn(streams::reconnecting))
+        .with_state(state)
 }
 
-/// Gives up on a request whose body does not come, or whose answer is not to be had.
+/// Returns an error if the body of a request or its answer takes too long.
 async fn bounded(request: axum::extract::Request, next: axum::middleware::Next) -> Response {
     let is_read = request.method().is_safe();
     match tokio::time::timeout(REQUEST_MAX, next.run(request)).await {
@@ -175,12 +339,24 @@ async fn bounded(request: axum::extract::Request, next: axum::middleware::Next) 
     }
 }
 
-/// Refuses a path that is no text in words like those of all other refusals.
+/// Refuses a path or query that is not valid UTF-8, with the same kind of error as all other refusals.
 async fn readable(request: axum::extract::Request, next: axum::middleware::Next) -> Response {
-    if query::is_text(request.uri().path()) {
-        return next.run(request).await;
-    }
-    Diagnostic::new(Code::Usage, "the path is no text").hint("write it in UTF-8, with percent signs").into_response()
+    let uri = request.uri();
+    let what = match (query::is_text(uri.path()), uri.query().is_none_or(query::is_text)) {
+        (true, true) => return next.run(request).await,
+        (false, _) => "path",
+        (true, false) => "query",
+    };
+    Diagnostic::new(Code::Usage, format!("the {what} is not valid UTF-8"))
+        .hint("encode the text as UTF-8, and then with percent signs")
+        .into_response()
+}
+
+/// Forbids caching, unless the route sets its own header. Nearly all answers show the state of this moment.
+async fn fresh(request: axum::extract::Request, next: axum::middleware::Next) -> Response {
+    let mut response = next.run(request).await;
+    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
 }
 
 async fn no_route(uri: axum::http::Uri) -> Response {
@@ -188,13 +364,14 @@ async fn no_route(uri: axum::http::Uri) -> Response {
 }
 
 async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> Response {
-    Diagnostic::new(Code::MethodNotAllowed, format!("{} does not understand {method}", uri.path())).into_response()
+    Diagnostic::new(Code::MethodNotAllowed, format!("{} does not support {method}", uri.path())).into_response()
 }
 
-/// A batch of tasks may be as large as the largest message between nodes, written as JSON.
-const BODY_MAX: usize = 4 * 1024 * 1024;
+/// Maximum size of a request body, for the largest batch of tasks as JSON. One byte of text may take six bytes if it is
+/// escaped (`\u0007`), and so may a letter of two bytes.
+pub const BODY_MAX: usize = 8 * 1024 * 1024;
 
-/// Longer than every wait that a request can ask for.
+/// Time limit of a request. It is longer than every wait that a request can ask for.
 const REQUEST_MAX: Duration = Duration::from_secs(150);
 
 #[cfg(test)]

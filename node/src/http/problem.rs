@@ -1,21 +1,48 @@
-//! Errors on their way out.
+//! Converts errors into HTTP answers.
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Code, Diagnostic};
 use crate::error::{Error, RETRY_AFTER};
 
-/// What a route returns.
+/// The return type of all handlers.
 pub(super) type Answer = Result<Response, Diagnostic>;
+
+/// Returns the whole answer as text, for a connection whose requests are not read.
+pub(super) fn unread(problem: &Diagnostic) -> String {
+    let (status, body) = (status(problem), problem.to_problem().to_string());
+    let retry =
+        if problem.is_retryable() { format!("retry-after: {}\r\n", RETRY_AFTER.as_secs()) } else { String::new() };
+    format!(
+        "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM}\r\n{retry}connection: close\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    )
+}
+
+/// Names what a request has not found. `kind` is the word for it, and its command. Other errors stay as they are.
+pub(super) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic {
+    if problem.code != Code::NotFound {
+        return problem;
+    }
+    let message = format!("there is no {kind} `{}`", name.escape_debug());
+    Diagnostic { message, ..problem }.hint(format!("`tenure {kind} ls` lists the {kind}s"))
+}
+
+fn status(problem: &Diagnostic) -> StatusCode {
+    StatusCode::from_u16(problem.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}
 
 impl IntoResponse for Diagnostic {
     fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status = status(&self);
         let mut response = (status, Json(self.to_problem())).into_response();
         let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM));
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
         if self.is_retryable() {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(RETRY_AFTER.as_secs()));
         }
@@ -28,3 +55,6 @@ impl IntoResponse for Error {
         Diagnostic::from(self).into_response()
     }
 }
+
+/// The content type of errors (RFC 9457).
+const PROBLEM: &str = "application/problem+json";

@@ -1,5 +1,6 @@
-//! The part of an address after the question mark.
+//! The query string of a request.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use protocol::TaskId;
@@ -7,18 +8,18 @@ use protocol::TaskId;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
 
-/// The words after the question mark.
+/// The parameters of a query string.
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Splits them; a name that no route part understands is refused, as it is most likely misspelt.
+    /// Parses the parameters. An unknown name is an error, because it is probably misspelt.
     pub(super) fn parse(text: Option<&str>, known: &[&str]) -> Result<Self, Diagnostic> {
         let pairs: Vec<(String, String)> =
             text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()).map(pair).collect();
         match pairs.iter().find(|(name, _)| !known.contains(&name.as_str())) {
             Some((name, _)) => {
-                Err(Diagnostic::new(Code::Usage, format!("no parameter `{}` here", name.escape_debug()))
-                    .hint(format!("there are: {}", known.join(", "))))
+                Err(Diagnostic::new(Code::Usage, format!("unknown parameter `{}`", name.escape_debug()))
+                    .hint(format!("known parameters: {}", known.join(", "))))
             }
             None => Ok(Self(pairs)),
         }
@@ -28,18 +29,27 @@ impl Query {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Named without a value, or with `true` or `1`.
+    /// Returns true if the parameter has no value, or the value `true` or `1`.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.text(name).is_some_and(|value| ["", "true", "1"].contains(&value))
     }
 
     pub(super) fn task(&self, name: &str) -> Result<Option<TaskId>, Diagnostic> {
-        // The cursor of a first page may be left empty or written t0.
+        // The parameter of a first page may be empty or `t0`.
         self.text(name).filter(|text| !text.is_empty()).map(parse_task).transpose()
     }
 
     pub(super) fn number(&self, name: &str) -> Result<Option<u32>, Diagnostic> {
-        let wrong = |text: &str| Diagnostic::new(Code::Usage, format!("`{}` is no number", text.escape_debug()));
+        self.parsed(name)
+    }
+
+    /// Returns a number of bytes.
+    pub(super) fn position(&self, name: &str) -> Result<Option<u64>, Diagnostic> {
+        self.parsed(name)
+    }
+
+    fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>, Diagnostic> {
+        let wrong = |text: &str| Diagnostic::new(Code::Usage, format!("`{}` is not a number", text.escape_debug()));
         self.text(name).map(|text| text.parse().map_err(|_| wrong(text))).transpose()
     }
 
@@ -57,23 +67,29 @@ fn pair(text: &str) -> (String, String) {
     (unescape(name), unescape(value))
 }
 
-/// Undoes percent signs and pluses; what is no text afterwards becomes replacement characters, which no route knows.
+/// Decodes percent signs and pluses. Invalid UTF-8 was refused before.
 fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&unescaped(text)).into_owned()
 }
 
-/// Whether a path is text when its percent signs are undone.
-pub(super) fn is_text(path: &str) -> bool {
-    std::str::from_utf8(&unescaped(path)).is_ok()
+/// Returns true if a path or query is valid UTF-8 after decoding.
+pub(super) fn is_text(escaped: &str) -> bool {
+    std::str::from_utf8(&unescaped(escaped)).is_ok()
 }
 
+/// Decodes percent signs and pluses, as in a query.
 fn unescaped(text: &str) -> Vec<u8> {
+    unescaped_path(&text.replace('+', " "))
+}
+
+/// Decodes only percent signs, as in a path.
+pub(super) fn unescaped_path(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((&first, after)) = rest.split_first() {
         let hex = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
         let coded = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()).filter(|_| first == b'%');
-        bytes.push(coded.unwrap_or(if first == b'+' { b' ' } else { first }));
+        bytes.push(coded.unwrap_or(first));
         rest = if coded.is_some() { &after[2..] } else { after };
     }
     bytes
@@ -93,7 +109,7 @@ mod tests {
     #[test]
     fn a_misspelt_parameter_is_refused_with_the_known_ones() {
         let Err(error) = Query::parse(Some("limt=3"), &["after", "limit"]) else { panic!("accepted") };
-        assert_eq!(error.hint.as_deref(), Some("there are: after, limit"));
+        assert_eq!(error.hint.as_deref(), Some("known parameters: after, limit"));
     }
 
     #[test]

@@ -1,129 +1,122 @@
-//! `/v1/roster`, the verbs on nodes, and the hand-over of mastership.
+//! The routes for the voters (`/v1/roster`, `/v1/nodes/{node}/{verb}`), for the transfer of the leadership, and for
+//! creating a cluster.
 //!
-//! A verb on a node records a wish and answers at once; `GET /v1/roster` shows how far it is. What can be seen to be a
-//! mistake is refused before it is recorded: an unknown node, the only voter, a cluster that would have no majority.
+//! A change of a node's role is recorded and answered at once. `GET /v1/roster` shows its progress. Obvious mistakes
+//! are refused before they are recorded: an unknown node, the only voter, or a change that would leave no majority.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use axum::body::Bytes;
-use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
-use axum::response::IntoResponse;
-use protocol::NodeId;
+use protocol::access::NodeRequest;
 use protocol::founding::Wait;
-use protocol::state::{Answer as StateAnswer, MAX_VOTERS, NodeView, Operation, Query, RosterChange, RosterView};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use protocol::state::{
+    Answer as StateAnswer, MAX_VOTERS, NodeView, Operation, Query, Roster, RosterChange, RosterView,
+};
+use protocol::version::Version;
+use protocol::{ClusterId, NodeId};
+use security::audit;
 
+use super::body::Body;
 use super::cluster::not_running;
-use super::json::SCHEMA;
-use super::problem::Answer;
-use super::{Door, tasks};
+use super::types::{Founded, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without};
+use super::{HttpState, access, tasks};
 use crate::client::unexpected;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::site::{Identity, Member};
+use crate::node_access::{Member, Presence, name_of, short};
+use crate::readiness::named;
 use crate::waiting;
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Heir {
-    /// A node's name or number; the best heir if nobody is named.
-    #[serde(default)]
-    to: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Without {
-    /// Addresses of the join list.
-    without: Vec<String>,
-}
-
-pub(super) async fn show(State(door): State<Door>, headers: HeaderMap) -> Answer {
-    let view = door.roster(&headers).await?;
-    Ok(Json(document(&view, &door.site.members())).into_response())
+pub(super) async fn show(State(state): State<HttpState>, headers: HeaderMap) -> Result<Json<RosterStatus>, Diagnostic> {
+    let view = state.roster(&headers).await?;
+    Ok(Json(roster_status(&view, &state.node.members())))
 }
 
 pub(super) async fn change(
-    State(door): State<Door>,
+    State(state): State<HttpState>,
     Path((node, verb)): Path<(String, String)>,
     headers: HeaderMap,
-) -> Answer {
-    let node = door.find(&node, &headers).await?;
-    let change = match verb.as_str() {
-        "promote" => RosterChange::Promote(node),
-        "demote" => RosterChange::Demote(node),
-        "remove" => RosterChange::Remove(node),
+) -> Result<Json<RosterStatus>, Diagnostic> {
+    let (aim, change): (Aim, fn(NodeId) -> RosterChange) = match verb.as_str() {
+        "promote" => (Aim::Living, RosterChange::Promote),
+        "demote" => (Aim::Vote, RosterChange::Demote),
+        "remove" => (Aim::Place, RosterChange::Remove),
         other => return Err(Diagnostic::new(Code::NotFound, format!("no verb `{}`", other.escape_debug()))),
     };
-    check(&door.roster(&headers).await?, change, &door.site.members())?;
-    match door.answer(door.client(&headers).write(Operation::Roster(change))).await? {
+    let Found { node, note } = state.find(&node, aim, &headers).await?;
+    let change = change(node);
+    if check(&state.roster(&headers).await?, change, &state.node.members()).is_err() {
+        // A voter may have been busy for a moment. The second query asks all voters once more.
+        check(&state.roster(&headers).await?, change, &state.node.members())?;
+    }
+    match state.answer(state.client(&headers).write(Operation::Roster(change))).await? {
         StateAnswer::Ok => {}
         other => return Err(unexpected(&other).into()),
     }
-    let view = door.roster(&headers).await?;
-    let mut document = document(&view, &door.site.members());
-    document["node"] = node.to_string().into();
-    Ok(Json(document).into_response())
+    let by = access::client_name();
+    audit::record(&audit::Event::RoleRequested { node: node.to_string(), change: verb, by });
+    let view = state.roster(&headers).await?;
+    let roster = roster_status(&view, &state.node.members());
+    Ok(Json(RosterStatus { node: Some(node.to_string()), note: Some(note), ..roster }))
 }
 
 pub(super) async fn transfer(
-    State(door): State<Door>,
+    State(state): State<HttpState>,
     headers: HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Answer {
-    let heir = match body {
-        Ok(body) if body.is_empty() => Heir::default(),
+    body: Body,
+) -> Result<Json<Transferred>, Diagnostic> {
+    let TransferTarget { to } = match body {
+        Ok(body) if body.is_empty() => TransferTarget::default(),
         body => tasks::parsed(body)?,
     };
-    let to = match &heir.to {
-        Some(name) => Some(door.find(name, &headers).await?),
+    let to = match to {
+        Some(name) => Some(state.find(&name, Aim::Living, &headers).await?.node),
         None => None,
     };
     let begin = Instant::now();
-    let before = door.site.status().await.ok_or_else(not_running)?;
-    let client = door.client(&headers);
-    match door.answer(client.hand_over(to, before.epoch)).await? {
+    let before = state.node.status().await.ok_or_else(not_running)?;
+    let client = state.client(&headers);
+    match state.answer(client.hand_over(to, before.epoch)).await? {
         StateAnswer::Ok => {}
         other => return Err(unexpected(&other).into()),
     }
     while begin.elapsed() < TRANSFER_MAX {
-        let now = door.site.status().await.ok_or_else(not_running)?;
-        let is_done = now.leader.is_some() && now.master_fresh && (now.epoch > before.epoch || now.leader == to);
-        if is_done {
-            let name = now.leader.map(|node| Identity::name_of(&door.site.members(), node));
-            return Ok(Json(json!({
-                "schema": SCHEMA,
-                "master": now.leader.map(|node| node.to_string()),
-                "master_label": name,
-                "epoch": now.epoch.0,
-                "from": before.leader.map(|node| node.to_string()),
-            }))
-            .into_response());
+        let now = state.node.status().await.ok_or_else(not_running)?;
+        if let Some(master) = now.leader
+            && now.master_fresh
+            && (now.epoch > before.epoch || now.leader == to)
+        {
+            return Ok(Json(Transferred {
+                schema: Schema,
+                master: master.to_string(),
+                master_label: name_of(&state.node.members(), master),
+                epoch: now.epoch.0,
+                from: before.leader.map(|node| node.to_string()),
+            }));
         }
         tokio::time::sleep(POLL).await;
     }
-    Err(Diagnostic::new(Code::Deadline, "mastership was not handed over: the heir did not catch up or did not answer")
-        .hint("name another node, or try again"))
+    Err(Diagnostic::new(Code::Deadline, "leadership not transferred: the target did not catch up or did not answer")
+        .hint("choose another node, or try again"))
 }
 
-/// An operator founds without addresses that cannot answer; only the node that waits to found heeds it.
-pub(super) async fn found(State(door): State<Door>, body: Result<Bytes, BytesRejection>) -> Answer {
+/// Creates the cluster without addresses that cannot answer. Only the node that waits to create the cluster obeys.
+pub(super) async fn found(State(state): State<HttpState>, body: Body) -> Result<Json<Founded>, Diagnostic> {
+    access::allow(NodeRequest::Found)?;
     let Without { without } = tasks::parsed(body)?;
-    let status = door.site.status().await.ok_or_else(not_running)?;
+    let status = state.node.status().await.ok_or_else(not_running)?;
     if let Some(wait @ (Wait::Master | Wait::Majority { .. })) = &status.waits_for {
         let why = waiting::in_words(wait);
-        let message = format!("nothing can be founded here: {}", why.message);
+        let message = format!("this node cannot create a cluster: {}", why.message);
         return Err(Diagnostic { code: Code::Conflict, message, ..why });
     }
-    door.site.found_without(&without)?;
-    Ok(Json(json!({ "schema": SCHEMA, "without": without })).into_response())
+    state.node.found_without(&without)?;
+    Ok(Json(Founded { schema: Schema, without }))
 }
 
-impl Door {
+impl HttpState {
     async fn roster(&self, headers: &HeaderMap) -> Result<RosterView, Diagnostic> {
         match self.answer(self.client(headers).read(Query::Roster)).await? {
             StateAnswer::Roster(view) => Ok(*view),
@@ -131,42 +124,170 @@ impl Door {
         }
     }
 
-    /// The node of this name or number. Gossip, sessions and the roster are asked: a dead node has a name too.
-    async fn find(&self, text: &str, headers: &HeaderMap) -> Result<NodeId, Diagnostic> {
-        let mut known: Vec<(NodeId, String)> =
-            self.site.members().into_iter().map(|member| (member.node, member.name)).collect();
+    /// Returns the workers that have joined with a token, with their names. They may be away.
+    async fn workers(&self, headers: &HeaderMap) -> Result<Vec<(NodeId, String)>, Diagnostic> {
+        let client = self.client(headers);
+        if !client.has_reached(Version::LARGE_BACKLOG).await {
+            return Ok(Vec::new());
+        }
+        match self.answer(client.read(Query::Workers)).await? {
+            StateAnswer::Workers(workers) => {
+                let present = workers.into_iter().filter(|worker| !worker.is_removed);
+                Ok(present.map(|worker| (worker.node, worker.name)).collect())
+            }
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Finds the node with this name or id. Gossip, sessions and the roster are searched, because a dead node has a
+    /// name, too.
+    pub(super) async fn find(&self, text: &str, aim: Aim, headers: &HeaderMap) -> Result<Found, Diagnostic> {
+        let (members, foreigners) = (self.node.members(), self.node.foreigners());
+        let (foreign, mut known): (Vec<_>, Vec<_>) = members
+            .iter()
+            .map(|member| (member.node, member.name.clone()))
+            .partition(|(node, _)| foreigners.contains_key(node));
         if let StateAnswer::Nodes(sessions) = self.answer(self.client(headers).read(Query::Nodes)).await? {
             known.extend(sessions.into_iter().map(|NodeView { node, offer, .. }| (node, offer.label)));
         }
-        let roster = self.roster(headers).await?.roster;
-        known.extend(roster.voters.iter().chain(&roster.learners).map(|&node| (node, String::new())));
+        known.extend(self.workers(headers).await?);
+        let view = self.roster(headers).await?;
+        let Roster { voters, learners, preferred, excluded, .. } = &view.roster;
+        known.extend([voters, learners, preferred, excluded].into_iter().flatten().map(|&node| (node, String::new())));
         let is_meant = |(node, name): &&(NodeId, String)| {
             let number = node.to_string();
             name == text || number == text || (text.len() >= PREFIX_MIN && number.starts_with(text))
         };
         let found: BTreeSet<NodeId> = known.iter().filter(is_meant).map(|(node, _)| *node).collect();
-        let list = |nodes: &mut dyn Iterator<Item = String>| nodes.collect::<Vec<_>>().join(", ");
-        match found.len() {
-            1 => Ok(*found.first().expect("there is one")),
-            0 => {
-                let names: BTreeSet<String> =
-                    known.into_iter().map(|(_, name)| name).filter(|name| !name.is_empty()).collect();
-                Err(Diagnostic::new(Code::NotFound, format!("no node `{}`", text.escape_debug()))
-                    .hint(format!("there are: {}", list(&mut names.into_iter()))))
+        if let Some((node, _)) = foreign.iter().find(is_meant).filter(|_| found.is_empty()) {
+            let ours = self.node.status().await.map_or(ClusterId::NONE, |status| status.cluster);
+            let (cluster, theirs) = (&self.node.identity().cluster, &foreigners[node]);
+            let message = format!(
+                "`{}` is in another cluster named `{cluster}`, {theirs}; this one is {ours}",
+                text.escape_debug()
+            );
+            return Err(Diagnostic::new(Code::Conflict, message).hint("`tenure members` marks nodes of other clusters"));
+        }
+        if found.is_empty() {
+            let names: BTreeSet<String> =
+                known.into_iter().map(|(_, name)| name).filter(|name| !name.is_empty()).collect();
+            let names: Vec<String> = names.into_iter().collect();
+            return Err(Diagnostic::new(Code::NotFound, format!("no node `{}`", text.escape_debug()))
+                .hint(format!("known nodes: {}", names.join(", "))));
+        }
+        // If a voter died before this node started, this node does not know its name. That voter may be the one that
+        // the operator means.
+        let has_name =
+            |node: NodeId| known.iter().any(|(other, name)| *other == node && !name.is_empty() && *name != short(node));
+        let nameless =
+            view.seats.iter().find(|seat| !seat.is_here && voters.contains(&seat.node) && !has_name(seat.node));
+        let is_by_name = known.iter().any(|(node, name)| name == text && *name != short(*node));
+        if let Some(seat) = nameless.filter(|_| is_by_name && aim != Aim::Living) {
+            let message = format!("`{}` may be the name of voter {}, which is down", text.escape_debug(), seat.node);
+            return Err(Diagnostic::new(Code::Usage, message)
+                .cause("this node does not know the name of that voter")
+                .hint("use the id of the node instead: `tenure members` shows the ids"));
+        }
+        let namesakes: Vec<Namesake> = found.into_iter().map(|node| Namesake::new(node, &view, &members)).collect();
+        let lines = || namesakes.iter().map(ToString::to_string);
+        match chosen(&namesakes, aim) {
+            Some(node) if namesakes.len() == 1 => Ok(Found { node, note: None }),
+            Some(node) => {
+                let note = format!("`{text}` names {}; using {node}", lines().collect::<Vec<_>>().join(" and "));
+                Ok(Found { node, note: Some(note) })
             }
-            _ => Err(Diagnostic::new(
-                Code::Usage,
-                format!("`{}` may be {}", text.escape_debug(), list(&mut found.iter().map(ToString::to_string))),
-            )
-            .hint("write more of its number")),
+            None => {
+                let diagnostic =
+                    Diagnostic::new(Code::Usage, format!("`{}` names {} nodes", text.escape_debug(), namesakes.len()));
+                Err(lines().fold(diagnostic, Diagnostic::cause).hint("use the id of the node, or more of its digits"))
+            }
         }
     }
 }
 
-/// Refuses what can be seen to be a mistake.
+/// The purpose of a verb. It decides between several nodes with the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Aim {
+    /// The node gets a new role, so it must be alive.
+    Living,
+    /// The node loses its vote.
+    Vote,
+    /// The node leaves the cluster.
+    Place,
+}
+
+/// The node that an operator has selected.
+pub(super) struct Found {
+    pub(super) node: NodeId,
+    /// An explanation if several nodes have that name.
+    pub(super) note: Option<String>,
+}
+
+/// One of several nodes with the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Namesake {
+    node: NodeId,
+    is_here: bool,
+    votes: bool,
+    /// True if an operator has removed the node.
+    is_removed: bool,
+}
+
+impl Namesake {
+    fn new(node: NodeId, view: &RosterView, members: &[Member]) -> Self {
+        let presence = members.iter().find(|member| member.node == node).map(|member| member.presence);
+        let is_seen = matches!(presence, Some(Presence::Alive | Presence::Suspect));
+        // For nodes that hold the log, the master's report counts, because the master has just checked them.
+        let seat = view.seats.iter().find(|seat| seat.node == node);
+        Self {
+            node,
+            is_here: seat.map_or(is_seen, |seat| seat.is_here),
+            votes: view.roster.voters.contains(&node),
+            is_removed: view.roster.removed.contains(&node),
+        }
+    }
+}
+
+impl std::fmt::Display for Namesake {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let part = if self.votes { "voter" } else { "no vote" };
+        let presence = if self.is_here { "up" } else { "down" };
+        write!(f, "{} ({part}, {presence})", self.node)
+    }
+}
+
+/// Selects one of several nodes with the same name, if only one of them makes sense for this verb. Machines are often
+/// rebuilt under their old names, and then the dead node must not block commands for the living one.
+fn chosen(namesakes: &[Namesake], aim: Aim) -> Option<NodeId> {
+    let only = |is_meant: &dyn Fn(&Namesake) -> bool| {
+        let mut meant = namesakes.iter().filter(|namesake| is_meant(namesake));
+        meant.next().filter(|_| meant.next().is_none()).map(|namesake| namesake.node)
+    };
+    if namesakes.len() == 1 {
+        return only(&|_| true);
+    }
+    match aim {
+        Aim::Living => only(&|namesake| namesake.is_here),
+        // If one of two nodes is a dead voter and the other a living node without a vote, only the dead one can lose
+        // its vote. Its seat then goes to the living node.
+        Aim::Vote if namesakes.iter().any(|namesake| namesake.votes) => only(&|namesake| namesake.votes),
+        Aim::Vote => only(&|namesake| namesake.is_here),
+        // A living node is never removed by a shared name. The operator may mean the dead one, whose seat the living
+        // one has taken.
+        Aim::Place => {
+            let is_dead_voter = |namesake: &Namesake| namesake.votes && !namesake.is_here;
+            let has_living_voter = namesakes.iter().any(|namesake| namesake.votes && namesake.is_here);
+            // If the operator repeats the command, the node that is already removed is meant.
+            let is_done = |namesake: &Namesake| namesake.is_removed && !namesake.is_here;
+            only(&is_dead_voter).filter(|_| !has_living_voter).or_else(|| only(&is_done))
+        }
+    }
+}
+
+/// Returns an error for an obvious mistake.
 fn check(view: &RosterView, change: RosterChange, members: &[Member]) -> Result<(), Diagnostic> {
     let roster = &view.roster;
-    let name = |node: NodeId| Identity::name_of(members, node);
+    let name = |node: NodeId| name_of(members, node);
     match change {
         RosterChange::Promote(node) => {
             let mut wished = roster.wished();
@@ -211,39 +332,60 @@ fn check(view: &RosterView, change: RosterChange, members: &[Member]) -> Result<
     }
 }
 
-fn document(view: &RosterView, members: &[Member]) -> Value {
+fn roster_status(view: &RosterView, members: &[Member]) -> RosterStatus {
     let roster = &view.roster;
-    let nodes = |nodes: &BTreeSet<NodeId>| -> Vec<Value> {
-        let row = |&node: &NodeId| {
+    let seats = |nodes: &BTreeSet<NodeId>| -> Vec<Seat> {
+        let seat = |&node: &NodeId| {
             let seat = view.seats.iter().find(|seat| seat.node == node);
-            json!({
-                "node": node.to_string(),
-                "label": Identity::name_of(members, node),
-                "is_here": seat.map(|seat| seat.is_here),
-                "is_caught_up": seat.map(|seat| seat.is_caught_up),
-            })
+            Seat {
+                node: node.to_string(),
+                label: name_of(members, node),
+                is_here: seat.map(|seat| seat.is_here),
+                is_caught_up: seat.map(|seat| seat.is_caught_up),
+            }
         };
-        nodes.iter().map(row).collect()
+        nodes.iter().map(seat).collect()
     };
-    // People know nodes by their names.
-    let named = |text: &String| {
-        members.iter().fold(text.clone(), |text, member| text.replace(&member.node.to_string(), &member.name))
-    };
-    json!({
-        "schema": SCHEMA,
-        "target": roster.target,
-        "voters": nodes(&roster.voters),
-        "learners": nodes(&roster.learners),
-        "excluded": nodes(&roster.excluded),
-        "preferred": nodes(&roster.preferred),
-        "waits_for": view.waits_for.as_ref().map(named),
-    })
+    RosterStatus {
+        schema: Schema,
+        target: roster.target,
+        voters: seats(&roster.voters),
+        learners: seats(&roster.learners),
+        excluded: seats(&roster.excluded),
+        preferred: seats(&roster.preferred),
+        waits_for: view.waits_for.as_ref().map(|waits| named(waits, members)),
+        node: None,
+        note: None,
+    }
 }
 
-/// A hand-over takes an election timeout at most, or it is given up.
+/// Time limit for a transfer. The leader gives up after one election timeout.
 const TRANSFER_MAX: Duration = Duration::from_secs(5);
 
 const POLL: Duration = Duration::from_millis(5);
 
-/// Fewer digits of a number than these name nobody.
+/// Minimum length of an id prefix, in digits.
 const PREFIX_MIN: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_node_stands_in_the_way_of_no_living_one_with_its_name() {
+        let node = |number, votes, is_here| Namesake { node: NodeId(number), is_here, votes, is_removed: false };
+        let removed = |number| Namesake { is_removed: true, ..node(number, false, false) };
+        let all = |namesakes: &[Namesake]| {
+            [Aim::Living, Aim::Vote, Aim::Place].map(|aim| chosen(namesakes, aim).map(|node| node.0))
+        };
+        assert_eq!(all(&[node(1, false, false)]), [Some(1); 3], "there is no other");
+        assert_eq!(all(&[node(1, true, false), node(2, false, true)]), [Some(2), Some(1), Some(1)]);
+        // The command is repeated. The living node may have taken the seat, and must stay.
+        assert_eq!(all(&[removed(1), node(2, true, true)]), [Some(2), Some(2), Some(1)]);
+        assert_eq!(all(&[removed(1), node(2, false, true)]), [Some(2), Some(2), Some(1)]);
+        // The dead node may have just lost its seat to the living one.
+        assert_eq!(all(&[node(1, false, false), node(2, true, true)]), [Some(2), Some(2), None]);
+        assert_eq!(all(&[node(1, true, false), node(2, true, true)]), [Some(2), None, None]);
+        assert_eq!(all(&[node(1, true, true), node(2, true, true)]), [None; 3]);
+    }
+}

@@ -1,136 +1,143 @@
-//! The routes under `/v1/sessions`: sessions that are kept by whoever speaks HTTP, by renewing them in time.
+//! The routes under `/v1/sessions`. An HTTP client keeps its session by renewing it in time.
 //!
-//! `valid_for_ms` counts from the moment at which the node read the request, and is shortened by what clocks may differ: whoever counts
-//! it from the moment at which the request was *sent* stops in time.
+//! `valid_for_ms` counts from the moment at which the node read the request, and allows for differences between the
+//! clocks. A client that counts from the moment at which it *sent* the request stops in time.
 
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use axum::body::Bytes;
-use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use protocol::SessionId;
 use protocol::profile::shortened;
 use protocol::state::{About, OpenSession, SessionView};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::Door;
-use super::json::SCHEMA;
+use super::body::{self, Body};
 use super::problem::Answer;
 use super::query::Query;
+use super::types::{
+    EndedSession, NewSession, OpenedSession, Schema, Session, SessionKind, SessionState, Sessions, millis,
+};
+use super::{HttpState, access};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
-use crate::site::{Identity, Member};
+use crate::node_access::{Member, name_of};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Wish {
-    /// What the timers of the cluster ask for, unless told otherwise.
-    ttl_ms: Option<u64>,
-    #[serde(default)]
-    label: String,
-}
-
-pub(super) async fn open(State(door): State<Door>, headers: HeaderMap, body: Result<Bytes, BytesRejection>) -> Answer {
+pub(super) async fn open(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let asked = Instant::now();
-    let body = body.map_err(|_| Diagnostic::new(Code::TooLarge, "a session is described in fewer words"))?;
-    let wish: Wish = serde_json::from_slice(&body).map_err(|error| {
-        Diagnostic::new(Code::Usage, format!("this describes no session: {error}"))
+    let new: NewSession = body::from_json(&body::whole(body)?).map_err(|error| {
+        Diagnostic::new(Code::Usage, format!("invalid session: {error}"))
             .hint(r#"send {"ttl_ms": 6000, "label": "indexer"}"#)
     })?;
-    let client = door.client(&headers);
-    let ttl = wish.ttl_ms.map_or_else(|| client.profile().application_session(), Duration::from_millis);
-    let label = if wish.label.is_empty() { UNLABELLED.to_owned() } else { wish.label };
-    let about = About { label, ..About::default() };
-    let id = door.answer(client.open_session(OpenSession { ttl, about })).await?;
-    let mut document = json!({ "schema": SCHEMA, "session": id.to_string(), "ttl_ms": millis(ttl) });
-    document["valid_for_ms"] = valid_for(ttl, asked).into();
-    // A process of the same machine may ask this node to be its witness.
-    document["node"] = door.site.identity().node.to_string().into();
-    Ok((StatusCode::CREATED, Json(document)).into_response())
+    let client = state.client(&headers);
+    let ttl = new.ttl_ms.map_or_else(|| client.profile().application_session(), Duration::from_millis);
+    let label = if new.label.is_empty() { UNLABELLED.to_owned() } else { new.label };
+    let about = About { label: access::session_label(label), ..About::default() };
+    let id = state.answer(client.open_session(OpenSession { ttl, about })).await?;
+    let opened = OpenedSession {
+        schema: Schema,
+        session: id.to_string(),
+        ttl_ms: millis(ttl),
+        valid_for_ms: valid_for(ttl, asked),
+        // A process on the same machine may let this node watch it.
+        node: state.node.identity().node.to_string(),
+    };
+    Ok((StatusCode::CREATED, [("location", format!("/v1/sessions/{id}"))], Json(opened)).into_response())
 }
 
-pub(super) async fn list(State(door): State<Door>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
+pub(super) async fn list(
+    State(state): State<HttpState>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Result<Json<Sessions>, Diagnostic> {
     let query = Query::parse(query.as_deref(), &["after", "limit"])?;
     let after = query.text("after").map_or(Ok(SessionId(0)), parse)?;
     let limit = query.number("limit")?.unwrap_or(PAGE);
-    let sessions = door.answer(door.client(&headers).sessions(after, limit)).await?;
-    let members = door.site.members();
-    let sessions: Vec<Value> = sessions.iter().map(|view| document(view, &members)).collect();
-    Ok(Json(json!({ "schema": SCHEMA, "sessions": sessions })).into_response())
+    let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
+    let members = state.node.members();
+    let sessions = sessions.into_iter().map(|view| session(view, &members)).collect();
+    Ok(Json(Sessions { schema: Schema, sessions }))
 }
 
-pub(super) async fn show(State(door): State<Door>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
-    let id = parse(&id)?;
-    Ok(Json(document(&look(&door, &headers, id).await?, &door.site.members())).into_response())
+pub(super) async fn show(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<Session>, Diagnostic> {
+    let view = look(&state, &headers, parse(&id)?).await?;
+    Ok(Json(session(view, &state.node.members())))
 }
 
-pub(super) async fn renew(State(door): State<Door>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(super) async fn renew(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<Session>, Diagnostic> {
     let (asked, id) = (Instant::now(), parse(&id)?);
-    door.answer(door.client(&headers).renew_session(id)).await?;
-    let view = look(&door, &headers, id).await?;
-    let mut document = document(&view, &door.site.members());
-    document["valid_for_ms"] = valid_for(view.ttl, asked).into();
-    Ok(Json(document).into_response())
+    state.answer(state.client(&headers).renew_session(id)).await?;
+    let view = look(&state, &headers, id).await?;
+    let valid_for_ms = Some(valid_for(view.ttl, asked));
+    Ok(Json(Session { valid_for_ms, ..session(view, &state.node.members()) }))
 }
 
-pub(super) async fn end(State(door): State<Door>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(super) async fn end(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<EndedSession>, Diagnostic> {
     let id = parse(&id)?;
-    door.answer(door.client(&headers).end_session(id)).await?;
-    Ok(Json(json!({ "schema": SCHEMA, "session": id.to_string(), "state": "ended" })).into_response())
+    state.answer(state.client(&headers).end_session(id)).await?;
+    Ok(Json(EndedSession { schema: Schema, session: id.to_string(), state: SessionState::Ended }))
 }
 
-async fn look(door: &Door, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
+async fn look(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
     let before = SessionId(id.0.saturating_sub(1));
-    let found = door.answer(door.client(headers).sessions(before, 1)).await?;
+    let found = state.answer(state.client(headers).sessions(before, 1)).await?;
     found.into_iter().find(|view| view.id == id).ok_or_else(|| Error::NoSession(id).into())
 }
 
-fn document(view: &SessionView, members: &[Member]) -> Value {
-    json!({
-        "schema": SCHEMA,
-        "session": view.id.to_string(),
-        "kind": kind(&view.about),
-        "label": view.about.label,
-        "ttl_ms": millis(view.ttl),
-        "left_ms": millis(view.left),
-        "host": view.about.host.map(|host| host.node.to_string()),
-        "host_label": view.about.host.map(|host| Identity::name_of(members, host.node)),
-        "fast_release": view.about.fast_release,
-        "keys": view.keys,
-        "claims": view.claims,
-    })
+fn session(view: SessionView, members: &[Member]) -> Session {
+    let kind = kind(&view.about);
+    let host = view.about.host.map(|host| host.node);
+    Session {
+        schema: Schema,
+        session: view.id.to_string(),
+        kind,
+        label: view.about.label,
+        ttl_ms: millis(view.ttl),
+        left_ms: millis(view.left),
+        host: host.map(|node| node.to_string()),
+        host_label: host.map(|node| name_of(members, node)),
+        fast_release: view.about.fast_release,
+        keys: view.keys,
+        claims: view.claims,
+        valid_for_ms: None,
+    }
 }
 
-/// What a session is for. That of a client's own requests says nothing of itself; whoever opens another one does, if only that it came over
-/// HTTP or from the library.
-fn kind(about: &About) -> &'static str {
-    if *about == About::default() { "requests" } else { "owner" }
+/// Returns the purpose of a session. A session for a client's own requests has no description. Every other one has at
+/// least the label `http` or `client`.
+fn kind(about: &About) -> SessionKind {
+    if *about == About::default() { SessionKind::Requests } else { SessionKind::Owner }
 }
 
 fn valid_for(ttl: Duration, asked: Instant) -> u64 {
     millis(shortened(ttl).saturating_sub(asked.elapsed() + TICK))
 }
 
-fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn parse(text: &str) -> Result<SessionId, Diagnostic> {
+/// Reads the id of a session, such as `s42`.
+pub(super) fn parse(text: &str) -> Result<SessionId, Diagnostic> {
     text.trim_start_matches('s').parse().map(SessionId).map_err(|_| {
-        Diagnostic::new(Code::Usage, format!("`{}` is no session", text.escape_debug()))
-            .hint("a session is a number, such as 42")
+        Diagnostic::new(Code::Usage, format!("`{}` is not a session; use for example s42", text.escape_debug()))
     })
 }
 
-/// What a session is called that was opened here by somebody who did not say.
+/// Label of a session without a label.
 const UNLABELLED: &str = "http";
 
-/// How many sessions one answer shows unless told otherwise.
+/// Default number of sessions in one answer.
 const PAGE: u32 = 1_000;
 
-/// The granularity of cluster time.
+/// The resolution of cluster time.
 const TICK: Duration = Duration::from_millis(1);

@@ -1,159 +1,128 @@
 //! The routes under `/v1/tasks`.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use protocol::TaskId;
-use protocol::state::{Delivery, Operation, TaskSpec};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use protocol::state::{
+    Delivery, Operation, PlanView, Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage,
+    TaskView, When,
+};
+use protocol::version::Version;
+use serde_json::value::RawValue;
 
-use super::Door;
-use super::json::{self, SCHEMA, from_base64};
+use super::body::{self, Body};
 use super::problem::Answer;
 use super::query::Query;
+use super::types::{
+    self, Budget, CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask,
+    RecordedTasks, Schema, Task, TaskState, Tasks, encoded, from_base64,
+};
+use super::{HttpState, stale, task_answer};
+use crate::attached;
+use crate::client::Client;
+use crate::dead_tasks;
 use crate::diagnostic::{Code, Diagnostic};
+use crate::error::Error;
+use crate::explanation::{self, Facts};
 use crate::parse;
+use crate::reports;
+use crate::search::{self, Found, Purge, Purged};
 
-/// A task as a request describes it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewTask {
-    kind: String,
-    /// Any JSON: the handler sees its text.
-    payload: Option<Value>,
-    payload_text: Option<String>,
-    payload_base64: Option<String>,
-    delivery: Option<String>,
-    retries: Option<u32>,
-    backoff_ms: Option<u64>,
-    timeout_ms: Option<u64>,
-    priority: Option<i32>,
-    once_key: Option<String>,
-    keep_ms: Option<u64>,
-    #[serde(default)]
-    needs: BTreeMap<String, String>,
-    /// Accept a kind that no live node has a handler for.
-    #[serde(default)]
-    queue: bool,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Batch {
-    tasks: Vec<NewTask>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Cancel {
-    #[serde(default)]
-    reason: String,
-}
-
-pub(super) async fn submit(
-    State(door): State<Door>,
-    headers: HeaderMap,
-    body: Result<Bytes, axum::extract::rejection::BytesRejection>,
-) -> Answer {
+pub(super) async fn submit(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let mut task: NewTask = parsed(body)?;
-    if let Some(key) = headers.get("idempotency-key") {
-        let key = key.to_str().map_err(|_| Diagnostic::new(Code::Usage, "the Idempotency-Key is no text"))?;
-        task.once_key = Some(key.to_owned());
-    }
+    task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let once_key = task.once_key.clone();
-    let spec = door.spec(task).await?;
-    let submitted = door.answer(door.client(&headers).submit_all(vec![spec])).await?;
+    let plans = plan(&task)?.map(|plan| (0, plan)).into_iter().collect();
+    let spec = state.spec(task).await?;
+    let payload = spec.payload.clone();
+    let submitted = state.record(&headers, vec![spec], plans).await?;
     let first = submitted.first().ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster recorded no task"))?;
     let status = if first.fresh { StatusCode::CREATED } else { StatusCode::OK };
-    let document =
-        json!({ "schema": SCHEMA, "id": first.task.to_string(), "fresh": first.fresh, "once_key": once_key });
-    Ok((status, [("location", format!("/v1/tasks/{}", first.task))], Json(document)).into_response())
+    let id = first.task.to_string();
+    let location = [("location", format!("/v1/tasks/{id}"))];
+    let is_other = state.payloads.differ(*first, &payload);
+    let note = is_other.then(|| format!("task {id} has this once key: its first payload counts, this one is ignored"));
+    let recorded = Recorded { schema: Schema, id, fresh: first.fresh, once_key, note };
+    Ok((status, location, Json(recorded)).into_response())
 }
 
-pub(super) async fn submit_batch(
-    State(door): State<Door>,
-    headers: HeaderMap,
-    body: Result<Bytes, axum::extract::rejection::BytesRejection>,
-) -> Answer {
-    let batch: Batch = parsed(body)?;
-    if batch.tasks.is_empty() || batch.tasks.len() > BATCH_MAX {
-        return Err(Diagnostic::new(
-            Code::Invalid,
-            format!("a batch has 1 to {BATCH_MAX} tasks, not {}", batch.tasks.len()),
-        ));
+pub(super) async fn submit_batch(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let NewTasks { tasks } = parsed(body)?;
+    if tasks.is_empty() || tasks.len() > BATCH_MAX {
+        let why = format!("a batch has 1 to {BATCH_MAX} tasks, not {}", tasks.len());
+        return Err(Diagnostic::new(Code::Invalid, why));
     }
-    let mut specs = Vec::with_capacity(batch.tasks.len());
-    for (place, task) in batch.tasks.into_iter().enumerate() {
-        specs.push(
-            door.spec(task)
-                .await
-                .map_err(|why| Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why })?,
-        );
+    let (mut specs, mut plans) = (Vec::with_capacity(tasks.len()), BTreeMap::new());
+    for (place, task) in (0..).zip(tasks) {
+        let named =
+            |why: Diagnostic| Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why };
+        plans.extend(plan(&task).map_err(named)?.map(|plan| (place, plan)));
+        specs.push(state.spec(task).await.map_err(named)?);
     }
     let bytes: usize = specs.iter().map(|spec| spec.payload.len()).sum();
     if bytes > protocol::wire::MAX_VALUE {
         return Err(too_large("the payloads of the batch together", bytes).hint("send smaller batches"));
     }
-    let submitted = door.answer(door.client(&headers).submit_all(specs)).await?;
-    let tasks: Vec<Value> =
-        submitted.iter().map(|one| json!({ "id": one.task.to_string(), "fresh": one.fresh })).collect();
-    Ok((StatusCode::CREATED, Json(json!({ "schema": SCHEMA, "tasks": tasks }))).into_response())
+    let submitted = state.record(&headers, specs, plans).await?;
+    let tasks = submitted.iter().map(|one| RecordedTask { id: one.task.to_string(), fresh: one.fresh }).collect();
+    let status = if submitted.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(RecordedTasks { schema: Schema, tasks })).into_response())
 }
 
-pub(super) async fn list(State(door): State<Door>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
-    let query = Query::parse(query.as_deref(), &["after", "before", "newest", "limit", "state"])?;
+pub(super) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
+    let known = ["after", "before", "newest", "limit", "state", "kind", "since", "ended", "wait", "dead"];
+    let query = Query::parse(query.as_deref(), &known)?;
+    if let Some(ids) = query.text("ended") {
+        let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+        return super::ended::show(&state, &headers, ids, wait).await;
+    }
     let (after, before) = (query.task("after")?, query.task("before")?);
     let is_newest_first = query.flag("newest") || before.is_some();
     if after.is_some() && is_newest_first {
-        return Err(Diagnostic::new(Code::Usage, "`after` is said of the oldest tasks, `before` of the newest"));
+        return Err(Diagnostic::new(Code::Usage, "`after` cannot be combined with `before` or `newest`"));
     }
-    let mut last = after.or(before);
     let limit = query.number("limit")?.unwrap_or(100).clamp(1, LIST_MAX);
-    let state = query.text("state");
-    if let Some(state) = state
-        && !json::STATES.contains(&state)
-    {
-        return Err(Diagnostic::new(Code::Usage, format!("no state `{}`", state.escape_debug()))
-            .hint(format!("the states are {}", json::STATES.join(", "))));
+    let states = parse::list(query.text("state").unwrap_or_default()).map(TaskState::from);
+    // A set, because a state may be named twice.
+    let mut stages: BTreeSet<TaskStage> = states.map(|state| stage(&state)).collect::<Result<_, _>>()?;
+    let is_dead = query.flag("dead");
+    if is_dead && stages.is_empty() {
+        stages = TaskStage::ALL.into_iter().filter(|stage| stage.is_dead()).collect();
+    } else if is_dead && !stages.iter().all(|stage| stage.is_dead()) {
+        return Err(Diagnostic::new(Code::Usage, "dead tasks are `failed` or `lost`, and have no other state"));
     }
-    let client = door.client(&headers);
-    let members = door.site.members();
-    let mut shown = Vec::new();
-    let mut is_more = false;
-    // With a filter, many records may be passed over; the scan is bounded, and `next` says where to go on.
-    for _ in 0..SCANS_MAX {
-        let page = if is_newest_first {
-            door.answer(client.newest_tasks(last, limit)).await?
-        } else {
-            door.answer(client.tasks(last.unwrap_or_default(), limit)).await?
-        };
-        // A page ends early where results are large; only an empty one is the end.
-        is_more = !page.is_empty();
-        for task in page {
-            last = Some(task.id);
-            if state.is_none_or(|state| json::state(&task.state) == state) {
-                shown.push(json::task(&task, &members));
-            }
-            if shown.len() == limit as usize {
-                break;
-            }
-        }
-        if !is_more || shown.len() == limit as usize {
-            break;
+    let kind = query.text("kind").filter(|kind| !kind.is_empty()).map(str::to_owned);
+    let client = state.client(&headers);
+    let since = state.answer(search::begin_of(&client, query.duration("since")?)).await?;
+    let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
+    let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
+    if is_dead {
+        state.answer(client.require(Version::LARGE_BACKLOG)).await?;
+    }
+    let Found { mut tasks, mut tenants, next } =
+        state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?;
+    if is_dead {
+        tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
+    }
+    let members = state.node.members();
+    let tasks = tasks.iter().map(|task| Task { tenant: tenants.remove(&task.id), ..task_answer::task(task, &members) });
+    let mut tasks: Vec<Task> = tasks.collect();
+    if tasks.iter().any(|task| task.attempt.is_some()) {
+        let mut known = reports::all_progress(&state.progress_reader(&headers)).await;
+        for task in &mut tasks {
+            task.progress = task.attempt.as_ref().and_then(|attempt| known.remove(attempt));
         }
     }
-    let next = last.filter(|_| is_more).map(|last| last.to_string());
-    Ok(Json(json!({ "schema": SCHEMA, "tasks": shown, "next": next })).into_response())
+    Ok(Json(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }).into_response())
 }
 
 pub(super) async fn show(
-    State(door): State<Door>,
+    State(state): State<HttpState>,
     headers: HeaderMap,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
@@ -161,55 +130,141 @@ pub(super) async fn show(
     let id = task_id(&id)?;
     let query = Query::parse(query.as_deref(), &["wait"])?;
     let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
-    let client = door.client(&headers);
+    let client = state.client(&headers);
+    let begin = Instant::now();
     let task = tokio::select! {
-        task = door.answer(client.wait(id, wait)) => task,
-        // A node that stops answers with what it knows, so that the asker can go on at another one.
-        () = door.stopping.cancelled() => door.answer(client.wait(id, Duration::ZERO)).await,
+        task = state.answer(client.wait(id, wait)) => task,
+        // A stopping node answers with the current state, so that the client can continue at another node.
+        () = state.stopping.cancelled() => state.answer(client.wait(id, Duration::ZERO)).await,
     }
     .map_err(|error| about(id, error))?;
-    Ok(Json(json::task(&task, &door.site.members())).into_response())
+    let mut task = with_output(&state, &client, &task, begin).await;
+    if (wait.is_zero() || !task.is_final) && client.has_reached(Version::LARGE_BACKLOG).await {
+        // The rest of the answer is useful without this.
+        if wait.is_zero() {
+            let known = client.describe(&[id]).await.ok().and_then(|mut known| known.pop()?);
+            task.budget = known.as_ref().map(Budget::from);
+            task.tenant = known.as_ref().and_then(|known| known.spec.tenant()).map(str::to_owned);
+            task.replay = known.and_then(|known| known.replay).map(|replay| replay.to_string());
+        }
+        if !task.is_final
+            && let Ok(Some(plan)) = client.plan_of(id).await
+        {
+            add_plan(&mut task, plan);
+        }
+    }
+    if let Some(attempt) = &task.attempt {
+        task.progress = reports::progress_of(&state.progress_reader(&headers), id, attempt).await;
+    }
+    Ok(Json(task).into_response())
+}
+
+/// Adds the plan of a task that has not ended to the answer about it.
+fn add_plan(task: &mut Task, PlanView { start, deadline, after, .. }: PlanView) {
+    task.not_before_ms = start.map(|start| start.0).or(task.not_before_ms);
+    task.deadline_ms = deadline.map(|deadline| deadline.0);
+    task.after = after.into_iter().map(|task| task.to_string()).collect();
+}
+
+pub(super) async fn explain(State(state): State<HttpState>, headers: HeaderMap, Path(id): Path<String>) -> Answer {
+    let id = task_id(&id)?;
+    let client = state.client(&headers);
+    let mut facts = state.answer(Facts::read(&client, id)).await.map_err(|error| about(id, error))?;
+    let members = state.node.members().into_iter().filter(|member| !member.name.is_empty());
+    facts.names.extend(members.map(|member| (member.node, member.name)));
+    if let Some(why) = &mut facts.unled {
+        *why = state.no_quorum(client.patience().min(explanation::PATIENCE)).await.message;
+    }
+    Ok(Json(ExplainedTask { schema: Schema, explanation: facts.explanation() }).into_response())
+}
+
+/// Returns the answer for a task. If the task was cancelled, its output so far is included. The request for it began at
+/// `begin`.
+pub(super) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
+    let mut task = task_answer::task(view, &state.node.members());
+    if let Some(output) = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await {
+        (task.output, task.output_encoding) = encoded(&output);
+    }
+    task
 }
 
 pub(super) async fn cancel(
-    State(door): State<Door>,
+    State(state): State<HttpState>,
     headers: HeaderMap,
     Path(id): Path<String>,
-    body: Result<Bytes, axum::extract::rejection::BytesRejection>,
+    body: Body,
 ) -> Answer {
     let id = task_id(&id)?;
-    let body = body.map_err(|rejection| Diagnostic::new(Code::TooLarge, rejection.body_text()))?;
-    let Cancel { reason } = if body.is_empty() { Cancel::default() } else { from_json(&body)? };
-    let client = door.client(&headers);
+    let body = body::whole(body)?;
+    let CancelTask { reason } = if body.is_empty() { CancelTask::default() } else { from_json(&body)? };
+    let client = state.client(&headers);
     let answer =
-        door.answer(client.write(Operation::Cancel { task: id, reason })).await.map_err(|error| about(id, error))?;
+        state.answer(client.write(Operation::Cancel { task: id, reason })).await.map_err(|error| about(id, error))?;
     let task = match answer {
         protocol::state::Answer::Task(task) => *task,
-        _ => door.answer(client.wait(id, Duration::ZERO)).await?,
+        _ => state.answer(client.wait(id, Duration::ZERO)).await?,
     };
-    Ok(Json(json::task(&task, &door.site.members())).into_response())
+    Ok(Json(task_answer::task(&task, &state.node.members())).into_response())
 }
 
-impl Door {
-    /// Checks a described task and fills in what was left out.
-    async fn spec(&self, task: NewTask) -> Result<TaskSpec, Diagnostic> {
+/// Removes waiting tasks, for a limited time. The field `next` of the answer is the start of the next request.
+pub(super) async fn purge(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let PurgeTasks { kind, since_ms, after, before, all, reason } =
+        parsed(body).map_err(|why| why.hint(r#"send for example {"kind": "tenure.echo"}, or {"all": true}"#))?;
+    let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
+    let before = before.as_deref().map(task_id).transpose()?;
+    if !all && kind.is_none() && since_ms.is_none() && after.is_none() && before.is_none() {
+        return Err(Diagnostic::new(Code::Usage, "there is no condition, so all waiting tasks would be removed")
+            .hint("if you want that, add `--all` (`\"all\": true`)"));
+    }
+    let client = state.client(&headers);
+    let wanted = Purge { kind, since: since_ms.map(Duration::from_millis), after, before, reason };
+    // The answer must be there before the client gives up.
+    let patience = SEARCH_MAX.min(client.patience() / 2);
+    let Purged { count, next } = state.answer(search::purge(&client, &wanted, patience)).await?;
+    Ok(Json(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) }).into_response())
+}
+
+impl HttpState {
+    /// Returns a client that reads the progress of tasks. The request may read these tasks, but perhaps no such keys.
+    fn progress_reader(&self, headers: &HeaderMap) -> Client {
+        let client = self.node.client().timeout(PROGRESS_PATIENCE);
+        if stale::is_asked(headers) { client.stale() } else { client }
+    }
+
+    /// Records tasks, all or none. If the cluster is full, the error has the figures.
+    async fn record(
+        &self,
+        headers: &HeaderMap,
+        specs: Vec<TaskSpec>,
+        plans: BTreeMap<u32, TaskPlan>,
+    ) -> Result<Vec<Submitted>, Diagnostic> {
+        let client = self.client(headers);
+        match client.submit_planned_part(specs, plans).await {
+            Err(Error::Busy) => Err(client.explain(Error::Busy).await),
+            result => self.answer(std::future::ready(result)).await,
+        }
+    }
+
+    /// Checks the description of a task and adds the defaults.
+    pub(super) async fn spec(&self, task: NewTask) -> Result<TaskSpec, Diagnostic> {
         if !task.queue {
-            self.kinds.check(&*self.site, &task.kind).await?;
+            self.kinds.check(&*self.node, &task.kind).await?;
         }
         let payload = payload(&task)?;
         if payload.len() > protocol::wire::MAX_VALUE {
             return Err(too_large("the payload", payload.len()));
         }
         let mut spec = TaskSpec::new(task.kind, payload);
-        spec.delivery = match task.delivery.as_deref() {
-            None | Some("at-least-once") => Delivery::AtLeastOnce,
-            Some("at-most-once") => {
+        spec.delivery = match task.delivery {
+            None | Some(types::Delivery::AtLeastOnce) => Delivery::AtLeastOnce,
+            Some(types::Delivery::AtMostOnce) => {
                 spec.retries = 0;
                 Delivery::AtMostOnce
             }
-            Some(other) => {
-                return Err(Diagnostic::new(Code::Invalid, format!("no delivery `{}`", other.escape_debug()))
-                    .hint("it is `at-least-once` or `at-most-once`"));
+            Some(types::Delivery::Other(other)) => {
+                return Err(Diagnostic::new(Code::Invalid, format!("unknown delivery `{}`", other.escape_debug()))
+                    .hint("use `at-least-once` or `at-most-once`"));
             }
         };
         spec.retries = task.retries.unwrap_or(spec.retries);
@@ -219,37 +274,65 @@ impl Door {
         spec.priority = task.priority.unwrap_or(spec.priority);
         spec.once_key = task.once_key;
         spec.needs = task.needs;
+        if let Some(tenant) = task.tenant {
+            spec.set_tenant(tenant);
+        }
         Ok(spec)
+    }
+}
+
+/// Returns the time, the tasks and the limits that a new task waits for, and its deadline, if it has any of them.
+pub(super) fn plan(task: &NewTask) -> Result<Option<TaskPlan>, Diagnostic> {
+    let start = when("start", task.start_in_ms, task.start_at.as_deref())?;
+    let deadline = when("deadline", task.deadline_in_ms, task.deadline_at.as_deref())?;
+    let after: BTreeSet<TaskId> = task.after.iter().map(|id| task_id(id)).collect::<Result<_, _>>()?;
+    let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
+    let is_planned = start.is_some() || deadline.is_some() || !after.is_empty() || !limits.is_empty();
+    Ok(is_planned.then_some(TaskPlan { start, deadline, after, any_end: task.any_end, limits }))
+}
+
+fn when(name: &str, span_ms: Option<u64>, date: Option<&str>) -> Result<Option<When>, Diagnostic> {
+    let invalid = |why: String| Diagnostic::new(Code::Invalid, why);
+    match (span_ms, date) {
+        (Some(_), Some(_)) => Err(invalid(format!("give only one of `{name}_in_ms` and `{name}_at`"))),
+        (Some(span_ms), None) => Ok(Some(When::In(Duration::from_millis(span_ms)))),
+        // A date without an offset would be in the time zone of the node.
+        (None, Some(date)) if date.parse::<jiff::Timestamp>().is_err() => {
+            let why = format!("`{name}_at`: `{}` is not a date with an offset", date.escape_debug());
+            Err(invalid(why).hint("use for example 2026-12-24T02:00:00+01:00"))
+        }
+        (None, Some(date)) => parse::date(date).map(|date| Some(When::At(date))).map_err(invalid),
+        (None, None) => Ok(None),
     }
 }
 
 fn payload(task: &NewTask) -> Result<Vec<u8>, Diagnostic> {
     match (&task.payload, &task.payload_text, &task.payload_base64) {
         (None, None, None) => Ok(Vec::new()),
-        (Some(value), None, None) => Ok(value.to_string().into_bytes()),
-        (None, Some(text), None) => Ok(text.clone().into_bytes()),
-        (None, None, Some(text)) => {
+        (Some(json), None, None) => Ok(json.get().as_bytes().to_vec()),
+        // Clients that always send every field use `null` for an empty one.
+        (payload, Some(text), None) if is_nothing(payload) => Ok(text.clone().into_bytes()),
+        (payload, None, Some(text)) if is_nothing(payload) => {
             from_base64(text).map_err(|why| Diagnostic::new(Code::Invalid, format!("`payload_base64` is {why}")))
         }
-        _ => Err(Diagnostic::new(Code::Invalid, "give one of `payload`, `payload_text` and `payload_base64`")),
+        _ => Err(Diagnostic::new(Code::Invalid, "give only one of `payload`, `payload_text` and `payload_base64`")),
     }
 }
 
-pub(super) fn parsed<T: serde::de::DeserializeOwned>(
-    body: Result<Bytes, axum::extract::rejection::BytesRejection>,
-) -> Result<T, Diagnostic> {
-    let body = body.map_err(|_| {
-        Diagnostic::new(Code::TooLarge, format!("the body is larger than {} bytes", super::BODY_MAX))
-            .hint("send smaller batches; store large payloads elsewhere and pass a reference")
-    })?;
-    from_json(&body)
+fn is_nothing(payload: &Option<Box<RawValue>>) -> bool {
+    payload.as_ref().is_none_or(|json| json.get() == "null")
+}
+
+pub(super) fn parsed<T: serde::de::DeserializeOwned>(body: Body) -> Result<T, Diagnostic> {
+    from_json(&body::whole(body)?)
 }
 
 fn from_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Diagnostic> {
-    serde_json::from_slice(body).map_err(|error| {
-        let what = if error.is_data() { "the JSON does not fit" } else { "the body is no JSON" };
+    body::from_json(body).map_err(|error| {
+        let what = if error.is_data() { "invalid request" } else { "the body is not valid JSON" };
         let code = if error.is_data() { Code::Invalid } else { Code::MalformedJson };
-        Diagnostic::new(code, format!("{what}: {error}")).hint(r#"for example {"kind": "tenure.echo", "payload": 1}"#)
+        Diagnostic::new(code, format!("{what}: {error}"))
+            .hint(r#"a new task looks like {"kind": "tenure.echo", "payload": 1}"#)
     })
 }
 
@@ -258,21 +341,46 @@ fn too_large(what: &str, len: usize) -> Diagnostic {
         .hint("store it elsewhere and pass a reference")
 }
 
-fn task_id(text: &str) -> Result<TaskId, Diagnostic> {
+fn stage(state: &TaskState) -> Result<TaskStage, Diagnostic> {
+    Ok(match state {
+        TaskState::Pending => TaskStage::Pending,
+        TaskState::Assigned => TaskStage::Assigned,
+        TaskState::Done => TaskStage::Done,
+        TaskState::Failed => TaskStage::Failed,
+        TaskState::Cancelled => TaskStage::Cancelled,
+        TaskState::Lost => TaskStage::Lost,
+        TaskState::Other(unknown) => {
+            return Err(Diagnostic::new(Code::Usage, format!("unknown state `{}`", unknown.escape_debug()))
+                .hint(format!("the states are {}", TaskState::WORDS.join(", "))));
+        }
+    })
+}
+
+pub(super) fn task_id(text: &str) -> Result<TaskId, Diagnostic> {
     parse::task(text).map_err(|why| Diagnostic::new(Code::Usage, why))
 }
 
-fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
+pub(super) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
     if diagnostic.code != Code::NotFound {
         return diagnostic;
     }
     Diagnostic { message: format!("no task {id}"), ..diagnostic }
-        .hint("it was never recorded, or its record was kept for its time and is gone")
+        .hint("it was never recorded, or its record has expired")
 }
+
+/// A request that takes longer than this has waited for the end of its task.
+const AT_ONCE: Duration = Duration::from_millis(20);
+
+/// Time limit for reading the progress of tasks, which is only an addition to an answer.
+const PROGRESS_PATIENCE: Duration = Duration::from_secs(1);
 
 const BATCH_MAX: usize = 1000;
 const LIST_MAX: u32 = 1000;
-const SCANS_MAX: usize = 10;
 
-/// Longer waits are asked again: a connection that is silent for longer is cut somewhere anyway.
+/// Time limit for the search or the removal of one request. The field `next` of its answer is the start of the next
+/// one.
+const SEARCH_MAX: Duration = Duration::from_secs(2);
+
+/// The longest wait of one request. For longer waits, clients repeat the request, because proxies often close
+/// connections that are silent for longer.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Keys in order, page by page.
+//! Lists of keys, page by page.
 
 use std::future::IntoFuture;
 
@@ -11,7 +11,7 @@ use super::read;
 use crate::client::{Client, unexpected};
 use crate::error::Error;
 
-/// Lists keys when it is awaited. Dropping the future withdraws the wait.
+/// Lists keys when it is awaited. Dropping the future ends the wait.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -32,7 +32,7 @@ pub struct Listing {
     is_stale: bool,
 }
 
-/// Some keys in order.
+/// A page of a list of keys.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -45,9 +45,9 @@ pub struct Listing {
 pub struct Page {
     /// The keys and their values.
     pub entries: Vec<(String, Value)>,
-    /// Whether there are more after the last of these.
+    /// True if there are more keys after this page.
     pub more: bool,
-    /// The revision at which all of this page is so.
+    /// The revision of the state that this page shows.
     pub revision: Revision,
 }
 
@@ -70,7 +70,8 @@ impl Listing {
         self
     }
 
-    /// At most so many (1,000 unless told otherwise, and never more); fewer where values are large.
+    /// Sets the maximum number of keys. The default and the upper limit are 1,000. A page has fewer keys if their
+    /// values are large.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -84,7 +85,7 @@ impl Listing {
         self
     }
 
-    /// Without the values: they come empty.
+    /// Lists only the keys. Their values are empty.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -98,7 +99,7 @@ impl Listing {
         self
     }
 
-    /// As far as the asked node has applied the log: it may miss the newest writes, and needs no quorum.
+    /// Reads the state that the asked node has applied. Newer writes may be missing, and no quorum is needed.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -112,8 +113,8 @@ impl Listing {
         self
     }
 
-    /// All keys, one after the other, a page at a time. Each page is read when it is reached and is of a revision of its own; for all
-    /// keys at one revision and what changes after it, watch with a snapshot.
+    /// Returns all keys as a stream, and reads each page when it is needed. Each page has its own revision. For a
+    /// consistent list with all later changes, use a watch with a snapshot.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

@@ -1,12 +1,12 @@
-//! Keys, values and their revisions: the metadata that a cluster keeps for its applications.
+//! The key-value store: metadata that a cluster stores for applications.
 //!
-//! Read in this order: [`Kv`] (what can be asked), [`Writing`] and its kin (how), [`Transacting`] (several keys in one step), [`Watch`]
-//! (what changes).
+//! Read in this order: [`Kv`] has all operations, [`Writing`] and similar types are their options, [`Transacting`]
+//! changes several keys in one step, and [`Watch`] reports changes.
 //!
 //! # Invariants
 //!
-//! * A write is executed once, however often it had to be sent.
-//! * A [`Watch`] skips nothing silently: where it cannot know what happened it says [`WatchEvent::Resync`].
+//! * A write is executed only once, even if it is sent several times.
+//! * A [`Watch`] never skips changes silently. If it cannot know all changes, it reports [`WatchEvent::Resync`].
 
 mod listing;
 mod requests;
@@ -27,27 +27,31 @@ pub use watch::{Watch, WatchEvent, Watching};
 use crate::client::Client;
 use crate::error::Error;
 
-/// The cluster's keys. Every write gets a revision, a number that grows with every change anywhere in the cluster.
+/// The key-value store of the cluster.
 ///
 /// ```no_run
-/// # use std::time::Duration;
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let kv = client.kv();
-/// let first = kv.put("config/limit", "10").await?;
-/// kv.put("config/limit", "11").if_at(first).await?;                 // only if nobody was faster
-/// let refused = kv.put("config/limit", "12").if_at(first).await;
-/// assert!(matches!(refused, Err(Error::Conflict { .. })));
+/// use std::time::Duration;
+/// use tenure::prelude::*;
 ///
-/// let session = client.session(Duration::from_secs(6)).await?;
-/// kv.put("workers/w1", "here").ephemeral(&session).if_absent().await?;
-/// let (key, _) = kv.create_seq("jobs/job-", "x").await?;             // jobs/job-00000000000000000042
-/// for (key, value) in kv.list("jobs/").await?.entries {
-///     println!("{key} = {:?}", value.value);
+/// async fn configure(client: Client) -> Result<(), Error> {
+///     let kv = client.kv();
+///     let first = kv.put("config/limit", "10").await?;
+///     kv.put("config/limit", "11").if_at(first).await?; // only if the key has not changed since
+///     let refused = kv.put("config/limit", "12").if_at(first).await;
+///     assert!(matches!(refused, Err(Error::Conflict { .. })));
+///
+///     let session = client.session(Duration::from_secs(6)).await?;
+///     kv.put("workers/w1", "here").ephemeral(&session).if_absent().await?; // removed when the session ends
+///     kv.create_seq("jobs/job-", "x").await?; // for example jobs/job-00000000000000000042
+///     for (key, value) in kv.list("jobs/").await?.entries {
+///         println!("{key} = {:?}", value.value);
+///     }
+///     Ok(())
 /// }
-/// # Ok(())
-/// # }
 /// ```
+///
+/// Created by [`Client::kv`]. Every write gets a revision: a number that grows with every change anywhere in the
+/// cluster.
 #[derive(Clone, Debug)]
 pub struct Kv {
     client: Client,
@@ -58,7 +62,7 @@ impl Kv {
         Self { client }
     }
 
-    /// A key's value and revisions; await it.
+    /// Reads a key's value and revisions. Await the result to execute it.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -76,7 +80,8 @@ impl Kv {
         Reading::new(self.client.clone(), key.into())
     }
 
-    /// Sets a key; await it. Without an owner and a time to live the key stays, even if it had one before.
+    /// Sets a key. Await the result to execute it. Without an owner and a time to live, the key is permanent, even if
+    /// it had one of them before.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -88,14 +93,14 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// When awaited: [`Error::Conflict`] if a precondition does not hold, [`Error::NoSession`] if its owner does not live; see
-    /// [`Error`].
+    /// When awaited: [`Error::Conflict`] if a precondition does not hold, [`Error::NoSession`] if the owner's session
+    /// does not exist; see [`Error`].
     pub fn put(&self, key: impl Into<String>, value: impl Into<Bytes>) -> Writing {
         Writing::new(self.client.clone(), Put::new(key, value))
     }
 
-    /// Makes a key whose name ends with the revision of its making, in twenty digits: names in the order in which they were made.
-    /// Await it for the name and the revision.
+    /// Creates a key whose name is the prefix and the revision of its creation, in twenty digits. So the names have the
+    /// order of creation. Await the result to execute it; it returns the name and the revision.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -112,7 +117,7 @@ impl Kv {
         Sequencing::new(self.client.clone(), Put { sequence: true, ..Put::new(prefix, value) })
     }
 
-    /// Sets a key if it is at this revision; at revision zero: if there is no such key.
+    /// Sets a key if it is at this revision. Revision zero means that the key must not exist.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -126,7 +131,7 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// [`Error::Conflict`] if it is at another one; see [`Error`].
+    /// [`Error::Conflict`] if the key is at another revision; see [`Error`].
     pub async fn cas(
         &self,
         key: impl Into<String>,
@@ -136,7 +141,7 @@ impl Kv {
         self.put(key, value).if_at(revision).await
     }
 
-    /// Removes a key; await it.
+    /// Removes a key. Await the result to execute it.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -147,12 +152,14 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// When awaited: [`Error::NotFound`] if there is none, [`Error::Conflict`] if a precondition does not hold; see [`Error`].
+    /// When awaited: [`Error::NotFound`] if there is no such key, [`Error::Conflict`] if a precondition does not hold;
+    /// see [`Error`].
     pub fn delete(&self, key: impl Into<String>) -> Removing {
         Removing::new(self.client.clone(), key.into())
     }
 
-    /// The keys that begin with `prefix`, in order: await it for a page, or go through all of them with [`Listing::stream`].
+    /// Lists the keys that begin with `prefix`, in order. Await the result for one page, or use [`Listing::stream`] for
+    /// all keys.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -170,8 +177,8 @@ impl Kv {
         Listing::new(self.client.clone(), prefix.into())
     }
 
-    /// Reads and writes several keys in one step; await it. Strictly serializable: it happens at one point between its beginning and
-    /// its answer.
+    /// Reads and writes several keys in one step. Await the result to execute it. Transactions are strictly
+    /// serializable: each one takes effect at one point in time between its call and its answer.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -184,13 +191,13 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// When awaited: [`Error::Conflict`] or [`Error::NoSession`] if one of its steps is refused, and then nothing is done; see
-    /// [`Error`].
+    /// When awaited: [`Error::Conflict`] or [`Error::NoSession`] if one of its steps is refused. Then nothing is
+    /// changed. See [`Error`].
     pub fn txn(&self) -> Transacting {
         Transacting::new(self.client.clone())
     }
 
-    /// What happens to the keys that begin with `prefix`; await it.
+    /// Watches the keys that begin with `prefix`. Await the result to start.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -210,7 +217,7 @@ impl Kv {
     }
 }
 
-/// Reads what a query asks for, from whoever is asked or from whoever knows best.
+/// Executes a query: on the asked node alone if `is_stale` is true, or else linearizably.
 async fn read(client: &Client, query: Query, is_stale: bool) -> Result<Answer, Error> {
     if is_stale { client.read_stale(query).await } else { client.read(query).await }
 }
@@ -222,7 +229,7 @@ async fn written(client: &Client, operation: Operation) -> Result<Revision, Erro
     }
 }
 
-/// What a precondition on a revision asks for; at revision zero nothing is there.
+/// Returns the precondition for a revision. Revision zero means that the key must not exist.
 fn at(revision: Revision) -> Expect {
     if revision == Revision(0) { Expect::Absent } else { Expect::Revision(revision) }
 }

@@ -1,4 +1,4 @@
-//! One key: read, set, removed.
+//! Requests for one key: read, set and remove.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::client::{Client, unexpected};
 use crate::error::Error;
 use crate::session::Session;
 
-/// Reads a key when it is awaited. Dropping the future withdraws the wait.
+/// Reads a key when it is awaited. Dropping the future ends the wait.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -21,7 +21,7 @@ use crate::session::Session;
 /// if let Some(limit) = kv.get("config/limit").await? {
 ///     println!("{:?} since revision {}", limit.value, limit.modified);
 /// }
-/// let perhaps_old = kv.get("config/limit").stale().await?; // what this node has, also without a quorum
+/// let perhaps_old = kv.get("config/limit").stale().await?; // the state of this node; works without a quorum
 /// # drop(perhaps_old);
 /// # Ok(())
 /// # }
@@ -38,7 +38,7 @@ impl Reading {
         Self { client, key, is_stale: false }
     }
 
-    /// As far as the asked node has applied the log: it may miss the newest writes, and needs no quorum.
+    /// Reads the state that the asked node has applied. Newer writes may be missing, and no quorum is needed.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -68,13 +68,14 @@ impl IntoFuture for Reading {
     }
 }
 
-/// Sets a key when it is awaited, and gives the revision. Dropping the future withdraws the wait, not the write.
+/// Sets a key when it is awaited, and returns the revision. Dropping the future ends the wait, but does not cancel the
+/// write.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(kv: Kv, session: Session) -> Result<(), Error> {
-/// let first = kv.put("workers/w1", "idle").ephemeral(&session).if_absent().await?; // goes with the session
-/// kv.put("workers/w1", "busy").ephemeral(&session).if_at(first).await?;            // only if nobody was faster
+/// let first = kv.put("workers/w1", "idle").ephemeral(&session).if_absent().await?; // ends with the session
+/// kv.put("workers/w1", "busy").ephemeral(&session).if_at(first).await?;            // only if unchanged
 /// # Ok(())
 /// # }
 /// ```
@@ -89,19 +90,19 @@ impl Writing {
         Self { client, put }
     }
 
-    /// Only if there is no such key.
+    /// Sets the key only if it does not exist.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().put("config/limit", "10").if_absent().await?; // `Error::Conflict` if it is there
+    /// client.kv().put("config/limit", "10").if_absent().await?; // `Error::Conflict` if the key exists
     /// # Ok(()) }
     /// ```
     pub fn if_absent(self) -> Self {
         self.expect(Expect::Absent)
     }
 
-    /// Only if there is such a key.
+    /// Sets the key only if it exists.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -113,7 +114,7 @@ impl Writing {
         self.expect(Expect::Present)
     }
 
-    /// Only if the key is at this revision; at revision zero: if there is no such key.
+    /// Sets the key only if it is at this revision. Revision zero means that the key must not exist.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -126,7 +127,7 @@ impl Writing {
         self.expect(at(revision))
     }
 
-    /// Only if this holds.
+    /// Sets the key only if this precondition holds.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -149,7 +150,8 @@ impl IntoFuture for Writing {
     }
 }
 
-/// Makes a key of a sequence when it is awaited, and gives its name and revision. Dropping the future withdraws the wait, not the write.
+/// Creates a key with a sequential name when it is awaited, and returns the name and the revision. Dropping the future
+/// ends the wait, but does not cancel the write.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -186,11 +188,11 @@ impl IntoFuture for Sequencing {
     }
 }
 
-/// Gives a type that has a `Put` in its field `put` the ends that its key may have.
+/// Adds the methods for a key's owner and time to live to types with a field `put`.
 macro_rules! ends {
     ($($name:ident)*) => {$(
         impl $name {
-            /// The key goes with this session.
+            /// Makes this session the owner of the key. The key is removed when the session ends.
             ///
             /// ```no_run
             /// # use tenure::prelude::*;
@@ -202,7 +204,7 @@ macro_rules! ends {
                 self.owner(session.id())
             }
 
-            /// The key goes with the session of this id, whoever keeps that.
+            /// Makes the session with this id the owner of the key. The session may belong to another process.
             ///
             /// ```no_run
             /// # use tenure::prelude::*;
@@ -216,7 +218,7 @@ macro_rules! ends {
                 self
             }
 
-            /// The key goes after this long, by the cluster's time, unless it is written again.
+            /// Removes the key after this time, measured in cluster time, unless it is written again.
             ///
             /// ```no_run
             /// # use tenure::prelude::*;
@@ -234,7 +236,8 @@ macro_rules! ends {
 }
 ends! { Writing Sequencing }
 
-/// Removes a key when it is awaited, and gives the revision. Dropping the future withdraws the wait, not the write.
+/// Removes a key when it is awaited, and returns the revision. Dropping the future ends the wait, but does not cancel
+/// the write.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -258,20 +261,20 @@ impl Removing {
         Self { client, delete: Delete { key, expect: Expect::Any } }
     }
 
-    /// Only if the key is at this revision.
+    /// Removes the key only if it is at this revision.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let first = client.kv().put("config/limit", "10").await?;
-    /// client.kv().delete("config/limit").if_at(first).await?; // unless somebody wrote it since
+    /// client.kv().delete("config/limit").if_at(first).await?; // only if the key has not changed since
     /// # Ok(()) }
     /// ```
     pub fn if_at(self, revision: Revision) -> Self {
         self.expect(Expect::Revision(revision))
     }
 
-    /// Only if this holds.
+    /// Removes the key only if this precondition holds.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

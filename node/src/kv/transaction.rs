@@ -1,4 +1,4 @@
-//! Several keys in one step.
+//! Transactions: several keys are read and written in one step.
 
 use std::future::IntoFuture;
 
@@ -14,7 +14,8 @@ use crate::error::Error;
 use crate::recipes::Guard;
 use crate::session::Session;
 
-/// A transaction, done when it is awaited. Dropping the future withdraws the wait, not the transaction.
+/// A transaction, which is executed when it is awaited. Dropping the future ends the wait, but does not cancel the
+/// transaction.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -37,7 +38,7 @@ pub struct Transacting {
     transaction: Transaction,
 }
 
-/// A key to be compared: see [`rev_of`].
+/// A key in a condition. Created by [`rev_of`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -49,7 +50,7 @@ pub struct Transacting {
 /// ```
 pub struct KeyIs(String);
 
-/// A condition on a key.
+/// Begins a condition on a key.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -62,7 +63,7 @@ pub fn rev_of(key: impl Into<String>) -> KeyIs {
     KeyIs(key.into())
 }
 
-/// Holds while a session lives.
+/// Creates a condition that holds while a session exists.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -76,7 +77,8 @@ pub fn is_live(session: &Session) -> Condition {
     Condition::Lives(session.id())
 }
 
-/// Holds while a right does: whoever lost it in the meantime changes nothing, however late the transaction arrives.
+/// Creates a condition that holds while this process holds a right. It does not hold if the right was lost before the
+/// transaction is applied, even if the transaction was sent earlier.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -91,13 +93,13 @@ pub fn held(guard: &impl Guard) -> Condition {
     guard.condition()
 }
 
-/// A step that reads a key, as the steps before it left it.
+/// Creates a step that reads a key, including changes by earlier steps.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// # use tenure::kv::{get};
-/// let done = client.kv().txn().then(get("a")).then(get("b")).await?; // both at one revision
+/// let done = client.kv().txn().then(get("a")).then(get("b")).await?; // both at the same revision
 /// # drop(done);
 /// # Ok(()) }
 /// ```
@@ -105,7 +107,7 @@ pub fn get(key: impl Into<String>) -> KeyOperation {
     KeyOperation::Get(key.into())
 }
 
-/// A step that sets a key.
+/// Creates a step that sets a key.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -118,7 +120,7 @@ pub fn put(key: impl Into<String>, value: impl Into<Bytes>) -> KeyOperation {
     KeyOperation::Put(Put::new(key, value))
 }
 
-/// A step that removes a key; one that is not there is no failure.
+/// Creates a step that removes a key. A missing key is no error.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -132,7 +134,7 @@ pub fn delete(key: impl Into<String>) -> KeyOperation {
 }
 
 impl KeyIs {
-    /// Holds if the key is at this revision; at revision zero: if there is no such key.
+    /// Holds if the key is at this revision. Revision zero means that the key must not exist.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -147,7 +149,7 @@ impl KeyIs {
         Condition::Key { key: self.0, expect: at(revision) }
     }
 
-    /// Holds if there is no such key.
+    /// Holds if the key does not exist.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -161,7 +163,7 @@ impl KeyIs {
         Condition::Key { key: self.0, expect: Expect::Absent }
     }
 
-    /// Holds if there is such a key.
+    /// Holds if the key exists.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -195,13 +197,13 @@ impl Transacting {
         Self { client, transaction: Transaction::default() }
     }
 
-    /// The same that was put together elsewhere.
+    /// Replaces the whole transaction.
     pub(crate) fn of(mut self, transaction: Transaction) -> Self {
         self.transaction = transaction;
         self
     }
 
-    /// One more condition: all must hold.
+    /// Adds a condition. All conditions must hold.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -216,7 +218,7 @@ impl Transacting {
         self
     }
 
-    /// One more step, done if all conditions hold.
+    /// Adds a step that is executed if all conditions hold.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -230,7 +232,7 @@ impl Transacting {
         self
     }
 
-    /// One more step, done if one does not.
+    /// Adds a step that is executed if any condition does not hold.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

@@ -1,8 +1,10 @@
-//! What happens to keys, as a stream.
+//! Watches: changes of keys as a stream.
 //!
-//! The stream asks again after what it was told last, at whatever node is reachable, so a node or link that breaks makes it pause and
-//! never skip. A snapshot comes in pages, each of a revision of its own; changes go on after the revision of the first page, and what a
-//! page shows already is left out.
+//! Each query begins at the last revision that the stream has received, and any reachable node can answer it. So the
+//! failure of a node or link delays the stream, but no change is skipped.
+//!
+//! A snapshot comes in pages, and each page has its own revision. The changes then begin after the revision of the
+//! first page. Changes that a page already contains are left out.
 
 use std::collections::VecDeque;
 use std::future::IntoFuture;
@@ -20,7 +22,7 @@ use super::listing::{Listing, Page};
 use crate::client::Client;
 use crate::error::Error;
 
-/// Begins to watch when it is awaited.
+/// Starts a watch when it is awaited.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -38,38 +40,41 @@ pub struct Watching {
     has_snapshot: bool,
 }
 
-/// A watch under way. Dropping it ends it.
+/// A running watch, which reports changes of keys.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
 /// use tenure::kv::WatchEvent;
-/// # async fn example(kv: Kv) -> Result<(), Error> {
-/// let mut watch = kv.watch("workers/").with_snapshot().await?;
-/// while let Some(event) = watch.next().await {
-///     match event? {
-///         WatchEvent::Snapshot(page) => page.entries.iter().for_each(|(key, _)| println!("{key} is here")),
-///         WatchEvent::Put { key, .. } => println!("{key} was set"),
-///         WatchEvent::Delete { key, why, .. } => println!("{key} is gone: {why:?}"),
-///         WatchEvent::Resync { .. } => println!("a snapshot follows: forget what you know"),
-///         _ => {} // nothing happened for a while
+/// use tenure::prelude::*;
+///
+/// async fn follow(client: Client) -> Result<(), Error> {
+///     let mut watch = client.kv().watch("workers/").with_snapshot().await?;
+///     while let Some(event) = watch.next().await {
+///         match event? {
+///             WatchEvent::Snapshot(page) => page.entries.iter().for_each(|(key, _)| println!("{key} is here")),
+///             WatchEvent::Put { key, .. } => println!("{key} was set"),
+///             WatchEvent::Delete { key, why, .. } => println!("{key} is gone: {why:?}"),
+///             WatchEvent::Resync { .. } => println!("a snapshot follows: forget what you know"),
+///             _ => {} // no change for some time
+///         }
 ///     }
+///     Ok(())
 /// }
-/// # Ok(())
-/// # }
 /// ```
+///
+/// Created by [`Kv::watch`](crate::Kv::watch). The watch ends when it is dropped.
 #[must_use = "a watch ends when it is dropped"]
 pub struct Watch {
     events: BoxStream<'static, Result<Told, Error>>,
 }
 
-/// An event, as whoever passes it on must know it.
+/// An event for a caller that forwards it.
 pub(crate) struct Told {
     pub(crate) event: WatchEvent,
-    /// Whether it is the last one of its revision.
+    /// True if this is the last event of its revision.
     pub(crate) is_last: bool,
 }
 
-/// What a watch tells.
+/// An event of a watch.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -84,30 +89,31 @@ pub(crate) struct Told {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchEvent {
-    /// What is there, in pages of a revision each; the last one has `more: false`.
+    /// The current keys, in pages with a revision each. The last page has `more: false`.
     Snapshot(Page),
     /// A key was set.
     Put {
         /// The key.
         key: String,
-        /// What it holds from now on; `modified` is the revision.
+        /// The new value. Its field `modified` is the revision of the change.
         value: Value,
     },
-    /// A key is gone.
+    /// A key was removed.
     Delete {
         /// The key.
         key: String,
-        /// Why.
+        /// The reason.
         why: KeyEnd,
-        /// The revision.
+        /// The revision of the change.
         revision: Revision,
     },
-    /// Nothing happened for a while: everything up to this revision was told.
+    /// There was no change for some time. All changes up to this revision were reported.
     Progress {
         /// The revision.
         revision: Revision,
     },
-    /// What happened up to this revision is forgotten. Whoever watches with a snapshot gets one next; whoever does not goes on here.
+    /// The changes up to this revision are no longer stored. A watch with a snapshot sends a new one next. Any other
+    /// watch continues from here.
     Resync {
         /// The revision.
         revision: Revision,
@@ -129,13 +135,13 @@ impl Watching {
         Self { client, prefix, after: None, has_snapshot: false }
     }
 
-    /// First what is there, then what changes, without a gap between the two. Together with [`Watching::from`], what is there
-    /// comes only if the changes since then are forgotten.
+    /// Begins with a snapshot of the current keys, followed by all changes since then. Together with
+    /// [`Watching::from`], the snapshot is sent only if the changes since that revision are no longer stored.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let watch = client.kv().watch("workers/").with_snapshot().await?; // first what is there
+    /// let watch = client.kv().watch("workers/").with_snapshot().await?; // begins with the current keys
     /// # drop(watch);
     /// # Ok(()) }
     /// ```
@@ -144,13 +150,14 @@ impl Watching {
         self
     }
 
-    /// What happened after this revision, if that is remembered: else [`WatchEvent::Resync`] comes first.
+    /// Begins after this revision. If the changes since then are no longer stored, the first event is
+    /// [`WatchEvent::Resync`].
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let written = client.kv().put("workers/w1", "here").await?;
-    /// let watch = client.kv().watch("workers/").from(written).await?; // what happened after that
+    /// let watch = client.kv().watch("workers/").from(written).await?; // all changes after that write
     /// # drop(watch);
     /// # Ok(()) }
     /// ```
@@ -173,7 +180,8 @@ impl IntoFuture for Watching {
                 None => newest(&self.client).await?,
             };
             let mut watcher = Watcher { reading, ..Watcher::new(self.client, self.prefix, self.has_snapshot, after) };
-            // What happens from here on is told as it happens, however late somebody looks.
+            // The first page is read now. So all changes from here on are reported, even if the caller reads the stream
+            // late.
             watcher.read().await?;
             Ok(Watch { events: stream::unfold(watcher, Watcher::next).boxed() })
         }
@@ -182,8 +190,8 @@ impl IntoFuture for Watching {
 }
 
 impl Watch {
-    /// The next event. Cancellation safe: what was not returned is returned by the next call. After an error that waiting does not mend
-    /// the watch ends.
+    /// Returns the next event. Cancellation safe: the next call returns an event that was not returned. The watch ends
+    /// after an error that a retry cannot solve.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -216,20 +224,21 @@ struct Watcher {
     client: Client,
     prefix: String,
     has_snapshot: bool,
-    /// Everything up to here was told, or is in a page.
+    /// All changes up to this revision were reported or are in a page.
     after: Revision,
-    /// The snapshot under way.
+    /// The snapshot that is being read, if there is one.
     reading: Option<Reading>,
-    /// Up to which key which revision is told by pages, until the changes have passed them all.
+    /// The last key and the revision of each page. They are kept until the changes have reached the revision of every
+    /// page.
     pages: Vec<(String, Revision)>,
     ready: VecDeque<WatchEvent>,
     has_failed: bool,
 }
 
-/// How far a snapshot is.
+/// Progress of a snapshot.
 #[derive(Default)]
 struct Reading {
-    /// The last key that was shown.
+    /// The last key that was reported.
     last: Option<String>,
 }
 
@@ -245,14 +254,14 @@ impl Watcher {
         }
         loop {
             if let Some(event) = self.ready.pop_front() {
-                // An answer has whole revisions.
+                // An answer contains all changes of a revision.
                 let is_last = self.ready.front().is_none_or(|next| next.revision() != event.revision());
                 return Some((Ok(Told { event, is_last }), self));
             }
             let step = if self.reading.is_some() { self.read().await } else { self.ask().await };
             match step {
                 Ok(()) => {}
-                // Nothing is lost by waiting: the next question begins where the last answer ended.
+                // The next query continues where the last answer ended, so nothing is lost.
                 Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
                 Err(error) => {
                     self.has_failed = true;
@@ -262,7 +271,7 @@ impl Watcher {
         }
     }
 
-    /// The next page of the snapshot.
+    /// Reads the next page of the snapshot.
     async fn read(&mut self) -> Result<(), Error> {
         let Some(Reading { last }) = &self.reading else { return Ok(()) };
         let listing = Listing::new(self.client.clone(), self.prefix.clone());
@@ -275,14 +284,14 @@ impl Watcher {
             self.pages.push((key.clone(), page.revision));
             self.reading = Some(Reading { last: Some(key.clone()) });
         } else {
-            // The last page speaks of all keys behind it.
+            // The last page covers all keys after its last entry.
             self.pages.push((END.into(), page.revision));
         }
         self.ready.push_back(WatchEvent::Snapshot(page));
         Ok(())
     }
 
-    /// What happened since.
+    /// Waits for the changes after the last reported revision.
     async fn ask(&mut self) -> Result<(), Error> {
         match self.client.changes(&self.prefix, self.after, PATIENCE).await {
             Ok(Changes { changes, next }) => {
@@ -323,16 +332,16 @@ fn event(change: KeyChange) -> WatchEvent {
     }
 }
 
-/// The newest revision that is acknowledged.
+/// Returns the newest acknowledged revision.
 async fn newest(client: &Client) -> Result<Revision, Error> {
     Ok(Listing::new(client.clone(), String::new()).keys_only().limit(1).await?.revision)
 }
 
-/// Stands for the end of all keys: no key is empty.
+/// Marks the last page, which has no last key. A real key is never empty.
 const END: &str = "";
 
-/// How long one question waits, longer than a node lets it wait without an answer.
+/// Time limit of one query. It is longer than the time after which a node answers without a change.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Before a question that failed is asked again.
+/// Pause before a failed query is repeated.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -1,9 +1,9 @@
-//! One child process and the power to stop, continue and kill it.
+//! A child process that can be stopped, continued and killed.
 //!
 //! # Invariants
 //!
-//! * A signal goes only to a process that was not waited for yet: its number cannot belong to another one.
-//! * Dropping kills, also a stopped process, and leaves no zombie.
+//! * A signal is sent only to a process that was not waited for yet, so its number cannot belong to another process.
+//! * Dropping a [`Child`] kills the process, even if it is stopped, and leaves no zombie.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -16,8 +16,9 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 use super::launcher;
+use crate::builtin::exec::wrapped_by;
 
-/// A running (or ended) child in a process group of its own.
+/// A child process, running or ended, in a process group of its own.
 #[derive(Debug)]
 pub(super) struct Child {
     process: Process,
@@ -26,17 +27,20 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Starts `program` with `args`, behind the words of `wrapper`; it ends with this process. What it prints goes to the end
-    /// of the file `log`.
+    /// Starts `program` with `args`, preceded by the arguments of `wrapper`. The child ends with this process. Its
+    /// output is appended to the file `log`.
     pub(super) fn spawn(program: &Path, wrapper: &[String], args: &[String], log: &Path) -> io::Result<Self> {
         let out = OpenOptions::new().create(true).append(true).open(log)?;
         let mut command = Command::new(program);
-        // The wrapper asks for the parent's death signal, checks that we are still its parent and becomes the program.
+        // The first wrapper asks for a signal when the parent dies, checks that this process is still the parent, and
+        // becomes the program.
         command
-            .args(["with-parent", &std::process::id().to_string(), "--"])
+            .args(wrapped_by(std::process::id()))
             .args(wrapper)
             .arg(program)
             .args(args)
+            // The configuration file of this machine belongs to another node.
+            .env_remove("TENURE_CONFIG")
             .stdin(Stdio::null())
             .stderr(out.try_clone()?)
             .stdout(out)
@@ -44,12 +48,12 @@ impl Child {
         Ok(Self { process: launcher::spawn(command)?, ended: None, log: log.to_owned() })
     }
 
-    /// Its process number.
+    /// Returns the process id.
     pub(super) fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status, if the process has ended.
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         if self.ended.is_none() {
             self.ended = self.process.try_wait().ok().flatten();
@@ -57,22 +61,22 @@ impl Child {
         self.ended
     }
 
-    /// Sends a signal to its process group. Nothing happens if it has ended.
+    /// Sends a signal to the process group. Does nothing if the process has ended.
     pub(super) fn signal(&mut self, signal: Signal) {
         if self.ended().is_none() {
             let group = i32::try_from(self.pid()).expect("process numbers are small");
-            // It can only fail because the process ended in this very moment.
+            // This fails only if the process has ended just now.
             let _ = killpg(Pid::from_raw(group), signal);
         }
     }
 
-    /// Kills it and waits until it has ended.
+    /// Kills the process and waits until it has ended.
     pub(super) fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         self.wait();
     }
 
-    /// Waits until it has ended.
+    /// Waits until the process has ended.
     pub(super) fn wait(&mut self) -> Option<ExitStatus> {
         if self.ended.is_none() {
             self.ended = self.process.wait().ok();
@@ -80,7 +84,7 @@ impl Child {
         self.ended
     }
 
-    /// The last lines that it printed.
+    /// Returns the last lines that the process printed.
     pub(super) fn last_lines(&self, count: usize) -> Vec<String> {
         let text = std::fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text[text.len().saturating_sub(LOG_TAIL)..]).into_owned();

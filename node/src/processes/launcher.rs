@@ -1,7 +1,8 @@
-//! The one thread that starts children.
+//! The thread that starts all child processes.
 //!
-//! A child asks the kernel to be killed when its parent ends, and the kernel takes the *thread* that started it for the
-//! parent. A worker thread of a runtime may end at any time, and would take the cluster with it; this thread never ends.
+//! A child asks the kernel to be killed when its parent ends, and for the kernel the parent is the *thread* that
+//! started the child. A worker thread of a runtime may end at any time, and the whole cluster would end with it. The
+//! thread of this module never ends.
 //!
 //! # Invariants
 //!
@@ -22,8 +23,8 @@ pub(super) fn spawn(command: Command) -> io::Result<Child> {
     answered.recv().expect("the thread answers every order")
 }
 
-/// Starts the thread, unless it runs. What its children inherit (a network namespace for example) is what the caller of
-/// this has now.
+/// Starts the thread, unless it runs already. Its children inherit what the caller has now, for example the network
+/// namespace.
 pub(super) fn start() {
     orders();
 }
@@ -36,7 +37,7 @@ fn orders() -> &'static Mutex<mpsc::Sender<Order>> {
             .name("launcher".into())
             .spawn(move || {
                 for mut order in receiver {
-                    // Whoever gave the order may have gone; the child is killed then, for nobody would end it.
+                    // If the caller is no longer there, the child is killed, because no other code would end it.
                     if let Err(mpsc::SendError(Ok(mut child))) = order.answer.send(order.command.spawn()) {
                         let _ = child.kill().and_then(|()| child.wait());
                     }

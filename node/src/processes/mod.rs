@@ -1,20 +1,19 @@
-//! A cluster of child processes: what `dev`, `demo`, `bench` and the tests stand on.
+//! Clusters of child processes, for `dev`, `demo`, `bench` and the tests.
 //!
-//! One process is one node, so a cluster on one machine is this binary started N times. The processes are real: they can be
-//! killed, stopped and continued, come back over their data, and end when this process ends, whatever ends it.
+//! Each process is one node, so a cluster on one machine is this binary, started several times. The processes are
+//! real. They can be killed, stopped and continued, and they can be restarted with their data. They end when this
+//! process ends, for any reason.
 //!
 //! # Invariants
 //!
 //! * No child outlives this process, not even after `kill -9`.
-//! * A node that is started again has the address and the data folder it had before.
-//! * Dropping a [`Processes`] kills every child and removes the folder, unless it was asked to stay.
+//! * A restarted node has the same addresses and the same data folder.
+//! * Dropping a [`Processes`] kills every child and removes the folder, unless the folder is to be kept.
 
 mod child;
-mod interrupt;
 mod launcher;
 mod netns;
 mod probe;
-mod table;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,68 +21,69 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use protocol::version::Version;
+use serde::de::DeserializeOwned;
 
 use child::Child;
-pub(crate) use interrupt::interrupted;
 pub use netns::{Network, NetworkError};
-pub(crate) use table::table;
 
 use crate::diagnostic::{Code, Diagnostic};
+use crate::http::types::Status;
 use crate::ports;
 
-/// What cluster to start.
+/// The settings of a cluster to start.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The binary to start; by default the one that runs now.
+    /// The binary to start. By default the one that runs now.
     pub program: PathBuf,
     /// The cluster's name.
     pub cluster: String,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: usize,
-    /// Task slots of each node.
+    /// The number of task slots of each node.
     pub slots: u32,
-    /// The timers' profile: `dev`, `lan` or `wan`.
+    /// The profile for all timers: `dev`, `lan` or `wan`.
     pub profile: String,
-    /// Whether tasks may run commands.
+    /// True if tasks may run commands.
     pub allow_exec: bool,
-    /// Where the nodes keep data and logs; by default a temporary folder that is removed in the end.
+    /// The folder for the nodes' data and logs. By default a temporary folder, which is removed at the end.
     pub folder: Option<PathBuf>,
-    /// More flags for every node.
+    /// Additional flags for every node.
     pub flags: Vec<String>,
-    /// The network in which the nodes run, one namespace each, instead of the machine's loopback interface. They are
-    /// reached only from inside of it ([`Network::inside`]).
+    /// The network in which the nodes run, instead of the machine's loopback interface. Each node has its own
+    /// namespace. The nodes can be reached only from inside of the network ([`Network::inside`]).
     pub network: Option<Arc<Network>>,
 }
 
-/// Why a cluster did not start.
+/// The reason why a cluster did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The operating system refused.
     #[error("{what}: {error}")]
     Io {
-        /// What was tried.
+        /// The action that failed.
         what: String,
-        /// Why it failed.
+        /// The error of the operating system.
         error: std::io::Error,
     },
     /// A node ended before it was ready.
     #[error("{label} ended before it was ready ({status})")]
     Ended {
-        /// Which one.
+        /// The name of the node.
         label: String,
-        /// How.
+        /// The exit status of the node.
         status: String,
-        /// The last lines it printed.
+        /// The last lines that the node printed.
         log: Vec<String>,
     },
     /// A node was not ready in time.
     #[error("{label} is not ready after {waited:?}")]
     NotReady {
-        /// Which one.
+        /// The name of the node.
         label: String,
-        /// How long.
+        /// The time that the node had.
         waited: Duration,
-        /// What it says itself, and the last lines it printed.
+        /// The last lines that the node printed, and its own report about its readiness.
         log: Vec<String>,
     },
 }
@@ -110,7 +110,7 @@ pub struct Processes {
     temporary: Option<tempfile::TempDir>,
 }
 
-/// One node of it.
+/// One node of the cluster.
 #[derive(Debug)]
 struct Node {
     label: String,
@@ -120,7 +120,8 @@ struct Node {
 }
 
 impl Settings {
-    /// `nodes` nodes of this very binary, one slot each, the `lan` profile, a temporary folder, no commands.
+    /// Returns settings for `nodes` nodes of this binary, with one slot each, the `lan` profile, a temporary folder,
+    /// and no commands as tasks.
     ///
     /// # Errors
     ///
@@ -146,18 +147,20 @@ impl Processes {
     ///
     /// # Errors
     ///
-    /// If no port is free, no folder can be made or no process started.
+    /// If no port is free, if the folder cannot be created, or if a process cannot be started.
     pub fn spawn(settings: Settings) -> Result<Self, StartError> {
         let temporary = match settings.folder {
             Some(_) => None,
-            None => Some(tempfile::Builder::new().prefix("tenure-").tempdir().map_err(io("make a temporary folder"))?),
+            None => {
+                Some(tempfile::Builder::new().prefix("tenure-").tempdir().map_err(io("create a temporary folder"))?)
+            }
         };
         let folder = match (&settings.folder, &temporary) {
             (Some(folder), _) => folder.clone(),
             (None, Some(temporary)) => temporary.path().to_owned(),
             (None, None) => unreachable!("one of the two was just made"),
         };
-        std::fs::create_dir_all(&folder).map_err(io(format!("make {}", folder.display())))?;
+        std::fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
         let addresses = match &settings.network {
             None => ports::free(settings.nodes * 2).map_err(io("find free ports"))?,
             Some(network) => {
@@ -177,8 +180,8 @@ impl Processes {
         Ok(processes)
     }
 
-    /// Starts all nodes and waits until all are ready. If another program was faster to take a port, tries again.
-    /// Dropping the future kills what was started.
+    /// Starts all nodes and waits until all are ready. Tries again if another program has taken a port in the
+    /// meantime. If the future is dropped, the started processes are killed.
     ///
     /// # Errors
     ///
@@ -197,7 +200,8 @@ impl Processes {
         }
     }
 
-    /// Waits until every node that runs says that it is ready: it has joined, there is a master at work, and a quorum.
+    /// Waits until every running node reports that it is ready: it has joined, and there are a working master and a
+    /// quorum.
     ///
     /// # Errors
     ///
@@ -211,6 +215,23 @@ impl Processes {
             }
         }
         Ok(())
+    }
+
+    /// Waits until no node reports a cluster version that is older than the newest one of this program. Before that, a
+    /// new cluster refuses schedules, limits and workers over HTTP. Returns false if that takes longer than `patience`,
+    /// for example because a node runs an older program.
+    pub async fn upgraded(&self, patience: Duration) -> bool {
+        let begin = Instant::now();
+        for place in 0..self.nodes.len() {
+            let is_older = |status: Status| status.version.is_some_and(|version| version < Version::NEWEST.0);
+            while self.get(place, "/v1/status").await.is_some_and(is_older) {
+                if begin.elapsed() >= patience {
+                    return false;
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        true
     }
 
     async fn check_start(&mut self, place: usize, waited: Duration, patience: Duration) -> Result<(), StartError> {
@@ -230,52 +251,68 @@ impl Processes {
         Ok(())
     }
 
-    /// Whether this node says that it is ready.
+    /// Returns true if this node reports that it is ready.
     pub async fn is_ready(&self, place: usize) -> bool {
         matches!(probe::get(self.nodes[place].http, "/readyz", PROBE_TIMEOUT).await, Ok((200, _)))
     }
 
-    /// The body of `GET path` from exactly this node, if it answers well.
-    pub async fn get(&self, place: usize, path: &str) -> Option<serde_json::Value> {
+    /// Returns the answer of exactly this node to `GET path`, if the status is 200 and the body is the JSON of a `T`.
+    pub async fn get<T: DeserializeOwned>(&self, place: usize, path: &str) -> Option<T> {
         ask(self.nodes[place].http, path).await
     }
 
-    /// Starts a node (again), over the data it left.
+    /// Starts a node, or restarts it with the data that it has left.
     ///
     /// # Errors
     ///
     /// If the process cannot be started.
     pub fn restart(&mut self, place: usize) -> Result<(), StartError> {
-        self.start_with(place, |_| {})
+        self.start_with(place, None, |_| {})
     }
 
-    /// The same without a join list: it has nothing but its data to find the others.
+    /// Restarts a node with another binary, as an upgrade does. The node keeps its data and its addresses.
+    ///
+    /// # Errors
+    ///
+    /// If the process cannot be started.
+    pub fn restart_as(&mut self, place: usize, program: &Path) -> Result<(), StartError> {
+        self.start_with(place, Some(program), |_| {})
+    }
+
+    /// Restarts a node without a join list, so that it can find the others only through its data.
     ///
     /// # Errors
     ///
     /// If the process cannot be started.
     pub fn restart_alone(&mut self, place: usize) -> Result<(), StartError> {
-        self.start_with(place, |arguments| arguments.retain(|argument| !argument.starts_with("--join=")))
+        self.start_with(place, None, |arguments| arguments.retain(|argument| !argument.starts_with("--join=")))
     }
 
-    fn start_with(&mut self, place: usize, change: impl FnOnce(&mut Vec<String>)) -> Result<(), StartError> {
+    fn start_with(
+        &mut self,
+        place: usize,
+        program: Option<&Path>,
+        change: impl FnOnce(&mut Vec<String>),
+    ) -> Result<(), StartError> {
         self.kill(place);
         let mut args = self.arguments(place);
         change(&mut args);
         let log = self.log(place);
+        // A cleaner of temporary files may have removed the folder.
+        std::fs::create_dir_all(&self.folder).map_err(io(format!("create {}", self.folder.display())))?;
         let wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(place));
-        let child = Child::spawn(&self.settings.program, &wrapper, &args, &log)
-            .map_err(io(format!("start {}", self.settings.program.display())))?;
+        let program = program.unwrap_or(&self.settings.program);
+        let child = Child::spawn(program, &wrapper, &args, &log).map_err(io(format!("start {}", program.display())))?;
         self.nodes[place].child = Some(child);
         Ok(())
     }
 
-    /// `kill -9`, and waits until it has ended.
+    /// Kills a node with SIGKILL, and waits until it has ended.
     pub fn kill(&mut self, place: usize) {
         self.nodes[place].child = None;
     }
 
-    /// `kill -9` to all of them, before waiting for any.
+    /// Kills all nodes with SIGKILL, before it waits for any of them.
     pub fn kill_all(&mut self) {
         for node in &mut self.nodes {
             if let Some(child) = &mut node.child {
@@ -287,11 +324,11 @@ impl Processes {
         }
     }
 
-    /// Asks all nodes to end by themselves, and waits until they have; kills what takes longer than `patience`. Says
-    /// whether all of them ended well.
+    /// Asks all nodes to shut down, and waits until they have ended. Kills the nodes that take longer than
+    /// `patience`. Returns true if all nodes ended successfully.
     pub async fn terminate(&mut self, patience: Duration) -> bool {
         for place in 0..self.nodes.len() {
-            // A frozen process would hear of it only when it goes on.
+            // A frozen process gets the signal only when it continues.
             self.signal(place, Signal::SIGTERM);
             self.signal(place, Signal::SIGCONT);
         }
@@ -307,17 +344,17 @@ impl Processes {
         all_well
     }
 
-    /// Freezes a node in the middle of whatever it does.
+    /// Freezes a node, whatever it is doing.
     pub fn pause(&mut self, place: usize) {
         self.signal(place, Signal::SIGSTOP);
     }
 
-    /// Lets a frozen node go on.
+    /// Continues a frozen node.
     pub fn resume(&mut self, place: usize) {
         self.signal(place, Signal::SIGCONT);
     }
 
-    /// Asks one node to end by itself, and does not wait.
+    /// Asks one node to shut down, and does not wait.
     pub fn ask_to_end(&mut self, place: usize) {
         self.signal(place, Signal::SIGTERM);
     }
@@ -328,85 +365,85 @@ impl Processes {
         }
     }
 
-    /// Whether its process runs (or is frozen).
+    /// Returns true if the process of a node runs or is frozen.
     pub fn is_alive(&mut self, place: usize) -> bool {
         self.nodes[place].is_alive()
     }
 
-    /// How a node ended that was not killed from here, and the last lines it printed.
+    /// Returns the exit status and the last lines of a node that has ended without being killed from here.
     pub fn ended(&mut self, place: usize) -> Option<(String, Vec<String>)> {
         let child = self.nodes[place].child.as_mut()?;
         child.ended().map(|status| (status.to_string(), child.last_lines(LINES_SHOWN)))
     }
 
-    /// Keeps the folder when all is over.
+    /// Keeps the folder at the end, even if it is temporary.
     pub fn keep_folder(&mut self) {
         if let Some(temporary) = self.temporary.take() {
             self.folder = temporary.keep();
         }
     }
 
-    /// How many nodes there are.
+    /// Returns the number of nodes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether there are none.
+    /// Returns true if there are no nodes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// A node's name for people.
+    /// Returns the name of a node.
     #[must_use]
     pub fn label(&self, place: usize) -> &str {
         &self.nodes[place].label
     }
 
-    /// Its process number, if it runs.
+    /// Returns the process id of a node. `None` if the node was killed from here.
     #[must_use]
     pub fn pid(&self, place: usize) -> Option<u32> {
         self.nodes[place].child.as_ref().map(Child::pid)
     }
 
-    /// Where other nodes and clients of the library reach it.
+    /// Returns the address at which other nodes, and clients of the library, reach a node.
     #[must_use]
     pub fn link(&self, place: usize) -> SocketAddr {
         self.nodes[place].link
     }
 
-    /// Where it serves HTTP.
+    /// Returns the address at which a node serves HTTP.
     #[must_use]
     pub fn http(&self, place: usize) -> SocketAddr {
         self.nodes[place].http
     }
 
-    /// The HTTP addresses of all nodes.
+    /// Returns the HTTP addresses of all nodes.
     #[must_use]
     pub fn https(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.http.to_string()).collect()
     }
 
-    /// The link addresses of all nodes.
+    /// Returns the link addresses of all nodes.
     #[must_use]
     pub fn links(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.link).collect()
     }
 
-    /// Whether the nodes run in namespaces of a network, and not on the loopback interface.
+    /// Returns true if the nodes run in the namespaces of a network, and not on the loopback interface.
     #[must_use]
     pub fn is_on_network(&self) -> bool {
         self.settings.network.is_some()
     }
 
-    /// Where data and logs lie.
+    /// Returns the folder with the data and the logs.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The file with everything a node printed, over all its runs.
+    /// Returns the path of the file with everything that a node has printed, also before restarts.
     #[must_use]
     pub fn log(&self, place: usize) -> PathBuf {
         self.folder.join(format!("{}.log", self.nodes[place].label))
@@ -419,7 +456,7 @@ impl Processes {
         let mut args: Vec<String> =
             ["node", "--cluster", &self.settings.cluster, "--data", &data].map(String::from).into();
         args.extend(["--listen".into(), node.link.to_string(), "--http".into(), node.http.to_string()]);
-        // A single node has nobody to join.
+        // A single node has no other node to join.
         args.extend((join.len() > 1).then(|| format!("--join={}", join.join(","))));
         args.extend(["--label".into(), format!("name={}", node.label)]);
         args.extend(["--slots".into(), self.settings.slots.to_string()]);
@@ -439,36 +476,36 @@ impl Node {
 
 impl Drop for Processes {
     fn drop(&mut self) {
-        // All at once: the last one would otherwise elect itself a master while its peers are taken away.
+        // All at once. Otherwise the remaining nodes would elect a new master while the others are killed.
         self.kill_all();
     }
 }
 
-/// The body of `GET path` from exactly this address, if it answers well.
-pub async fn ask(http: SocketAddr, path: &str) -> Option<serde_json::Value> {
+/// Returns the answer of exactly this address to `GET path`, if the status is 200 and the body is the JSON of a `T`.
+pub async fn ask<T: DeserializeOwned>(http: SocketAddr, path: &str) -> Option<T> {
     match probe::get(http, path, PROBE_TIMEOUT).await {
         Ok((200, body)) => serde_json::from_str(&body).ok(),
         _ => None,
     }
 }
 
-/// Says what failed beside why.
+/// Adds the failed action to an error of the operating system.
 fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> StartError {
     let what = what.into();
     move |error| StartError::Io { what: format!("cannot {what}"), error }
 }
 
-/// Between two looks at a process: short beside everything it can be waited for.
+/// Pause between two checks of a process. It is short compared to everything that is waited for.
 const POLL: Duration = Duration::from_millis(10);
 
-/// For links and HTTP, where a node has a namespace to itself.
+/// The ports for links and for HTTP if each node has a namespace of its own.
 const PORTS: [u16; 2] = [7400, 8400];
 
-/// How often a cluster is started before a port in use is an error.
+/// Number of times that a cluster is started before a port in use is an error.
 const START_TRIES: u32 = 3;
 
-/// Of a log, in an error.
+/// Number of lines of a log that an error shows.
 const LINES_SHOWN: usize = 8;
 
-/// How long one question to a node may take.
+/// Time limit for one request to a node.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,15 +1,18 @@
-//! A network of namespaces: every node behind a cable of its own, and a router between them that can be told what to drop.
+//! A network of Linux namespaces. Every node has a namespace and a cable of its own, and a router between them can
+//! drop packets.
 //!
-//! The namespaces of the nodes know only the router; whoever drives the cluster works in the router's namespace
-//! ([`Network::inside`]) and so reaches every node whatever is cut between them. Packets between two nodes cross the
-//! router's `forward` hook, where one table decides: a cut between any sets of nodes, one way or both, is one transaction.
+//! The nodes' namespaces are connected only to the router. The program that controls the cluster works in the
+//! router's namespace ([`Network::inside`]), so it reaches every node, whatever is cut between them. Packets between
+//! two nodes pass the router's `forward` hook, where one table decides about them. So a cut between any sets of
+//! nodes, in one direction or in both, is one transaction.
 //!
 //! # Invariants
 //!
-//! * Nothing is left in the machine's own namespace but the names of ours, and those go with the [`Network`]; names of a
-//!   process that was killed are swept when the next network is made.
-//! * A cut is atomic: no packet meets half of it. It drops in silence, as a cable does; no socket sees an error.
-//! * The driver's own packets are never dropped.
+//! * The machine's own namespace gets nothing but the names of the new namespaces. Dropping the [`Network`] removes
+//!   them. If its process was killed, the next network that is created removes them.
+//! * A cut is atomic: no packet meets half of it. Packets are dropped silently, as by a broken cable, and no socket
+//!   gets an error.
+//! * The packets of the controlling program are never dropped.
 
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
@@ -24,39 +27,39 @@ use nix::unistd::{Pid, Uid};
 use super::launcher;
 use crate::diagnostic::{Code, Diagnostic};
 
-/// Namespaces joined by a router, all removed on drop.
+/// Namespaces that are connected by a router. Dropping this value removes all of them.
 #[derive(Debug)]
 pub struct Network {
-    /// What all names of this network begin with.
+    /// The beginning of all names in this network.
     prefix: String,
     nodes: u8,
 }
 
-/// Why there is no network, or why it does not do what it was told.
+/// The reason why there is no network, or why it could not be changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
-    /// This machine or this user cannot have one.
+    /// This machine or this user cannot create a network.
     #[error("needs root, ip and nft: {0}")]
     Missing(String),
     /// A program that should change the network failed.
     #[error("{command}: {why}")]
     Failed {
-        /// What was run.
+        /// The command line.
         command: String,
-        /// What it said.
+        /// The reason of the failure.
         why: String,
     },
 }
 
 impl From<NetworkError> for Diagnostic {
     fn from(error: NetworkError) -> Self {
-        Self::new(Code::Config, format!("no network of namespaces: {error}"))
+        Self::new(Code::Config, format!("cannot create or change a network of namespaces: {error}"))
             .hint("run as root on Linux, with `ip` and `nft` installed (the packages iproute2 and nftables)")
     }
 }
 
 impl Network {
-    /// Builds a network for so many nodes, in which every packet passes.
+    /// Creates a network for this many nodes, in which every packet passes.
     ///
     /// # Errors
     ///
@@ -64,7 +67,7 @@ impl Network {
     pub fn new(nodes: u8) -> Result<Self, NetworkError> {
         check()?;
         sweep();
-        // Children are started by one thread for all: it must be born in the machine's own namespace.
+        // One thread starts all children. It must be created in the machine's own namespace.
         launcher::start();
         let serial = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let network = Self { prefix: format!("{PREFIX}{}-{serial}-", std::process::id()), nodes };
@@ -88,11 +91,11 @@ impl Network {
         Ok(network)
     }
 
-    /// Lets pass what `may_pass(from, to)` says, and drops the rest. What was cut before is forgotten.
+    /// Lets packets pass if `may_pass(from, to)` returns true, and drops the others. This replaces earlier cuts.
     ///
     /// # Errors
     ///
-    /// If the rules could not be set; nothing has changed then.
+    /// If the rules could not be set. Then nothing has changed.
     pub fn allow(&self, may_pass: impl Fn(usize, usize) -> bool) -> Result<(), NetworkError> {
         let pairs = self.places().flat_map(|from| self.places().map(move |to| (from, to)));
         let cut = pairs.filter(|&(from, to)| from != to && !may_pass(from, to));
@@ -113,7 +116,7 @@ impl Network {
         self.allow(|_, _| true)
     }
 
-    /// From now on so many packets of a hundred between nodes are lost, at random.
+    /// Drops this percentage of the packets between nodes from now on, at random.
     ///
     /// # Errors
     ///
@@ -123,15 +126,15 @@ impl Network {
         self.rules(&format!("flush chain inet tenure loss\n{}", if percent > 0 { &loss } else { "" }))
     }
 
-    /// Does something on a thread of the router's namespace. Threads that it starts stay there too.
+    /// Runs `work` on a thread in the router's namespace. Threads that it starts stay there, too.
     ///
     /// # Errors
     ///
-    /// If the namespace cannot be entered; nothing was done then.
+    /// If the namespace cannot be entered. Then `work` did not run.
     ///
     /// # Panics
     ///
-    /// If `work` does.
+    /// If `work` panics.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, NetworkError> {
         let enter = || -> Result<(), NetworkError> {
             let path = format!("{NAMES}/{}", self.router());
@@ -145,13 +148,13 @@ impl Network {
         })
     }
 
-    /// Where a node is.
+    /// Returns the address of a node.
     #[must_use]
     pub fn address(&self, place: usize) -> IpAddr {
         IpAddr::V4(Ipv4Addr::new(10, 77, third(place), 2))
     }
 
-    /// The words before a command that is to run where a node is.
+    /// Returns the arguments that let a command run in the namespace of a node, when they precede it.
     #[must_use]
     pub fn wrapper(&self, place: usize) -> Vec<String> {
         ["ip", "netns", "exec", &self.namespace(place)].map(String::from).into()
@@ -180,14 +183,14 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // A network that was only half made has only some of the names.
+        // A network that was created only in part has only some of the names.
         for name in names().filter(|name| name.starts_with(&self.prefix)) {
             remove(&name);
         }
     }
 }
 
-/// Whether this user and machine can have a network at all.
+/// Checks that this user and this machine can have a network.
 fn check() -> Result<(), NetworkError> {
     if !Uid::effective().is_root() {
         return Err(NetworkError::Missing("not root".into()));
@@ -201,7 +204,7 @@ fn check() -> Result<(), NetworkError> {
     Ok(())
 }
 
-/// Removes what processes left that were killed.
+/// Removes the namespaces that killed processes have left.
 fn sweep() {
     for name in names() {
         let owner = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
@@ -212,19 +215,19 @@ fn sweep() {
 }
 
 fn remove(name: &str) {
-    // Another process may sweep at the same time.
+    // Another process may remove it at the same time.
     if let Err(error) = run(&["ip", "netns", "del", name], "") {
         tracing::debug!(%error, "a namespace was not removed");
     }
 }
 
-/// The names of all namespaces.
+/// Returns the names of all namespaces.
 fn names() -> impl Iterator<Item = String> {
     let entries = std::fs::read_dir(NAMES).into_iter().flatten();
     entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok())
 }
 
-/// The router's address on a node's cable.
+/// Returns the router's address on the cable of a node.
 fn gate(place: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 77, third(place), 1))
 }
@@ -233,7 +236,7 @@ fn third(place: usize) -> u8 {
     u8::try_from(place + 1).expect("a network has at most 255 nodes")
 }
 
-/// Runs a program to its end with something to read.
+/// Runs a program with this input, and waits until it has ended.
 fn run(command: &[&str], input: &str) -> Result<(), NetworkError> {
     let failed = |why: String| NetworkError::Failed { command: command.join(" "), why };
     let io = |error: std::io::Error| failed(error.to_string());
@@ -244,7 +247,7 @@ fn run(command: &[&str], input: &str) -> Result<(), NetworkError> {
         .stderr(Stdio::piped())
         .spawn()
         .map_err(io)?;
-    // One that does not read has failed already, and says why below.
+    // A program that does not read its input has failed. The reason follows below.
     let _ = child.stdin.take().expect("it is a pipe").write_all(input.as_bytes());
     let output = child.wait_with_output().map_err(io)?;
     if output.status.success() {
@@ -253,7 +256,7 @@ fn run(command: &[&str], input: &str) -> Result<(), NetworkError> {
     Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }
 
-/// What packets between nodes meet. Those of the router itself take other hooks.
+/// The rules for packets between nodes. The router's own packets take other hooks.
 const RULES: &str = "
 table inet tenure {
     set cut { type ipv4_addr . ipv4_addr; }
@@ -266,11 +269,11 @@ table inet tenure {
 }
 ";
 
-/// What the names of all networks begin with; the number of the owner follows.
+/// The beginning of the names of all networks. The process id of the owner follows.
 const PREFIX: &str = "tenure-";
 
-/// Where the system keeps the names.
+/// The folder in which the system keeps the names.
 const NAMES: &str = "/run/netns";
 
-/// How many networks this process has made.
+/// Number of networks that this process has created.
 static NETWORKS: AtomicU32 = AtomicU32::new(0);

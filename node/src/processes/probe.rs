@@ -1,7 +1,7 @@
-//! The smallest possible HTTP request: is a child there, and what does it say?
+//! A minimal HTTP request to one node.
 //!
-//! Whoever watches over processes must not depend on a pool or a retry: one connection to exactly this node, one answer, a
-//! bound on time and size.
+//! Code that watches over processes must not depend on a connection pool or on retries. It uses one connection to
+//! exactly this node for one answer, with a limit on time and size.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// The status and body of `GET path`.
+/// Returns the status and the body of `GET path`.
 pub(super) async fn get(address: SocketAddr, path: &str, timeout: Duration) -> io::Result<(u16, String)> {
     tokio::time::timeout(timeout, exchange(address, path)).await.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
 }

@@ -1,23 +1,28 @@
-//! Barriers: nobody passes until everybody is there.
+//! Barriers: a fixed number of processes wait for each other.
 
 use protocol::state::{Mode, RightId, RightKind};
 
-use super::hold::{Acquire, Hold};
-use super::place::Patience;
+use super::claim::Patience;
+use super::held_right::{Acquire, HeldRight};
 use super::watch::{changed, look};
 use crate::client::Client;
 use crate::error::Error;
 
-/// Opens when so many wait for it, for all of them at once, and can be used again and again. Made by [`Client::barrier`].
+/// A barrier, which opens when the given number of processes wait at it.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let barrier = client.barrier("epoch-7", 3);
-/// let pass = barrier.wait().await?;
-/// # drop(pass);
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// async fn phase(client: Client) -> Result<(), Error> {
+///     let pass = client.barrier("epoch-7", 3).wait().await?; // returns when three processes wait
+///     if pass.is_leader() {
+///         println!("one of the three does this");
+///     }
+///     pass.leave().await // returns when all three have left
+/// }
 /// ```
+///
+/// Created by [`Client::barrier`]. It can be used repeatedly.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     client: Client,
@@ -25,7 +30,7 @@ pub struct Barrier {
     parties: u32,
 }
 
-/// A barrier that was passed. Dropped, it is left in the background.
+/// The right of a process that has passed a barrier. It is released in the background when it is dropped.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -37,18 +42,18 @@ pub struct Barrier {
 /// ```
 #[derive(Debug)]
 pub struct Pass {
-    pub(super) hold: Hold,
+    pub(super) held: HeldRight,
 }
 
 impl Client {
-    /// A barrier for `parties`.
+    /// Returns a barrier for this number of processes.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let pass = client.barrier("epoch-7", 3).wait().await?;
     /// if pass.is_leader() { /* exactly one of the three */ }
-    /// pass.leave().await?; // all three have come this far
+    /// pass.leave().await?; // all three have reached this point
     /// # Ok(())
     /// # }
     /// ```
@@ -59,26 +64,27 @@ impl Client {
 }
 
 impl Barrier {
-    /// Waits until as many wait as the barrier is for. Whoever dies does not count when its session has ended.
+    /// Waits until enough processes wait at the barrier. A process that died counts until its session has ended.
     ///
-    /// Cancellation: the claim is withdrawn in the background. Until the cluster has applied that it counts, and the barrier may open with it.
+    /// If the future is dropped, the claim is withdrawn in the background. It counts until the cluster has applied
+    /// that, so the barrier may still open with it.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let pass = client.barrier("epoch-7", 3).wait().await?; // when three wait
+    /// let pass = client.barrier("epoch-7", 3).wait().await?; // returns when three processes wait
     /// # drop(pass);
     /// # Ok(()) }
     /// ```
     pub fn wait(&self) -> Acquire<Pass> {
         let right = RightId::new(RightKind::Barrier, self.name.as_str());
         let mode = Mode::Party { parties: self.parties };
-        Acquire::new(&self.client, right, mode, Patience::Endless, |hold| Pass { hold })
+        Acquire::new(&self.client, right, mode, Patience::Endless, |held| Pass { held })
     }
 }
 
 impl Pass {
-    /// Whether this is the one of its round that leads: exactly one does.
+    /// Returns true for exactly one process of each round.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -91,18 +97,19 @@ impl Pass {
     /// ```
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.hold.grant().fence == self.hold.grant().round
+        self.held.grant().fence == self.held.grant().round
     }
 
-    /// Leaves, and waits until everybody of this round has left: a second barrier at the end of what was done together.
+    /// Leaves the barrier, and waits until all processes of this round have left. This is a second barrier at the end
+    /// of the common work.
     ///
-    /// Cancellation: it is left nevertheless.
+    /// If the future is dropped, this process leaves nevertheless.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let pass = client.barrier("epoch-7", 3).wait().await?;
-    /// pass.leave().await?; // when all three have left
+    /// pass.leave().await?; // returns when all three have left
     /// # Ok(()) }
     /// ```
     ///
@@ -110,10 +117,10 @@ impl Pass {
     ///
     /// See [`Error`].
     pub async fn leave(self) -> Result<(), Error> {
-        let round = self.hold.grant().round;
-        let place = self.hold.place();
-        let (client, right) = (place.client().clone(), place.right().clone());
-        self.hold.release().await?;
+        let round = self.held.grant().round;
+        let claim = self.held.claim();
+        let (client, right) = (claim.client().clone(), claim.right().clone());
+        self.held.release().await?;
         let mut view = look(&client, &right).await?;
         while view.holders.iter().any(|holder| holder.round == round) {
             view = changed(&client, &right, view.revision).await?;

@@ -1,4 +1,4 @@
-//! Counters: numbers that everybody adds to.
+//! Counters that all clients can add to.
 
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -7,26 +7,32 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::state::{Add, Answer, CounterOperation, Operation, Query};
 
-use super::place::written;
+use super::claim::written;
 use crate::client::{Client, unexpected};
 use crate::error::Error;
 
-/// A number of 64 bits; zero before anybody added to it. Made by [`Client::counter`].
+/// A counter of 64 bits, which begins at zero.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let ids = client.counter("ids");
-/// assert!(ids.add(1).await? <= ids.get().await?);
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// async fn reserve(client: Client) -> Result<(), Error> {
+///     let ids = client.counter("ids");
+///     let end = ids.add(100).await?;
+///     println!("the ids {} to {end} are ours alone", end - 99);
+///     println!("{} are reserved in total", ids.get().await?);
+///     Ok(())
+/// }
 /// ```
+///
+/// Created by [`Client::counter`].
 #[derive(Clone, Debug)]
 pub struct Counter {
     client: Client,
     name: Arc<str>,
 }
 
-/// Adds when it is awaited, and returns the sum.
+/// Adds to the counter when it is awaited, and returns the sum.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -42,12 +48,12 @@ pub struct Addition {
 }
 
 impl Client {
-    /// A counter.
+    /// Returns the counter with this name.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let end = client.counter("ids").add(100).once("request-9").await?; // ids end-99 to end are ours
+    /// let end = client.counter("ids").add(100).once("request-9").await?; // ids end-99 to end belong to this client
     /// # let _ = end;
     /// # Ok(())
     /// # }
@@ -59,7 +65,7 @@ impl Client {
 }
 
 impl Counter {
-    /// Adds. A sum that does not fit into 64 bits is refused.
+    /// Adds to the counter. The cluster refuses a sum that does not fit into 64 bits.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -72,7 +78,7 @@ impl Counter {
         Addition { client: self.client.clone(), add: Add { counter: self.name.clone(), by, once: None } }
     }
 
-    /// The number.
+    /// Returns the value.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -88,18 +94,18 @@ impl Counter {
         counted(self.client.read(Query::Counter(self.name.clone())).await?)
     }
 
-    /// Removes the counter: it is zero again.
+    /// Removes the counter. Its value is zero again.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.counter("ids").remove().await?; // it is zero again
+    /// client.counter("ids").remove().await?; // its value is zero again
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] if nobody added to it; see [`Error`].
+    /// [`Error::NotFound`] if there is no such counter; see [`Error`].
     pub async fn remove(&self) -> Result<(), Error> {
         let operation = Operation::Counter(CounterOperation::Remove(self.name.clone()));
         written(self.client.write(operation).await?).map(drop)
@@ -107,7 +113,8 @@ impl Counter {
 }
 
 impl Addition {
-    /// Adds once under this key: the same key again within an hour returns the first sum, and adds nothing.
+    /// Sets a key that makes repeated additions safe. A second addition with the same key within an hour returns the
+    /// first sum, and adds nothing.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

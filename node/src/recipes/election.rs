@@ -1,32 +1,38 @@
-//! Elections: one leader under a name, which says something of itself.
+//! Elections: one leader per name, which publishes a value.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use protocol::state::{Mode, RightId, RightKind, RightView};
 use protocol::{Fence, Revision, SessionId};
 
-use super::hold::{Acquire, Hold};
-use super::place::Patience;
+use super::claim::Patience;
+use super::held_right::{Acquire, HeldRight};
 use super::watch::{look, views};
 use crate::client::Client;
 use crate::error::Error;
 
-/// An election among the programs of an application; the cluster's own master has nothing to do with it. Made by [`Client::election`].
+/// An election among the processes of an application.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let election = client.election("reporter");
-/// println!("{:?} leads", election.leader().await?);
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// async fn report(client: Client) -> Result<(), Error> {
+///     let leadership = client.election("reporter").campaign("node-a").await?; // waits for its turn
+///     match leadership.run(async { println!("only the leader does this") }).await {
+///         Ok(()) => leadership.resign().await,
+///         Err(lost) => Ok(println!("stopped before another process can lead: {lost}")),
+///     }
+/// }
 /// ```
+///
+/// Created by [`Client::election`]. It is independent of the cluster's own master.
 #[derive(Clone, Debug)]
 pub struct Election {
     client: Client,
     right: RightId,
 }
 
-/// Leadership that is held. Dropped, it is given up in the background.
+/// The leadership that this process holds. It is given up in the background when it is dropped.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -39,10 +45,10 @@ pub struct Election {
 #[must_use = "leadership is given up when it is dropped"]
 #[derive(Debug)]
 pub struct Leadership {
-    pub(super) hold: Hold,
+    pub(super) held: HeldRight,
 }
 
-/// Who leads.
+/// The current leader of an election.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -54,16 +60,16 @@ pub struct Leadership {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// Its session.
+    /// The leader's session.
     pub session: SessionId,
-    /// The fence of its leadership: greater than that of every leader before it.
+    /// The fence of the leadership. It is greater than the fence of every earlier leader.
     pub fence: Fence,
-    /// What it says of itself.
+    /// The value that the leader publishes.
     pub value: Bytes,
 }
 
 impl Client {
-    /// An election.
+    /// Returns the election with this name.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -84,21 +90,22 @@ impl Client {
 }
 
 impl Election {
-    /// Leadership, as soon as nobody before us wants it. `value` is shown to whoever observes. Dropping the future withdraws.
+    /// Becomes the leader when it is awaited. It waits until all earlier candidates are served. Observers see `value`.
+    /// Dropping the future withdraws the candidate.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let leadership = client.election("reporter").campaign("node-a").await?; // in line, until it is our turn
+    /// let leadership = client.election("reporter").campaign("node-a").await?; // waits for its turn
     /// # drop(leadership);
     /// # Ok(()) }
     /// ```
     pub fn campaign(&self, value: impl Into<Bytes>) -> Acquire<Leadership> {
-        let make = |hold| Leadership { hold };
+        let make = |held| Leadership { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, make).value(value)
     }
 
-    /// Who leads, if anybody does.
+    /// Returns the current leader, if there is one.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -115,8 +122,8 @@ impl Election {
         Ok(leader(&look(&self.client, &self.right).await?))
     }
 
-    /// Who leads now, and then whenever that, or what the leader says of itself, changes. Never goes back; a leadership that ended
-    /// before it was looked at may be passed over. Ends after an error.
+    /// Returns a stream of leaders. It begins with the current one, and reports each change of the leader or its value.
+    /// It never goes back to an earlier leadership, but a short one may be skipped. The stream ends after an error.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -143,7 +150,7 @@ impl Election {
 }
 
 impl Leadership {
-    /// Says something else of itself.
+    /// Publishes another value.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -155,26 +162,26 @@ impl Leadership {
     ///
     /// # Errors
     ///
-    /// [`Error::NotHeld`] if somebody else may lead by now; see [`Error`].
+    /// [`Error::NotHeld`] if the leadership was lost, so that another process may lead; see [`Error`].
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<Revision, Error> {
-        self.hold.place().set_value(value.into()).await
+        self.held.claim().set_value(value.into()).await
     }
 
-    /// Gives leadership up, and returns when the next in line leads.
+    /// Gives up the leadership, and returns when the next candidate leads.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let leadership = client.election("reporter").campaign("node-a").await?;
-    /// leadership.resign().await?; // the next in line leads when this returns
+    /// leadership.resign().await?; // the next candidate leads when this returns
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// See [`Error`]. It is given up in any case, at the latest with its session.
+    /// See [`Error`]. In any case, the leadership ends with its session.
     pub async fn resign(self) -> Result<(), Error> {
-        self.hold.release().await
+        self.held.release().await
     }
 }
 

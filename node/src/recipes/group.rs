@@ -1,32 +1,39 @@
-//! Groups: who is here, each with something that it says of itself.
+//! Groups: lists of the processes that are present, each with a value.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use protocol::state::{Mode, RightId, RightKind, RightView};
 use protocol::{Fence, Revision, SessionId};
 
-use super::hold::{Acquire, Hold};
-use super::place::Patience;
+use super::claim::Patience;
+use super::held_right::{Acquire, HeldRight};
 use super::watch::{look, views};
 use crate::client::Client;
 use crate::error::Error;
 
-/// A list of those who are here. Made by [`Client::group`].
+/// A group of processes, each with a value that the others see.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let group = client.group("renderers");
-/// println!("{} of us", group.members().await?.len());
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// async fn serve(client: Client) -> Result<(), Error> {
+///     let group = client.group("renderers");
+///     let me = group.join("gpu=1").await?;
+///     for member in group.members().await? {
+///         println!("{} says {:?}", member.session, member.value);
+///     }
+///     me.leave().await
+/// }
 /// ```
+///
+/// Created by [`Client::group`]. A process that dies leaves the group when its session ends.
 #[derive(Clone, Debug)]
 pub struct Group {
     client: Client,
     right: RightId,
 }
 
-/// A place in a group. Dropped, it is given up in the background.
+/// The membership of this process in a group. It ends in the background when it is dropped.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -39,10 +46,10 @@ pub struct Group {
 #[must_use = "a place in a group is given up when it is dropped"]
 #[derive(Debug)]
 pub struct Membership {
-    pub(super) hold: Hold,
+    pub(super) held: HeldRight,
 }
 
-/// One who is here.
+/// A member of a group.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -54,16 +61,16 @@ pub struct Membership {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its session.
+    /// The member's session.
     pub session: SessionId,
-    /// Since which revision: members are listed in the order in which they came.
+    /// The fence of its membership. Members are listed in the order in which they joined.
     pub since: Fence,
-    /// What it says of itself.
+    /// The value that the member publishes.
     pub value: Bytes,
 }
 
 impl Client {
-    /// A group. Whoever dies is not in it any more as soon as its session ends.
+    /// Returns the group with this name. A process that dies leaves the group when its session ends.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -83,7 +90,7 @@ impl Client {
 }
 
 impl Group {
-    /// Joins. `value` is shown to whoever looks.
+    /// Joins the group when it is awaited. Other clients see `value`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -93,11 +100,11 @@ impl Group {
     /// # Ok(()) }
     /// ```
     pub fn join(&self, value: impl Into<Bytes>) -> Acquire<Membership> {
-        let make = |hold| Membership { hold };
+        let make = |held| Membership { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Member, Patience::Endless, make).value(value)
     }
 
-    /// Who is here: all of them, which takes one question for every 1,000 members or mebibyte of their values.
+    /// Lists all members. This takes one query for every 1,000 members or 1 MiB of their values.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -115,8 +122,9 @@ impl Group {
         Ok(members(look(&self.client, &self.right).await?))
     }
 
-    /// Who is here, and then the whole list whenever it changed. Never goes back; a list that was true for a moment only may be passed
-    /// over. Ends after an error. Every list costs what [`Group::members`] does.
+    /// Returns a stream of member lists. It begins with the current list, and sends the whole list after each change.
+    /// It never goes back to an earlier list, but a short-lived one may be skipped. The stream ends after an error.
+    /// Every list costs as much as [`Group::members`].
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -134,24 +142,24 @@ impl Group {
 }
 
 impl Membership {
-    /// Says something else of itself.
+    /// Publishes another value.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let me = client.group("renderers").join("gpu=1").await?;
-    /// me.set("gpu=2").await?; // whoever watches is told
+    /// me.set("gpu=2").await?; // watching clients get the new list
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// [`Error::NotHeld`] if the session is over; see [`Error`].
+    /// [`Error::NotHeld`] if the session has ended; see [`Error`].
     pub async fn set(&self, value: impl Into<Bytes>) -> Result<Revision, Error> {
-        self.hold.place().set_value(value.into()).await
+        self.held.claim().set_value(value.into()).await
     }
 
-    /// Leaves.
+    /// Leaves the group.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -163,9 +171,9 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// See [`Error`]. The place is given up in any case, at the latest with its session.
+    /// See [`Error`]. In any case, the membership ends with its session.
     pub async fn leave(self) -> Result<(), Error> {
-        self.hold.release().await
+        self.held.release().await
     }
 }
 

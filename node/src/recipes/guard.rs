@@ -1,4 +1,4 @@
-//! What every revocable right has: a fence, an end, and a way to stop in time.
+//! The common interface of all rights that can be lost: the fence, the remaining time, and a way to stop work in time.
 
 use std::future::Future;
 use std::pin::pin;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use protocol::Fence;
 use protocol::state::Condition;
 
-use super::hold::Hold;
+use super::held_right::HeldRight;
 use crate::session::Lost;
 
 /// A right that this process holds and may lose.
@@ -24,12 +24,19 @@ use crate::session::Lost;
 /// }
 /// ```
 ///
-/// Its end is counted by this machine's own clock and comes before anybody else can be granted the right, as long as clocks differ in
-/// rate by at most a tenth, the process is not frozen, and nobody takes the right away: who gives the claim back in its name, ends its
-/// session, or may end that by evidence ([`fast_release`](crate::Opening::fast_release)). Of that it hears as soon as the cluster
-/// can say so. Everything else rests on the fence: show it to whatever you change, and let that refuse a smaller one than it has seen.
+/// The right ends for this process before the cluster grants it to another session. This process measures the time with
+/// its own clock. The guarantee holds under these conditions:
+///
+/// * The rates of the clocks differ by at most a tenth.
+/// * The process is not frozen.
+/// * No other client releases the claim or ends the session, and the session is not ended early by evidence of death
+///   ([`fast_release`](crate::Opening::fast_release)). If this happens, the process learns of it as soon as the cluster
+///   can report it.
+///
+/// For safety without these conditions, use the fence: send it with every change, and let the target system refuse a
+/// fence that is smaller than one it has seen.
 pub trait Guard: Send + Sync {
-    /// The revision of the grant: greater than that of every grant before it, of any right.
+    /// Returns the fence: the revision of this grant. It is greater than the fence of every earlier grant of any right.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -39,7 +46,8 @@ pub trait Guard: Send + Sync {
     /// ```
     fn fence(&self) -> Fence;
 
-    /// What a transaction may ask for: that this very grant is live when it is applied. See [`held`](crate::kv::held).
+    /// Returns a condition for a transaction: it holds only if this grant is still valid when the transaction is
+    /// applied. See [`held`](crate::kv::held).
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -51,8 +59,9 @@ pub trait Guard: Send + Sync {
     /// ```
     fn condition(&self) -> Condition;
 
-    /// For how long the right certainly lasts from now on if nothing renews its session; nothing if it is over: its session, or this
-    /// claim to it alone, which whoever speaks in the session's name may give back (`DELETE …/claims/c57`).
+    /// Returns the time for which the right is certainly valid without another renewal of its session. Returns `None`
+    /// if the right has ended. It ends with its session, or when its claim is released. Another client can release the
+    /// claim in the session's name (`DELETE …/claims/c57`).
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -65,7 +74,7 @@ pub trait Guard: Send + Sync {
     /// ```
     fn valid_for(&self) -> Option<Duration>;
 
-    /// Waits until the right is lost, and says why. Cancellation safe.
+    /// Waits until the right is lost, and returns the reason. Cancellation safe.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -75,9 +84,9 @@ pub trait Guard: Send + Sync {
     /// ```
     fn lost(&self) -> impl Future<Output = Lost> + Send;
 
-    /// Runs `work` as long as the right lasts: 20 ms before it ends, `work` is dropped, so that a poll that takes less has returned in
-    /// time. It is never polled after that, also not when the process wakes up from a pause. Dropping the future drops `work`; the right
-    /// stays.
+    /// Runs `work` while the right is valid. `work` is dropped 20 ms before the right ends, so a poll that takes less
+    /// time returns before the end. After that it is never polled, even if the process wakes up from a pause. Dropping
+    /// the future drops `work`, but keeps the right.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -93,14 +102,14 @@ pub trait Guard: Send + Sync {
         F::Output: Send;
 }
 
-/// Runs `work` until `hold` is over.
-async fn run_under<F: Future>(hold: &Hold, work: F) -> Result<F::Output, Lost> {
+/// Runs `work` until the right has ended.
+async fn run_under<F: Future>(held: &HeldRight, work: F) -> Result<F::Output, Lost> {
     let mut work = pin!(work);
     loop {
-        let mut turn = pin!(tokio::time::timeout(hold.step()?, hold.over()));
+        let mut turn = pin!(tokio::time::timeout(held.step()?, held.over()));
         let step = std::future::poll_fn(|cx| {
-            // Asked before the work goes on: the process may have stood still in between.
-            if let Err(why) = hold.step() {
+            // This check comes before every poll, because the process may have been paused in between.
+            if let Err(why) = held.step() {
                 return Poll::Ready(Err(why));
             }
             if let Poll::Ready(output) = work.as_mut().poll(cx) {
@@ -114,13 +123,13 @@ async fn run_under<F: Future>(hold: &Hold, work: F) -> Result<F::Output, Lost> {
     }
 }
 
-impl Guard for Hold {
+impl Guard for HeldRight {
     fn fence(&self) -> Fence {
         self.grant().fence
     }
 
     fn condition(&self) -> Condition {
-        Condition::Held { right: self.place().right().clone(), fence: self.fence() }
+        Condition::Held { right: self.claim().right().clone(), fence: self.fence() }
     }
 
     fn valid_for(&self) -> Option<Duration> {
@@ -140,24 +149,24 @@ impl Guard for Hold {
     }
 }
 
-/// Gives a type that has a `Hold` in its field `hold` the guard of that.
+/// Implements [`Guard`] for types with a field `held`.
 macro_rules! guards {
     ($($name:ident)*) => {$(
         impl $crate::recipes::Guard for $name {
             fn fence(&self) -> protocol::Fence {
-                self.hold.fence()
+                self.held.fence()
             }
 
             fn condition(&self) -> protocol::state::Condition {
-                self.hold.condition()
+                self.held.condition()
             }
 
             fn valid_for(&self) -> Option<std::time::Duration> {
-                self.hold.valid_for()
+                self.held.valid_for()
             }
 
             fn lost(&self) -> impl Future<Output = $crate::session::Lost> + Send {
-                self.hold.lost()
+                self.held.lost()
             }
 
             fn run<F>(&self, work: F) -> impl Future<Output = Result<F::Output, $crate::session::Lost>> + Send
@@ -165,7 +174,7 @@ macro_rules! guards {
                 F: Future + Send,
                 F::Output: Send,
             {
-                self.hold.run(work)
+                self.held.run(work)
             }
         }
 

@@ -1,38 +1,42 @@
-//! Locks: one writer, or any number of readers.
+//! Locks with one writer or any number of readers.
 
 use protocol::state::{Mode, RightId, RightKind};
 
-use super::hold::{Acquire, Hold};
-use super::place::Patience;
+use super::claim::Patience;
+use super::held_right::{Acquire, HeldRight};
 use crate::client::Client;
 use crate::error::Error;
 
-/// A lock that is held: see [`Client::lock`]. Dropped, it is given back in the background.
+/// A lock that this process holds.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let guard = client.lock("stock").wait_long().await?;
-/// println!("ours, under fence {}", guard.fence());
-/// guard.release().await?;
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// async fn sell(client: Client) -> Result<(), Error> {
+///     let guard = client.lock("stock").wait_long().await?;
+///     println!("ours, under fence {}", guard.fence());
+///     guard.release().await
+/// }
 /// ```
-#[must_use = "a lock is given back when its guard is dropped"]
+///
+/// Created by [`Client::lock`]. The lock is released in the background when its guard is dropped.
+/// [`Guard::run`](crate::Guard::run) stops work before another process gets the lock.
+#[must_use = "a lock is released when its guard is dropped"]
 #[derive(Debug)]
 pub struct LockGuard {
-    pub(super) hold: Hold,
+    pub(super) held: HeldRight,
 }
 
 impl Client {
-    /// A lock. Awaited as it is, it does not wait; see [`Acquire::wait`]. It is not re-entrant: a second claim of the same process stands
-    /// in line behind its own first one.
+    /// Acquires a lock when it is awaited. By default, it does not wait for a lock that is not free; see
+    /// [`Acquire::wait`]. The lock is not re-entrant: a second claim of the same process waits behind the first one.
     ///
     /// ```no_run
     /// # use std::time::Duration;
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let guard = client.lock("inventory/42").wait(Duration::from_secs(5)).await?;
-    /// let fence = guard.fence(); // goes with every write that the lock protects
+    /// let fence = guard.fence(); // send it with every write that the lock protects
     /// match guard.run(async { /* write with the fence */ }).await {
     ///     Ok(()) => guard.release().await?,
     ///     Err(lost) => println!("stopped in time: {lost}"),
@@ -43,12 +47,12 @@ impl Client {
     /// ```
     pub fn lock(&self, name: impl AsRef<str>) -> Acquire<LockGuard> {
         let right = RightId::new(RightKind::Lock, name.as_ref());
-        Acquire::new(self, right, Mode::Exclusive, Patience::None, |hold| LockGuard { hold })
+        Acquire::new(self, right, Mode::Exclusive, Patience::None, |held| LockGuard { held })
     }
 }
 
 impl Acquire<LockGuard> {
-    /// For a reader: readers hold the lock together.
+    /// Acquires the lock for reading. Several readers can hold it together.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -63,20 +67,20 @@ impl Acquire<LockGuard> {
 }
 
 impl LockGuard {
-    /// Gives the lock back, and returns when the next in line has it.
+    /// Releases the lock, and returns when the next waiting claim has it.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let guard = client.lock("stock").await?;
-    /// guard.release().await?; // the next in line has it when this returns
+    /// guard.release().await?; // the next waiting claim has the lock when this returns
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// See [`Error`]. The lock is given back in any case, at the latest with its session.
+    /// See [`Error`]. In any case, the lock is released when its session ends.
     pub async fn release(self) -> Result<(), Error> {
-        self.hold.release().await
+        self.held.release().await
     }
 }

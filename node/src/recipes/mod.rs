@@ -1,17 +1,18 @@
-//! Rights for applications: locks, elections, semaphores, barriers, groups, queues, things that are done once, and counters.
+//! Rights for applications: locks, elections, semaphores, barriers, groups, queues, one-time work, and counters.
 //!
-//! Each is one type with one file. What can be lost is a [`Guard`]: it has a fence, knows its own end, and stops what runs under it
-//! before anybody else is granted the right. All waiting is in strict order, and whoever drops a wait has left the line.
+//! Each file contains one of them. A right that can be lost is a [`Guard`]: it has a fence, knows until when it is
+//! valid, and stops the work under it before the cluster grants the right to another session. Claims are granted in
+//! strict order. Dropping the future of a claim withdraws it.
 
 mod barrier;
+pub(crate) mod claim;
 mod counter;
 mod election;
 mod group;
 mod guard;
-mod hold;
+mod held_right;
 mod lock;
 mod once;
-pub(crate) mod place;
 mod queue;
 mod semaphore;
 #[cfg(test)]
@@ -23,7 +24,7 @@ pub use counter::{Addition, Counter};
 pub use election::{Election, Leader, Leadership};
 pub use group::{Group, GroupMember, Membership};
 pub use guard::Guard;
-pub use hold::Acquire;
+pub use held_right::Acquire;
 pub use lock::LockGuard;
 pub use once::{Once, OnceError};
 pub use queue::{Push, Queue, Taken};

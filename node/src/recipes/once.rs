@@ -1,4 +1,4 @@
-//! Once: one recorded success in the life of the cluster.
+//! One-time work: the cluster records one success.
 
 use std::future::Future;
 
@@ -8,31 +8,34 @@ use protocol::state::{Mode, RightId, RightKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::claim::{Patience, forget};
 use super::guard::Guard as _;
-use super::hold::{Acquire, Hold};
-use super::place::{Patience, forget};
+use super::held_right::{Acquire, HeldRight};
 use super::watch::look;
 use crate::client::Client;
 use crate::error::Error;
 use crate::session::Lost;
 
-/// Something that is to be done once. It counts one *recorded* success: whoever dies between doing it and recording that is followed by
-/// another runner, so that what it does must bear to be begun again.
+/// Work that is to be done once.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let migration = client.once("migrate-v7");
-/// println!("done: {}", migration.outcome().await?.is_some());
-/// # Ok(()) }
+/// use tenure::OnceError;
+/// use tenure::prelude::*;
+///
+/// async fn migrate(client: Client) -> Result<u32, OnceError<std::io::Error>> {
+///     client.once("migrate-v7").run(|| async { Ok(7) }).await // 7 for every caller, but only one runs the work
+/// }
 /// ```
+///
+/// Created by [`Client::once`]. The cluster records one success. If a process dies after the work but before the
+/// record, another process runs the work again. So the work must tolerate a repetition.
 #[derive(Clone, Debug)]
 pub struct Once {
     client: Client,
     right: RightId,
 }
 
-/// Why there is no outcome.
+/// The reason why there is no outcome.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -48,29 +51,29 @@ pub struct Once {
 /// ```
 #[derive(Debug, thiserror::Error)]
 pub enum OnceError<E> {
-    /// It was run here and failed: the next one runs it again.
-    #[error("it failed, and the next one tries: {0}")]
+    /// The work ran here and failed. The next caller runs it again.
+    #[error("the work failed, and the next caller runs it again: {0}")]
     Failed(E),
-    /// The right to run it was lost while it ran: another one runs it.
-    #[error("the right to run it was lost: {0}")]
+    /// The right to run the work was lost while it ran. Another process runs it.
+    #[error("the right to run the work was lost: {0}")]
     Lost(Lost),
-    /// It was done here, and that may not be recorded: then the next one does it again. [`Error::TooLarge`]: its outcome takes more than
-    /// 64 KiB as JSON, and does so every time.
-    #[error("it was done, and that is not recorded for certain: {0}")]
+    /// The work was done here, but its success may not be recorded. Then the next caller runs it again. With
+    /// [`Error::TooLarge`], the outcome has more than 64 KiB as JSON, so every run fails in this way.
+    #[error("the work was done, but its success may not be recorded: {0}")]
     Unrecorded(Error),
-    /// The cluster did not answer, or refused. Nothing was done here.
+    /// The cluster did not answer, or refused the claim. The work did not run here.
     #[error(transparent)]
     Cluster(#[from] Error),
 }
 
 impl Client {
-    /// Something that is to be done once.
+    /// Returns the one-time work with this key.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn migrate() -> Result<u32, std::io::Error> { Ok(7) }
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let rows: u32 = client.once("migrate-v7").run(migrate).await?; // the same number for everybody
+    /// let rows: u32 = client.once("migrate-v7").run(migrate).await?; // the same number for every caller
     /// # let _ = rows;
     /// # Ok(())
     /// # }
@@ -82,10 +85,11 @@ impl Client {
 }
 
 impl Once {
-    /// Runs it here if it is our turn and nobody has succeeded yet, and returns the outcome of whoever succeeded. If the right to run it
-    /// is about to be lost, the future of `work` is dropped. Cancellation: the next one runs it.
+    /// Runs `work` if it has not succeeded yet, and returns the recorded outcome. Only one process runs it at a time.
+    /// If the right to run it is about to be lost, the future of `work` is dropped. If this future is dropped, the next
+    /// caller runs the work.
     ///
-    /// An outcome takes at most 64 KiB as JSON: what is larger belongs elsewhere, and a reference to it here.
+    /// An outcome may have at most 64 KiB as JSON. Store larger data elsewhere, and return a reference.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -104,19 +108,19 @@ impl Once {
         E: Send,
         F: Future<Output = Result<T, E>> + Send,
     {
-        let hold = match self.claim().await {
-            Ok(hold) => hold,
+        let held = match self.claim().await {
+            Ok(held) => held,
             Err(Error::Settled) => return self.known().await,
             Err(error) => return Err(error.into()),
         };
-        let outcome = hold.run(work()).await.map_err(OnceError::Lost)?.map_err(OnceError::Failed)?;
+        let outcome = held.run(work()).await.map_err(OnceError::Lost)?.map_err(OnceError::Failed)?;
         let bytes = recordable(&outcome).map_err(OnceError::Unrecorded)?;
-        hold.settle(bytes.into()).await.map_err(OnceError::Unrecorded)?;
+        held.settle(bytes.into()).await.map_err(OnceError::Unrecorded)?;
         Ok(outcome)
     }
 
-    /// The outcome, if it is known: JSON, unless it was recorded by other means. Whoever settled it over HTTP without one left it empty,
-    /// and `run` takes that for `null`.
+    /// Returns the outcome, if it is recorded. It is JSON if [`run`](Self::run) has recorded it. An empty outcome,
+    /// recorded by other means, counts as `null` in `run`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -134,42 +138,42 @@ impl Once {
         Ok(look(&self.client, &self.right).await?.settled)
     }
 
-    /// Forgets the outcome, so that it can be done again.
+    /// Deletes the outcome, so that the work can be done again.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.once("migrate-v7").forget().await?; // it may happen again
+    /// client.once("migrate-v7").forget().await?; // the work may run again
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] if there is none; see [`Error`].
+    /// [`Error::NotFound`] if there is no outcome; see [`Error`].
     pub async fn forget(&self) -> Result<(), Error> {
         forget(&self.client, &self.right).await.map(drop)
     }
 
-    fn claim(&self) -> Acquire<Hold> {
-        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, |hold| hold)
+    fn claim(&self) -> Acquire<HeldRight> {
+        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, |held| held)
     }
 
     async fn known<T: DeserializeOwned, E>(&self) -> Result<T, OnceError<E>> {
         let bytes = self.outcome().await?.ok_or(Error::NotFound)?;
-        // What was settled without an outcome is done all the same.
+        // A record without an outcome also counts as success.
         let bytes = if bytes.is_empty() { NOTHING } else { &bytes };
-        serde_json::from_slice(bytes).map_err(|error| Error::Codec(format!("the outcome: {error}")).into())
+        serde_json::from_slice(bytes).map_err(|error| Error::Codec(format!("invalid outcome: {error}")).into())
     }
 }
 
-/// An outcome as it is recorded. One that would be refused is not sent.
+/// Encodes an outcome. Returns an error if the cluster would refuse it.
 fn recordable(outcome: &impl Serialize) -> Result<Vec<u8>, Error> {
-    let bytes = serde_json::to_vec(outcome).map_err(|error| Error::Codec(format!("the outcome: {error}")))?;
+    let bytes = serde_json::to_vec(outcome).map_err(|error| Error::Codec(format!("invalid outcome: {error}")))?;
     if bytes.len() > MAX_OUTCOME {
         return Err(Error::TooLarge { len: bytes.len() as u64, limit: MAX_OUTCOME as u64 });
     }
     Ok(bytes)
 }
 
-/// What `()` is as JSON.
+/// The JSON form of `()`.
 const NOTHING: &[u8] = b"null";

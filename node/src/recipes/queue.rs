@@ -1,4 +1,4 @@
-//! Queues: items that one after the other takes, and that nobody loses.
+//! Queues: each item is taken by one consumer at a time, and stays in the queue until it is done.
 
 use std::future::IntoFuture;
 
@@ -8,30 +8,35 @@ use futures_util::future::BoxFuture;
 use protocol::Revision;
 use protocol::state::{Mode, Operation, RightId, RightKind, RightOperation};
 
-use super::hold::{Acquire, Hold};
-use super::place::{Patience, written};
+use super::claim::{Patience, written};
+use super::held_right::{Acquire, HeldRight};
 use super::watch::look;
 use crate::client::Client;
 use crate::error::Error;
 
-/// A queue of items. Made by [`Client::queue`].
+/// A queue of items, each for one consumer at a time.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let thumbs = client.queue("thumbs");
-/// thumbs.push("holiday.png").await?;
-/// thumbs.pop().await?.done().await?;
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// async fn take_one(client: Client) -> Result<(), Error> {
+///     let thumbs = client.queue("thumbs");
+///     thumbs.push("holiday.png").await?;
+///     let item = thumbs.pop().await?; // waits for one
+///     println!("{:?}", item.value());
+///     item.done().await // without this, another consumer gets the item
+/// }
 /// ```
+///
+/// Created by [`Client::queue`].
 #[derive(Clone, Debug)]
 pub struct Queue {
     client: Client,
     right: RightId,
 }
 
-/// An item that was taken. Unless it is [done](Taken::done), it goes back to its old place: when it is dropped, in the background; when
-/// its process dies, with its session.
+/// An item that was taken from a queue. If it is dropped before it is [done](Taken::done), it returns to its old place
+/// in the background. If its process dies, it returns when the session ends.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -41,10 +46,10 @@ pub struct Queue {
 /// item.done().await?;
 /// # Ok(()) }
 /// ```
-#[must_use = "an item goes back when it is dropped"]
+#[must_use = "an item returns to the queue when it is dropped"]
 #[derive(Debug)]
 pub struct Taken {
-    pub(super) hold: Hold,
+    pub(super) held: HeldRight,
 }
 
 /// Adds an item when it is awaited.
@@ -64,7 +69,7 @@ pub struct Push {
 }
 
 impl Client {
-    /// A queue.
+    /// Returns the queue with this name.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -73,7 +78,7 @@ impl Client {
     /// queue.push("img-42").await?;
     /// let taken = queue.pop().await?;
     /// println!("{:?}", taken.value());
-    /// taken.done().await?; // without this, somebody else gets it
+    /// taken.done().await?; // without this, another consumer gets it
     /// # Ok(())
     /// # }
     /// ```
@@ -84,7 +89,7 @@ impl Client {
 }
 
 impl Queue {
-    /// Adds an item. Awaited, it returns the item's revision.
+    /// Adds an item. Await the result to execute it; it returns the item's revision.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -96,7 +101,7 @@ impl Queue {
         Push { queue: self.clone(), value: value.into(), priority: 0 }
     }
 
-    /// Takes the first item, as soon as there is one and nobody else is before us.
+    /// Takes the first item when it is awaited. It waits until there is an item and all earlier claims are served.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -106,11 +111,11 @@ impl Queue {
     /// # Ok(()) }
     /// ```
     pub fn pop(&self) -> Acquire<Taken> {
-        let make = |hold| Taken { hold };
+        let make = |held| Taken { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, make)
     }
 
-    /// How many items nobody has taken.
+    /// Returns the number of items that no consumer has taken.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -128,12 +133,13 @@ impl Queue {
 }
 
 impl Push {
-    /// Higher goes first; among equals, older. Zero unless told otherwise.
+    /// Sets the priority. Items with a higher priority come first, and older ones first among equals. The default is
+    /// zero.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queue("thumbs").push("urgent.png").priority(5).await?; // before all with less
+    /// client.queue("thumbs").push("urgent.png").priority(5).await?; // before all items with a lower priority
     /// # Ok(()) }
     /// ```
     pub fn priority(mut self, priority: i32) -> Self {
@@ -154,7 +160,7 @@ impl IntoFuture for Push {
 }
 
 impl Taken {
-    /// The item.
+    /// Returns the item's value.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -166,53 +172,53 @@ impl Taken {
     #[must_use]
     pub fn value(&self) -> &Bytes {
         static NOTHING: Bytes = Bytes::new();
-        self.hold.grant().item.as_ref().map_or(&NOTHING, |item| &item.value)
+        self.held.grant().item.as_ref().map_or(&NOTHING, |item| &item.value)
     }
 
-    /// The item's revision: equal whoever takes it, however often.
+    /// Returns the item's revision. It stays the same, even if the item is taken several times.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let item = client.queue("thumbs").pop().await?;
-    /// let name = format!("thumbs/{}.png", item.id()); // the same whoever takes it
+    /// let name = format!("thumbs/{}.png", item.id()); // the same for every consumer
     /// # drop(name);
     /// # Ok(()) }
     /// ```
     #[must_use]
     pub fn id(&self) -> Revision {
-        self.hold.grant().item.as_ref().map_or(Revision(0), |item| item.id)
+        self.held.grant().item.as_ref().map_or(Revision(0), |item| item.id)
     }
 
-    /// The item is dealt with: nobody gets it any more.
+    /// Removes the item from the queue for good.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queue("thumbs").pop().await?.done().await?; // nobody gets it any more
+    /// client.queue("thumbs").pop().await?.done().await?; // no consumer gets it again
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// [`Error::NotHeld`] if the session is over, and somebody else has the item or will get it; see [`Error`].
+    /// [`Error::NotHeld`] if the session has ended, so that another consumer gets the item; see [`Error`].
     pub async fn done(self) -> Result<(), Error> {
-        self.hold.settle(Bytes::new()).await.map(drop)
+        self.held.settle(Bytes::new()).await.map(drop)
     }
 
-    /// Puts the item back to its old place.
+    /// Returns the item to its old place in the queue.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queue("thumbs").pop().await?.give_back().await?; // in its old place
+    /// client.queue("thumbs").pop().await?.give_back().await?; // returns it to its old place
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
-    /// See [`Error`]. It goes back in any case, at the latest with its session.
+    /// See [`Error`]. In any case, the item returns when its session ends.
     pub async fn give_back(self) -> Result<(), Error> {
-        self.hold.release().await
+        self.held.release().await
     }
 }

@@ -1,22 +1,25 @@
-//! Semaphores: a number of permits.
+//! Semaphores with a fixed number of permits.
 
 use protocol::state::{Mode, RightId, RightKind};
 
-use super::hold::{Acquire, Hold};
-use super::place::Patience;
+use super::claim::Patience;
+use super::held_right::{Acquire, HeldRight};
 use crate::client::Client;
 use crate::error::Error;
 
-/// A number of permits under one name. Everybody who uses it at one time says the same number. Made by [`Client::semaphore`].
+/// A semaphore with a name and a number of permits.
 ///
 /// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let semaphore = client.semaphore("ffmpeg", 4);
-/// let (one, two) = (semaphore.acquire(1).await?, semaphore.acquire(2).await?);
-/// # drop((one, two));
-/// # Ok(()) }
+/// use tenure::prelude::*;
+///
+/// async fn transcode(client: Client) -> Result<(), Error> {
+///     let permit = client.semaphore("ffmpeg", 4).acquire(1).await?; // waits until one of the four is free
+///     println!("at most four of these at a time, in the whole cluster");
+///     permit.release().await
+/// }
 /// ```
+///
+/// Created by [`Client::semaphore`]. All clients that use it at the same time must give the same number.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     client: Client,
@@ -24,7 +27,7 @@ pub struct Semaphore {
     limit: u32,
 }
 
-/// Permits that are held. Dropped, they are given back in the background.
+/// Permits that this process holds. They are released in the background when they are dropped.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -33,14 +36,14 @@ pub struct Semaphore {
 /// permit.run(async { println!("at most four of these") }).await.expect("it was not lost");
 /// # Ok(()) }
 /// ```
-#[must_use = "permits are given back when they are dropped"]
+#[must_use = "permits are released when they are dropped"]
 #[derive(Debug)]
 pub struct Permit {
-    pub(super) hold: Hold,
+    pub(super) held: HeldRight,
 }
 
 impl Client {
-    /// A semaphore of `limit` permits.
+    /// Returns a semaphore with `limit` permits.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -58,7 +61,7 @@ impl Client {
 }
 
 impl Semaphore {
-    /// Permits, as soon as so many are free and nobody else is before us.
+    /// Acquires permits when it is awaited. It waits until enough permits are free and all earlier claims are served.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -70,12 +73,12 @@ impl Semaphore {
     pub fn acquire(&self, count: u32) -> Acquire<Permit> {
         let right = RightId::new(RightKind::Semaphore, self.name.as_str());
         let mode = Mode::Permits { count, limit: self.limit };
-        Acquire::new(&self.client, right, mode, Patience::Endless, |hold| Permit { hold })
+        Acquire::new(&self.client, right, mode, Patience::Endless, |held| Permit { held })
     }
 }
 
 impl Permit {
-    /// Gives the permits back.
+    /// Releases the permits.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -87,8 +90,8 @@ impl Permit {
     ///
     /// # Errors
     ///
-    /// See [`Error`]. They are given back in any case, at the latest with their session.
+    /// See [`Error`]. In any case, the permits are released when their session ends.
     pub async fn release(self) -> Result<(), Error> {
-        self.hold.release().await
+        self.held.release().await
     }
 }

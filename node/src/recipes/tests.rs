@@ -1,4 +1,4 @@
-//! Every recipe on one real node, through the public face.
+//! Tests of every recipe on one real node, through the public interface.
 
 use std::future::IntoFuture as _;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use protocol::state::{Answer, ClaimState, Claimed, Grant, Host, Mode, OpenSessio
 use protocol::{ClaimId, Fence, SessionId};
 
 use super::OnceError;
-use super::place::{Patience, Place, Wish, release};
+use super::claim::{ClaimHandle, ClaimRequest, Patience, release};
 use crate::client::Backend;
 use crate::kv::{held, put};
 use crate::prelude::*;
 
 const SHORT: Duration = Duration::from_millis(50);
 
-/// Enough for a claim to be in line, also on a machine that stands still for a while.
+/// Enough time for a claim to be queued, even if the machine is paused for a moment.
 const SPAN: Duration = Duration::from_secs(5);
 
 /// Longer than any test waits.
 const LONG: Duration = Duration::from_secs(3600);
 
 async fn node() -> Node {
-    // A machine that stands still for seconds ends no session.
+    // With this profile, a pause of several seconds ends no session.
     let calm = Profile { session: LONG, ..Profile::DEV };
     let node = Node::builder("rights").ephemeral().profile(calm).start().await.unwrap();
     node.ready().await;
@@ -44,7 +44,7 @@ async fn a_lock_has_one_holder_and_its_next_one_a_greater_fence() {
     assert!(matches!(two.lock("a").await, Err(Error::Held { fence: held }) if held == fence));
     assert!(matches!(two.lock("a").wait(Duration::ZERO).await, Err(Error::Held { fence: held }) if held == fence));
     assert!(matches!(two.lock("a").wait(SPAN).await, Err(Error::Held { fence: held }) if held == fence));
-    let line = super::watch::look(&one, guard.hold.place().right()).await.unwrap();
+    let line = super::watch::look(&one, guard.held.claim().right()).await.unwrap();
     assert_eq!(line.waiting, 0, "whoever waited in vain has left the line");
     let waits = tokio::spawn(async move { two.lock("a").wait_long().await });
     guard.release().await.unwrap();
@@ -104,7 +104,7 @@ async fn a_guard_hears_that_its_claim_was_given_back_in_its_name() {
     let (client, other) = (node.client(), node.client());
     let session = client.session(LONG).await.unwrap();
     let (guard, kept) = (client.lock("a").session(&session).await.unwrap(), client.lock("b").session(&session).await);
-    let (right, claim) = (guard.hold.place().right().clone(), guard.hold.place().claim());
+    let (right, claim) = (guard.held.claim().right().clone(), guard.held.claim().id());
     let by_a_stranger = release(&other, right.clone(), (SessionId(0), claim)).await;
     assert!(matches!(by_a_stranger, Err(Error::NotHeld { current }) if current == guard.fence()));
     assert!(guard.valid_for().is_some());
@@ -256,9 +256,10 @@ async fn what_was_settled_without_an_outcome_is_done_with_none() {
     let client = node.client();
     let once = client.once("migrate");
     let session = client.session(LONG).await.unwrap();
-    let wish = Wish { session: session.id(), ..wish(RightId::new(RightKind::Once, "migrate"), Patience::None) };
-    let (place, _) = Place::take(&client, wish).await.unwrap();
-    place.settle("".into()).await.unwrap();
+    let request =
+        ClaimRequest { session: session.id(), ..request(RightId::new(RightKind::Once, "migrate"), Patience::None) };
+    let (claim, _) = ClaimHandle::take(&client, request).await.unwrap();
+    claim.settle("".into()).await.unwrap();
     once.run(|| async { Err::<(), _>("it is done already") }).await.unwrap();
     let number = once.run(|| async { Ok::<u32, &str>(7) }).await;
     assert!(matches!(number, Err(OnceError::Cluster(Error::Codec(_)))), "{number:?}");
@@ -273,7 +274,7 @@ async fn claims_go_on_under_another_session_when_somebody_has_ended_the_shared_o
     for session in node.client().sessions(SessionId(0), 10).await.unwrap() {
         node.client().end_session(session.id).await.unwrap();
     }
-    // The client does not know yet.
+    // The client does not know yet that the session has ended.
     let guard = client.lock("a").await.unwrap();
     assert!(guard.fence() > lost.fence() && guard.valid_for().is_some());
     let refused = client.lock("b").session(&own).await;
@@ -305,13 +306,13 @@ async fn an_addition_under_a_key_counts_once() {
     assert_eq!(counter.get().await.unwrap(), 0);
 }
 
-/// A cluster that answers nothing, or nothing more when it has put so many claims in line.
+/// A cluster that accepts a number of claims and then answers nothing.
 #[derive(Default)]
 struct Silent {
     claims: usize,
-    /// What it says when it is asked once more where a claim stands.
+    /// The answer to the query for the state of a claim.
     stands: Option<ClaimState>,
-    /// How often it was asked anything else.
+    /// Number of other calls.
     asked: AtomicUsize,
 }
 
@@ -342,13 +343,13 @@ impl Backend for Silent {
     }
 }
 
-fn wish(right: RightId, patience: Patience) -> Wish {
-    Wish { right, session: SessionId(1), mode: Mode::Exclusive, value: "".into(), patience }
+fn request(right: RightId, patience: Patience) -> ClaimRequest {
+    ClaimRequest { right, session: SessionId(1), mode: Mode::Exclusive, value: "".into(), patience }
 }
 
 #[tokio::test]
 async fn nobody_is_said_to_hold_what_nobody_answers_for() {
-    let lock = wish(RightId::new(RightKind::Lock, "a"), Patience::UpTo(SHORT));
+    let lock = request(RightId::new(RightKind::Lock, "a"), Patience::UpTo(SHORT));
     let in_doubt = |taken: Result<_, Error>| match taken {
         Err(Error::NoQuorum { maybe_applied, .. }) => maybe_applied,
         Err(error) => panic!("nobody answers, and that is said to mean: {error}"),
@@ -357,11 +358,11 @@ async fn nobody_is_said_to_hold_what_nobody_answers_for() {
     // Without a session there is no claim.
     let client = Client::new(Arc::new(Silent::default()), Profile::DEV).timeout(LONG);
     assert!(!in_doubt(client.lock("a").wait(SHORT).await.map(drop)));
-    // The claim is on its way.
-    assert!(in_doubt(Place::take(&client, lock.clone()).await.map(drop)));
-    // The claim is in line, and nobody can say who is before it.
+    // The claim is in flight.
+    assert!(in_doubt(ClaimHandle::take(&client, lock.clone()).await.map(drop)));
+    // The claim waits, and the cluster does not answer any more.
     let client = Client::new(Arc::new(Silent { claims: 1, ..Silent::default() }), Profile::DEV).timeout(SHORT);
-    assert!(in_doubt(Place::take(&client, lock).await.map(drop)));
+    assert!(in_doubt(ClaimHandle::take(&client, lock).await.map(drop)));
 }
 
 #[tokio::test]
@@ -369,9 +370,10 @@ async fn whoever_has_waited_until_the_end_keeps_what_was_granted_meanwhile() {
     let take = async |stands| {
         let silent = Arc::new(Silent { claims: 1, stands: Some(stands), ..Silent::default() });
         let client = Client::new(silent.clone(), Profile::DEV).timeout(SHORT);
-        let taken = Place::take(&client, wish(RightId::new(RightKind::Lock, "a"), Patience::UpTo(SHORT))).await;
-        // Whatever is dropped is given back, later than this.
-        (taken.map(|(place, grant)| (place.keep(), grant)), silent.asked.load(Ordering::SeqCst))
+        let taken =
+            ClaimHandle::take(&client, request(RightId::new(RightKind::Lock, "a"), Patience::UpTo(SHORT))).await;
+        // The claim is withdrawn in the background, later than this.
+        (taken.map(|(claim, grant)| (claim.keep(), grant)), silent.asked.load(Ordering::SeqCst))
     };
     let grant = Grant { fence: Fence(7), round: Fence(7), item: None };
     let (claim, wait, release) = (1, 1, 1);
@@ -392,7 +394,7 @@ async fn claims_that_nobody_answers_leave_room_for_other_calls() {
     let client = Client::new(silent.clone(), Profile::DEV).timeout(SHORT);
     let enter = |number| {
         let right = RightId::new(RightKind::Lock, format!("a{number}"));
-        Place::enter(&client, wish(right, Patience::Endless))
+        ClaimHandle::enter(&client, request(right, Patience::Endless))
     };
     let entered = join_all((0..1_000).map(enter)).await;
     let is_maybe = |entered: &Result<_, Error>| match entered {

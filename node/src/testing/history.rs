@@ -1,9 +1,9 @@
-//! What was seen of a cluster of tests, and whether it may be so.
+//! Checks of the recorded history of a test cluster.
 //!
 //! # Invariants
 //!
-//! * The judges know nothing of logs: they ask whether one key, one task, one master could have been seen so.
-//! * What cannot be judged is left out and counted, and never called right or wrong.
+//! * The checks do not use the log. They test whether the answers are possible for a key, a task or a master.
+//! * A part of the history that cannot be checked is left out, and never reported as right or wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use protocol::client::Work;
 use protocol::effects::Role;
-use protocol::history::{
+use protocol::linearizability::{
     self, CancelAnswer, Ending, Register, RegisterAct, Standing, Task, TaskAct, Timed, WriteAnswer,
 };
 use protocol::state::{
@@ -20,12 +20,12 @@ use protocol::state::{
 };
 use protocol::{Attempt, Epoch, Fence, NodeId, TaskId};
 
-use super::notes::{Call, Notes, Seen};
+use super::recorder::{Call, Recorder, Seen};
 use crate::client::Client;
 use crate::error::Error;
 
-/// What was seen of a [`TestCluster`](super::TestCluster): see [`history`](super::TestCluster::history). Each of its methods panics with
-/// the evidence if what it claims is not so.
+/// The recorded history of a [`TestCluster`](super::TestCluster). Created by [`history`](super::TestCluster::history).
+/// Each `assert` method panics with the evidence if its claim does not hold.
 ///
 /// ```no_run
 /// # use tenure::testing::TestCluster;
@@ -37,17 +37,18 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct History {
     pub(super) seen: Seen,
-    /// How the tasks that were acknowledged stood when the history was asked for; nothing where the cluster does not know one.
+    /// The state of each acknowledged task when the history was requested; `None` if the cluster does not know the
+    /// task.
     pub(super) tasks: BTreeMap<TaskId, Option<TaskView>>,
     names: Vec<String>,
 }
 
 impl History {
-    /// Asks how all tasks that were acknowledged stand now.
-    pub(super) async fn new(notes: &Notes, names: Vec<String>, client: &Client) -> Result<Self, Error> {
-        // Later than everything that was acknowledged, so that whatever is not known was forgotten.
+    /// Queries the current state of all acknowledged tasks.
+    pub(super) async fn new(recorder: &Recorder, names: Vec<String>, client: &Client) -> Result<Self, Error> {
+        // These tasks were acknowledged before the queries. So if the cluster does not know one, it has deleted it.
         let acknowledged: BTreeSet<TaskId> =
-            notes.so_far().calls.iter().flat_map(submitted).map(|(task, _)| task).collect();
+            recorder.so_far().calls.iter().flat_map(submitted).map(|(task, _)| task).collect();
         let mut tasks = BTreeMap::new();
         for task in acknowledged {
             let view = match client.wait(task, std::time::Duration::ZERO).await {
@@ -57,11 +58,12 @@ impl History {
             };
             tasks.insert(task, view);
         }
-        // With the answers to these questions.
-        Ok(Self { seen: notes.so_far(), tasks, names })
+        // The answers to these queries are included.
+        Ok(Self { seen: recorder.so_far(), tasks, names })
     }
 
-    /// At most one node said of itself that it leads an epoch, and all nodes named the same one.
+    /// Checks that each epoch has at most one master: only one node reported that it leads, and all nodes named the
+    /// same one.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -72,7 +74,7 @@ impl History {
     ///
     /// # Panics
     ///
-    /// If that is not so.
+    /// If the check fails.
     #[track_caller]
     pub fn assert_single_master_per_epoch(&self) -> &Self {
         let mut leaders: BTreeMap<Epoch, BTreeSet<NodeId>> = BTreeMap::new();
@@ -91,8 +93,8 @@ impl History {
         self
     }
 
-    /// Of every task at most one result was recorded, under an attempt that was started; nobody was shown another end of it than
-    /// anybody else; and nothing was granted after its end.
+    /// Checks that each task has at most one recorded result, from an attempt that was started. All clients must have
+    /// seen the same end of the task, and it must not be granted after that.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -103,7 +105,7 @@ impl History {
     ///
     /// # Panics
     ///
-    /// If that is not so.
+    /// If the check fails.
     #[track_caller]
     pub fn assert_commits_at_most_once(&self) -> &Self {
         let started: BTreeSet<_> = self.seen.starts.iter().map(|start| start.run.grant.attempt).collect();
@@ -132,8 +134,8 @@ impl History {
         self
     }
 
-    /// Every task that was acknowledged is known, and waits, runs or has ended; none is [lost](crate::TaskEnd::Lost) but one that was to
-    /// run at most once. Ask for the history before the records of the first tasks are due to go.
+    /// Checks that every acknowledged task still exists and is pending, running or ended. Only a task that may run at
+    /// most once may be [lost](crate::TaskEnd::Lost). Request the history before the records of the first tasks expire.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -144,23 +146,25 @@ impl History {
     ///
     /// # Panics
     ///
-    /// If that is not so.
+    /// If the check fails.
     #[track_caller]
     pub fn assert_no_task_lost(&self) -> &Self {
         let deliveries: BTreeMap<TaskId, Delivery> = self.seen.calls.iter().flat_map(submitted).collect();
         for (task, view) in &self.tasks {
-            let Some(view) = view else { panic!("{task} was acknowledged and is gone\n{}", self.story(*task)) };
+            let Some(view) = view else { panic!("{task} was acknowledged and is missing\n{}", self.story(*task)) };
             let may_be_lost = deliveries.get(task) == Some(&Delivery::AtMostOnce);
             let is_lost = matches!(view.state, TaskState::Lost { .. });
-            assert!(may_be_lost || !is_lost, "{task} is lost and was to run at least once\n{}", self.story(*task));
+            assert!(may_be_lost || !is_lost, "{task} is lost, but must run at least once\n{}", self.story(*task));
         }
         self
     }
 
-    /// One register per key and one task per id, asked by one client after the other, could have given the answers that were seen.
+    /// Checks that the answers are linearizable: they are possible if each key is one register, each task one record,
+    /// and all calls happen one after the other.
     ///
-    /// Not judged are: keys that were part of a transaction, had an owner or an end, or were made in sequence; what lists, watches and
-    /// stale reads showed; and histories that are too hard, which are told on stderr.
+    /// Some parts are not checked: keys that were written in a transaction or by task effects, had an owner or a time
+    /// to live, or were created in sequence; and the answers of lists, watches and stale reads. Histories that are too
+    /// complex are skipped, and their number is printed on stderr.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -171,21 +175,22 @@ impl History {
     ///
     /// # Panics
     ///
-    /// If that is not so.
+    /// If the check fails.
     #[track_caller]
     pub fn assert_linearizable(&self) -> &Self {
         let hard = match (self.registers().check(Register::of), self.task_acts().check(|_| Task)) {
             (Ok(keys), Ok(tasks)) => keys + tasks,
-            (Err(why), _) => panic!("no register answers so: {why}"),
-            (_, Err(why)) => panic!("no task answers so: {why}"),
+            (Err(why), _) => panic!("the answers about keys are not linearizable: {why}"),
+            (_, Err(why)) => panic!("the answers about tasks are not linearizable: {why}"),
         };
         if hard > 0 {
-            eprintln!("{hard} keys and tasks have histories that are too hard to judge");
+            eprintln!("{hard} keys and tasks were not checked: their histories are too complex");
         }
         self
     }
 
-    /// How many calls, starts and words about the master were seen: a test that judges nothing proves nothing.
+    /// Returns the number of recorded calls, attempts and reports about the master. A test without any of them proves
+    /// nothing.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -198,7 +203,7 @@ impl History {
         self.seen.calls.len() + self.seen.starts.len() + self.seen.views.len()
     }
 
-    /// Whether nothing was seen.
+    /// Returns true if nothing was recorded.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -211,7 +216,7 @@ impl History {
         self.len() == 0
     }
 
-    /// Every look at a task, in the order in which they were written down.
+    /// Returns every recorded view of a task, in the order of the records.
     fn views(&self) -> impl Iterator<Item = &TaskView> {
         self.seen.calls.iter().filter_map(|call| match &call.answer {
             Some(Answer::Task(view)) => Some(&**view),
@@ -219,10 +224,10 @@ impl History {
         })
     }
 
-    fn registers(&self) -> history::History<String, RegisterAct> {
+    fn registers(&self) -> linearizability::History<String, RegisterAct> {
         let mut values = Values::default();
         let unjudged = Unjudged::of(&self.seen);
-        let mut registers = history::History::default();
+        let mut registers = linearizability::History::default();
         for call in &self.seen.calls {
             if let Some((key, act)) = values.register_act(call).filter(|(key, _)| !unjudged.has(key)) {
                 registers.add(key, timed(call, act));
@@ -231,8 +236,8 @@ impl History {
         registers
     }
 
-    fn task_acts(&self) -> history::History<TaskId, TaskAct> {
-        let mut acts = history::History::default();
+    fn task_acts(&self) -> linearizability::History<TaskId, TaskAct> {
+        let mut acts = linearizability::History::default();
         let fences: BTreeMap<_, Fence> =
             self.seen.starts.iter().map(|start| (start.run.grant.attempt, start.run.grant.fence)).collect();
         for start in &self.seen.starts {
@@ -249,7 +254,7 @@ impl History {
                 acts.add(task, timed(call, act));
             }
         }
-        // Whoever submitted these was not told so, or is not one of our clients.
+        // These tasks were submitted by a call without an answer, or by another client.
         let orphans: Vec<TaskId> = acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
         for task in orphans {
             for delivery in [Delivery::AtLeastOnce, Delivery::AtMostOnce] {
@@ -259,19 +264,19 @@ impl History {
         acts
     }
 
-    /// Who said what of an epoch.
+    /// Lists the reports of all nodes about an epoch.
     fn reign(&self, epoch: Epoch) -> String {
         let mut story = String::new();
         for view in self.seen.views.iter().filter(|view| view.mastership.epoch == epoch) {
             let mastership = view.mastership;
-            let leader = mastership.leader.map_or_else(|| "nobody".to_owned(), |node| node.to_string());
+            let leader = mastership.leader.map_or_else(|| "no node".to_owned(), |node| node.to_string());
             let name = &self.names[view.place];
             let _ = writeln!(story, "{} {name} is {:?}, {leader} leads", time(view.at), mastership.role);
         }
         story
     }
 
-    /// All that was seen of a task, in order.
+    /// Lists all records about a task, in order.
     fn story(&self, task: TaskId) -> String {
         let calls = self.seen.calls.iter().filter(|call| is_about(call, task)).map(|call| {
             let answer =
@@ -303,7 +308,7 @@ impl std::fmt::Debug for History {
     }
 }
 
-/// A number for every value.
+/// A number for each distinct value, because the checker compares numbers.
 #[derive(Default)]
 struct Values(BTreeMap<Bytes, u64>);
 
@@ -313,7 +318,7 @@ impl Values {
         *self.0.entry(value.clone()).or_insert(next)
     }
 
-    /// What a call says of a key.
+    /// Converts a call into an act on the register of its key. Returns `None` if the call proves nothing.
     fn register_act(&mut self, call: &Call) -> Option<(String, RegisterAct)> {
         let (key, value, expect) = match &call.work {
             Work::Write(Operation::Put(put)) => (&put.key, Some(self.number(&put.value)), put.expect),
@@ -337,7 +342,7 @@ impl Values {
     }
 }
 
-/// The keys that are more than a register.
+/// The keys that behave differently from a plain register, and are therefore not checked.
 #[derive(Default)]
 struct Unjudged {
     keys: BTreeSet<String>,
@@ -383,7 +388,7 @@ impl Unjudged {
     }
 }
 
-/// What a call says of tasks.
+/// Converts a call into acts on tasks.
 fn task_acts(call: &Call, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(TaskId, TaskAct)> {
     match (&call.work, &call.answer) {
         (Work::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
@@ -406,7 +411,7 @@ fn task_acts(call: &Call, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(Task
     }
 }
 
-/// Where somebody saw a task; nothing if its story does not say whose result it is.
+/// Returns the observed state of a task, or `None` if its history does not show which attempt has succeeded.
 fn standing(view: &TaskView, fence: impl Fn(Attempt) -> Option<Fence>) -> Option<Standing> {
     Some(Standing::Ended(match &view.state {
         TaskState::Pending { .. } | TaskState::Assigned { .. } => return Some(Standing::Live(view.attempts)),
@@ -420,7 +425,7 @@ fn standing(view: &TaskView, fence: impl Fn(Attempt) -> Option<Fence>) -> Option
     }))
 }
 
-/// The tasks that a call acknowledged.
+/// Returns the tasks that a call has created, with their delivery guarantees.
 fn submitted(call: &Call) -> Vec<(TaskId, Delivery)> {
     match (&call.work, &call.answer) {
         (Work::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
@@ -440,7 +445,7 @@ fn is_about(call: &Call, task: TaskId) -> bool {
     is_named || submitted(call).iter().any(|(made, _)| *made == task)
 }
 
-/// An act with its time: what may still be done has no end.
+/// Adds the time to an act. A call without an answer has no end, because it may still be executed.
 fn timed<A>(call: &Call, act: A) -> Timed<A> {
     Timed { begin: call.begin, end: call.answer.is_some().then_some(call.end), act }
 }

@@ -1,16 +1,16 @@
-//! Several nodes in one process, to test applications against crashes, pauses and cuts.
+//! A cluster of several nodes in one process, to test applications against crashes, pauses and network failures.
 //!
-//! They are the nodes of the product but for the wires between them, which run through memory and can be cut; there is no gossip, which
-//! decides nothing.
+//! The nodes run the same code as real ones, except for two parts. Their links run through memory and can be
+//! interrupted. There is no gossip, which is only a hint in a real cluster.
 //!
-//! What their clients and workers see is written down, and [`TestCluster::history`] judges it.
+//! The calls of all clients and the attempts of all workers are recorded, and [`TestCluster::history`] checks them.
 //!
 //! # Invariants
 //!
-//! * A killed node remembers what it had made durable, and nothing else, when it starts again.
+//! * After a restart, a killed node has exactly the data that was durable.
 
 mod history;
-mod notes;
+mod recorder;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::links::memory::Hub;
-use actors::{Clock, Frozen, Host, Settings, Storage, Wires};
+use actors::{Clock, Frozen, NodeRuntime, Settings, Storage, Transport};
 use protocol::effects::Role;
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::state::Offer;
@@ -31,13 +31,13 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::error::{Error, StartError};
 use crate::executor::Handlers;
 use crate::node::Local;
-use crate::start;
 use crate::task::{RawHandler, TaskHandler, Typed};
+use crate::{builder, start};
 
 pub use history::History;
-use notes::{Notes, Recorded};
+use recorder::{Recorded, Recorder};
 
-/// A cluster inside this process. Nodes are counted from zero.
+/// A cluster in this process. Its nodes are numbered from zero.
 ///
 /// ```
 /// # use tenure::prelude::*;
@@ -57,10 +57,10 @@ pub struct TestCluster {
     hub: Hub,
     members: Vec<Member>,
     folder: TempDir,
-    notes: Arc<Notes>,
+    recorder: Arc<Recorder>,
 }
 
-/// A cluster about to start.
+/// The settings of a test cluster.
 ///
 /// ```no_run
 /// # use tenure::testing::TestCluster;
@@ -86,17 +86,18 @@ struct Member {
 }
 
 enum State {
-    Up(Host),
+    Up(NodeRuntime),
     Paused {
         _frozen: Frozen,
-        host: Host,
+        node_runtime: NodeRuntime,
     },
-    /// Its threads end.
+    /// The node was killed. Its threads may still be ending.
     Down(Option<JoinHandle<()>>),
 }
 
 impl TestCluster {
-    /// Describes a cluster: three nodes with four slots each and the timers of `Profile::DEV`, unless told otherwise.
+    /// Returns the settings of a cluster. The defaults are three nodes with four slots each, and the timers of
+    /// `Profile::DEV`.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -109,7 +110,7 @@ impl TestCluster {
         Builder { nodes: 3, slots: 4, profile: Profile::DEV, handlers: BTreeMap::new() }
     }
 
-    /// Asks the cluster through this node. A node that starts again has another client.
+    /// Returns a client that sends its calls through this node. A restarted node has a new client.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -122,7 +123,7 @@ impl TestCluster {
         self.members[place].client.clone()
     }
 
-    /// Waits until a node that runs is master, and returns its place. Cancellation safe.
+    /// Waits until a running node is master, and returns its number. Cancellation safe.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -134,8 +135,11 @@ impl TestCluster {
     pub async fn master(&self) -> usize {
         loop {
             for (place, member) in self.members.iter().enumerate() {
-                if let State::Up(host) = &member.state
-                    && host.status().await.is_some_and(|status| status.role == Role::Leader && status.master_fresh)
+                if let State::Up(node_runtime) = &member.state
+                    && node_runtime
+                        .status()
+                        .await
+                        .is_some_and(|status| status.role == Role::Leader && status.master_fresh)
                 {
                     return place;
                 }
@@ -144,7 +148,7 @@ impl TestCluster {
         }
     }
 
-    /// Kills a node: what it had not made durable is lost, and the others see its connections close.
+    /// Kills a node. Data that was not durable is lost, and the other nodes see its connections close.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -158,13 +162,15 @@ impl TestCluster {
         self.hub.kill(member.node);
         let state = std::mem::replace(&mut member.state, State::Down(None));
         let ended = match state {
-            State::Up(host) | State::Paused { host, .. } => Some(tokio::task::spawn_blocking(move || drop(host))),
+            State::Up(node_runtime) | State::Paused { node_runtime, .. } => {
+                Some(tokio::task::spawn_blocking(move || drop(node_runtime)))
+            }
             State::Down(ended) => ended,
         };
         self.members[place].state = State::Down(ended);
     }
 
-    /// Starts a node again that was killed.
+    /// Restarts a killed node.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -176,13 +182,13 @@ impl TestCluster {
     ///
     /// # Errors
     ///
-    /// [`StartError`] if it does not start.
+    /// [`StartError`] if the node does not start.
     ///
     /// # Panics
     ///
-    /// If it runs.
+    /// If the node is running.
     pub async fn restart(&mut self, place: usize) -> Result<(), StartError> {
-        let State::Down(ended) = &mut self.members[place].state else { panic!("node {place} runs") };
+        let State::Down(ended) = &mut self.members[place].state else { panic!("node {place} is running") };
         if let Some(ended) = ended.take() {
             let _ = ended.await;
         }
@@ -190,7 +196,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Lets a node stand still, as one does that the system has stopped, until it is [resumed](Self::resume).
+    /// Pauses a node until it is [resumed](Self::resume), like a process that the operating system has stopped.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -203,12 +209,12 @@ impl TestCluster {
     pub fn pause(&mut self, place: usize) {
         let member = &mut self.members[place];
         member.state = match std::mem::replace(&mut member.state, State::Down(None)) {
-            State::Up(host) => State::Paused { _frozen: host.freeze(), host },
+            State::Up(node_runtime) => State::Paused { _frozen: node_runtime.freeze(), node_runtime },
             other => other,
         };
     }
 
-    /// Lets a paused node go on.
+    /// Resumes a paused node.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -220,12 +226,13 @@ impl TestCluster {
     pub fn resume(&mut self, place: usize) {
         let member = &mut self.members[place];
         member.state = match std::mem::replace(&mut member.state, State::Down(None)) {
-            State::Paused { host, .. } => State::Up(host),
+            State::Paused { node_runtime, .. } => State::Up(node_runtime),
             other => other,
         };
     }
 
-    /// Cuts these groups of nodes apart, silently. Nodes in no group keep all links.
+    /// Interrupts all links between these groups of nodes, without closing them. Nodes in no group keep all their
+    /// links.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -243,7 +250,7 @@ impl TestCluster {
         }
     }
 
-    /// Joins all nodes again.
+    /// Restores all links.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -257,7 +264,7 @@ impl TestCluster {
         self.hub.heal_all();
     }
 
-    /// Delays everything between this node and all others by this much, each way.
+    /// Delays all messages between this node and the others by this time, in each direction.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -272,14 +279,14 @@ impl TestCluster {
         }
     }
 
-    /// Lets the clock of a node run at another rate: at 1.02 it goes ahead by 20 ms in a second. All timers of the node and the ends of
-    /// the sessions of its clients go by it, from the next time that they are set; 0.9 to 1.1 is what the cluster is made for. A node
-    /// that starts again has a right clock.
+    /// Changes the rate of a node's clock. At 1.02, it gains 20 ms per second. The rate affects all timers of the node
+    /// and the sessions of its clients, from the next time that they are set. The cluster tolerates rates from 0.9 to
+    /// 1.1. A restarted node has a correct clock.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
     /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.skew(0, 1.05); // ahead by 50 ms in a second
+    /// cluster.skew(0, 1.05); // gains 50 ms per second
     /// # Ok(()) }
     /// ```
     ///
@@ -290,8 +297,8 @@ impl TestCluster {
         self.members[place].clock.set_rate(rate);
     }
 
-    /// What the clients of this cluster were told so far, what its workers started and who said to be master. Asks the cluster how the
-    /// tasks stand now, so there must be a quorum. Cancellation safe.
+    /// Returns the recorded history: the answers to clients, the attempts of workers, and the masters that the nodes
+    /// saw. It also queries the current state of the tasks, which needs a quorum. Cancellation safe.
     ///
     /// ```
     /// # use tenure::prelude::*;
@@ -313,7 +320,7 @@ impl TestCluster {
     pub async fn history(&self) -> Result<History, Error> {
         let place = self.master().await;
         let names = (1..=self.members.len()).map(|number| format!("n{number}")).collect();
-        History::new(&self.notes, names, &self.members[place].client).await
+        History::new(&self.recorder, names, &self.members[place].client).await
     }
 
     async fn member(&self, place: usize) -> Result<Member, StartError> {
@@ -330,28 +337,34 @@ impl TestCluster {
         let settings = Settings {
             cluster: NAME.to_owned(),
             storage: Storage::Folder(self.folder.path().join(&offer.label)),
-            wires: Wires::Memory { hub: self.hub.clone(), address: Some(address(place)) },
+            transport: Transport::Memory { hub: self.hub.clone(), address: Some(address(place)) },
             join: if *nodes == 1 { Vec::new() } else { join.collect() },
+            is_join_recalled: false,
             had_others: false,
+            notes: actors::Notes::default(),
+            known: Vec::new(),
             voters: None,
             profile: *profile,
             offer,
             replace_after: REPLACE_AFTER,
             compaction: Compaction::default(),
+            build: builder::build(),
             clock: clock.clone(),
         };
         let runtime = tokio::runtime::Handle::current();
         let handlers = Handlers::new(NAME.to_owned(), handlers.clone(), runtime);
-        let handlers = Arc::new(Recorded::new(handlers, place, &self.notes));
-        let host = Host::start(settings, handlers).await.map_err(start::host)?;
-        tokio::spawn(self.notes.clone().follow(place, host.mastership()));
-        let client = Client::new(Arc::new(Recorded::new(Local::of(&host), place, &self.notes)), *profile);
-        Ok(Member { node: host.node(), clock, client, state: State::Up(host) })
+        let client_of_handlers = handlers.client();
+        let handlers = Arc::new(Recorded::new(handlers, place, &self.recorder));
+        let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
+        tokio::spawn(self.recorder.clone().follow(place, node_runtime.mastership()));
+        let client = Client::new(Arc::new(Recorded::new(Local::of(&node_runtime), place, &self.recorder)), *profile);
+        client_of_handlers.set(client.clone()).expect("a node starts once");
+        Ok(Member { node: node_runtime.node(), clock, client, state: State::Up(node_runtime) })
     }
 }
 
 impl Builder {
-    /// How many nodes.
+    /// Sets the number of nodes. The default is three.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -365,7 +378,7 @@ impl Builder {
         self
     }
 
-    /// How many attempts a node runs at once.
+    /// Sets the number of attempts that one node runs at once. The default is four.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -379,7 +392,7 @@ impl Builder {
         self
     }
 
-    /// The timers.
+    /// Sets the timers. The default is `Profile::DEV`.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -394,7 +407,7 @@ impl Builder {
         self
     }
 
-    /// Every node runs tasks of this kind: of a function with [`#[task]`](macro@crate::task), which is named here.
+    /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@crate::task).
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -413,7 +426,7 @@ impl Builder {
         self.register(H::default())
     }
 
-    /// Every node runs tasks of this handler's kind.
+    /// Runs tasks of this handler's kind on every node.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -452,15 +465,15 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// [`StartError`]: nothing runs.
+    /// [`StartError`] if a node did not start. Nothing is left running.
     pub async fn start(self) -> Result<TestCluster, StartError> {
         if self.nodes == 0 || self.nodes > NODES_MAX {
-            let why = format!("a cluster of tests has 1 to {NODES_MAX} nodes, not {}", self.nodes);
+            let why = format!("a test cluster has 1 to {NODES_MAX} nodes, not {}", self.nodes);
             return Err(StartError::new(Diagnostic::new(Code::Config, why)));
         }
         let folder = tempfile::tempdir().map_err(start::thread)?;
-        let (hub, members, notes) = (Hub::new(), Vec::new(), Arc::default());
-        let mut cluster = TestCluster { settings: self, hub, members, folder, notes };
+        let (hub, members, recorder) = (Hub::new(), Vec::new(), Arc::default());
+        let mut cluster = TestCluster { settings: self, hub, members, folder, recorder };
         for place in 0..cluster.settings.nodes {
             let member = cluster.member(place).await?;
             cluster.members.push(member);
@@ -478,12 +491,12 @@ impl std::fmt::Debug for TestCluster {
 
 const NAME: &str = "test";
 
-/// Names in memory: nothing listens there.
+/// Only names for links in memory. No socket listens there.
 const FIRST_PORT: u16 = 9_000;
 
 const NODES_MAX: usize = 64;
 
-/// Between two looks for a master.
+/// Interval between two checks for a master.
 const POLL: Duration = Duration::from_millis(5);
 
 #[cfg(test)]

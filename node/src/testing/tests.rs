@@ -5,7 +5,7 @@ use bytes::Bytes;
 use protocol::Revision;
 use protocol::state::{Answer, TaskState};
 
-use super::notes::Call;
+use super::recorder::Call;
 use super::*;
 use crate::kv::{held, put};
 use crate::{Error, Guard as _, NodeEvent, TaskCx, TaskError};
@@ -67,7 +67,7 @@ async fn a_stream_of_members_goes_on_over_the_death_of_the_master() {
     follow(3).await;
 }
 
-/// Counts up until it is dropped.
+/// Increments a counter until it is dropped.
 struct Count(Arc<AtomicU32>);
 
 impl TaskHandler for Count {
@@ -112,7 +112,7 @@ impl TaskHandler for Double {
     }
 }
 
-/// A cluster whose master was killed while it had something to do, and what was seen of that.
+/// Returns the history of a cluster whose master was killed while tasks were running.
 async fn history_of_a_failover() -> History {
     let mut cluster = TestCluster::builder().register(Double).start().await.unwrap();
     let master = cluster.master().await;
@@ -125,7 +125,7 @@ async fn history_of_a_failover() -> History {
     for (number, task) in (0..).zip(&tasks) {
         assert_eq!(task.result().await.unwrap(), 2 * number);
     }
-    // Written by tasks, which the judge of keys does not see: it must not judge this one.
+    // Task effects write this key. The check of registers does not see them, so it must skip this key.
     assert!(client.kv().get("doubled").await.unwrap().is_some());
     assert_eq!(client.kv().get("k").await.unwrap().unwrap().value, "2");
     cluster.history().await.unwrap()
@@ -163,7 +163,7 @@ async fn a_history_that_cannot_be_true_is_told_with_its_evidence() {
 
     let forgotten = |history: &mut History| *history.tasks.values_mut().next().unwrap() = None;
     let told = fails(&forgotten, History::assert_no_task_lost);
-    for part in ["was acknowledged and is gone", "starts t", "ends t"] {
+    for part in ["was acknowledged and is missing", "starts t", "ends t"] {
         assert!(told.contains(part), "{told}");
     }
 
@@ -172,7 +172,7 @@ async fn a_history_that_cannot_be_true_is_told_with_its_evidence() {
         history.seen.calls.iter_mut().rfind(found).unwrap().answer =
             Some(Answer::Value { found: None, at: Revision(0) });
     };
-    assert!(fails(&old_read, History::assert_linearizable).contains("no register answers so"));
+    assert!(fails(&old_read, History::assert_linearizable).contains("the answers about keys are not linearizable"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,11 +182,12 @@ async fn a_session_outlives_clocks_within_their_bound_and_a_clock_that_is_slow_l
     let [fast, slow] = [(master + 1) % 3, (master + 2) % 3];
     cluster.skew(master, 0.95);
     cluster.skew(fast, 1.05);
-    // It ends before the other one is known to be over, unless it is renewed: and long before a slow machine could be too late with that.
+    // This session ends before the other one is known to have ended, unless it is renewed. There is enough time for the
+    // renewal, even on a slow machine.
     let kept = cluster.client(fast).session(Duration::from_secs(3)).await.unwrap();
     cluster.skew(slow, 0.1);
     let session = cluster.client(slow).session(Duration::from_secs(1)).await.unwrap();
-    // By its own clock it has most of its time left when it hears that it is over for everybody else.
+    // By its own clock, the session has most of its time left when its owner hears that the cluster has ended it.
     assert_eq!(session.lost().await, crate::Lost::Gone);
     assert!(!kept.is_lost());
     cluster.history().await.unwrap().assert_single_master_per_epoch();
@@ -209,17 +210,17 @@ async fn a_right_outlives_the_master_also_where_elections_take_long() {
     assert!(done.held && guard.valid_for().is_some(), "nobody else was granted it, and its holder does not think so");
 }
 
-/// Who leads and in which epoch, as a node that runs sees it.
+/// Returns the epoch and the leader that a running node sees.
 fn leadership(cluster: &TestCluster, place: usize) -> (protocol::Epoch, Option<NodeId>) {
-    let State::Up(host) = &cluster.members[place].state else { panic!("node {place} does not run") };
-    let view = *host.mastership().borrow();
+    let State::Up(node_runtime) = &cluster.members[place].state else { panic!("node {place} does not run") };
+    let view = *node_runtime.mastership().borrow();
     (view.epoch, view.leader)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_far_from_its_peers_stays_and_nothing_runs_twice() {
     const FAR: Duration = Duration::from_millis(800);
-    // An answer takes more than half of the time-out; what is left of it is for a slow machine.
+    // An answer takes more than half of the timeout. The rest is for a slow machine.
     const PATIENT: Profile = Profile {
         heartbeat: Duration::from_millis(100),
         election_timeout: Duration::from_secs(3),

@@ -1,8 +1,8 @@
-//! One thing that is asked, from its beginning to its answer.
+//! A call: one request of the client, from its start to its answer.
 //!
 //! # Invariants
 //!
-//! * `refused <= sent`; their difference is the number of tries of which nobody knows what became.
+//! * `refused <= sent`. The difference is the number of tries with an unknown outcome.
 
 use std::time::Duration;
 
@@ -10,60 +10,63 @@ use super::message::{Consistency, Denied};
 use crate::state::{Operation, Query};
 use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
 
-/// See the module.
+/// A call and its tries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Call {
     pub(super) purpose: Purpose,
     pub(super) phase: Phase,
-    /// When it was asked for.
+    /// The time at which the call began.
     pub(super) begun: Nanos,
-    /// When it is given up.
+    /// The time at which the client gives up.
     pub(super) deadline: Nanos,
-    /// How long that is from the beginning.
+    /// The duration between these two.
     pub(super) timeout: Duration,
-    /// Which try this is, counted over everything; never reset.
+    /// The number of the last try, counted from the beginning and never reset.
     pub(super) turn: u32,
-    /// How often it was asked.
+    /// The time of the last try.
+    asked: Nanos,
+    /// The number of tries since the call began or started over.
     sent: u32,
-    /// How many of these tries were certainly refused.
+    /// The number of these tries that were certainly refused.
     refused: u32,
-    /// How often it had to wait before the next try.
+    /// The number of pauses between tries.
     pauses: u32,
-    /// Why the last try failed.
+    /// The reason why the last try failed.
     pub(super) last: Option<Denied>,
     /// The node that should not be asked next.
     pub(super) avoid: Option<NodeId>,
-    /// The node that kept silent last: it is asked only if there is no other.
+    /// The last node that did not answer. It is asked only if there is no other one.
     pub(super) silent: Option<NodeId>,
-    /// Whether it may be asked next nevertheless.
+    /// True if that node may be asked next nevertheless.
     pub(super) is_pardoned: bool,
 }
 
-/// What is asked, and for whom.
+/// The request of a call. The field `call` is the number that the application gave it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Purpose {
-    /// A write of the application, with its place in a session once it has one. A session that it opens may be ours to keep.
+    /// A write of the application. `place` is its session and number, once it has them. `is_kept` is true if it opens a
+    /// session that the client keeps alive.
     Write { call: u64, operation: Operation, place: Option<(SessionId, Seq)>, is_kept: bool },
     /// A read of the application.
     Read { call: u64, query: Query, consistency: Consistency },
-    /// An operator's order to the master.
+    /// An operator's request to transfer leadership.
     HandOver { call: u64, to: Option<NodeId>, epoch: Epoch },
-    /// A session that the application renews by itself.
+    /// A single renewal of a session that the application keeps alive itself.
     RenewOnce { call: u64, session: SessionId },
-    /// Our own: open a session.
+    /// Opens the client's own session.
     Register,
-    /// Our own: keep that session, and those of the application.
+    /// Renews the client's own session, or those that it keeps alive for the application.
     Renew(Vec<SessionId>),
 }
 
-/// What a call waits for.
+/// The event that a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
     /// A place in a session.
     Queued,
-    /// A node that can be asked.
+    /// A link to a node that can be asked.
     Stranded,
-    /// The answer of this node, at most until then.
+    /// The answer of this node, until this time at the latest.
     Asked(NodeId, Nanos),
     /// The end of a pause.
     Pausing(Nanos),
@@ -78,6 +81,7 @@ impl Call {
             deadline: now + timeout,
             timeout,
             turn: 0,
+            asked: now,
             sent: 0,
             refused: 0,
             pauses: 0,
@@ -88,37 +92,43 @@ impl Call {
         }
     }
 
-    /// One more try is on its way.
-    pub(super) fn ask(&mut self, node: NodeId, until: Nanos) {
+    /// Records that a try was sent.
+    pub(super) fn ask(&mut self, node: NodeId, now: Nanos, patience: Duration) {
         self.sent += 1;
-        self.phase = Phase::Asked(node, until);
+        self.asked = now;
+        self.phase = Phase::Asked(node, now + patience);
     }
 
-    /// One try was certainly refused.
+    /// Returns the time since the last try.
+    pub(super) fn waited(&self, now: Nanos) -> Duration {
+        now.since(self.asked)
+    }
+
+    /// Records that one try was certainly refused.
     pub(super) fn refuse(&mut self) {
         self.refused = self.sent.min(self.refused + 1);
     }
 
-    /// It was certainly not done: as if it had never been asked.
+    /// Forgets all tries, because the work was certainly not done.
     pub(super) fn start_over(&mut self) {
         self.sent = 0;
         self.refused = 0;
     }
 
-    /// How many tries may have been done.
+    /// Returns the number of tries that may have been done.
     pub(super) fn doubts(&self) -> u32 {
         self.sent - self.refused
     }
 
-    /// Whether it is a write that may have been done.
+    /// Returns true if this is a write that may have been done.
     pub(super) fn may_be_applied(&self) -> bool {
         matches!(self.purpose, Purpose::Write { .. }) && self.doubts() > 0
     }
 
-    /// How long to wait before the next try: longer each time, spread by the call's number so that clients do not march in
-    /// step.
+    /// Returns the pause before the next try. Pauses become longer with each try. They depend on the call's number, so
+    /// that clients do not retry at the same moment.
     pub(super) fn pause(&mut self, number: u64) -> Duration {
-        // Whoever is busy gets nothing done while he is asked.
+        // A busy node should be asked less often.
         let max = if self.last == Some(Denied::Busy) { BUSY_PAUSE_MAX } else { PAUSE_MAX };
         let longest = PAUSE_MIN.saturating_mul(1 << self.pauses.min(8)).min(max);
         self.pauses += 1;
@@ -126,12 +136,12 @@ impl Call {
         PAUSE_MIN + Duration::from_micros(scramble(number ^ (u64::from(self.pauses) << 48)) % (spread + 1))
     }
 
-    /// Says whether the next try may be one in four.
+    /// Returns true for one try in four. Such a try may go to a node that is otherwise not asked.
     pub(super) fn has_paused_often(&self) -> bool {
         self.pauses % 4 == 3
     }
 
-    /// When it needs attention even if nothing happens.
+    /// Returns the time at which the call needs attention, even if no event arrives.
     pub(super) fn wake(&self) -> Nanos {
         match self.phase {
             Phase::Queued | Phase::Stranded => self.deadline,
@@ -151,10 +161,10 @@ fn scramble(number: u64) -> u64 {
 /// The shortest wait before another try.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
-/// The longest.
+/// The longest pause before another try.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// The longest where too much is under way.
+/// The longest pause if the last try was refused because too much work is in flight.
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

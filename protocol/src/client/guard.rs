@@ -1,13 +1,13 @@
-//! Whether work under a right may go on, when to ask again, and why it is over.
+//! Guards for work under a right: they decide whether the next step of the work may begin.
 //!
-//! A right ends with its session, whose end is counted by the clock of whoever holds it (F10); or before that, when somebody gave this one
-//! claim back in its name and the cluster says so. Timers tell neither: they may be late, and stand still while the machine sleeps. So the
-//! clock is asked before each step of the work.
+//! A right ends with its session, whose end is counted by the holder's clock (F10). It ends earlier if another client
+//! gives back this one claim in the holder's name, and the cluster reports that. Timers show neither: they may be late,
+//! and they stand still while the machine sleeps. So the clock is read before each step of the work.
 //!
 //! # Invariants
 //!
-//! * A step that takes no longer than the margin has ended before its right.
-//! * What was said to be over allows nothing, whatever time it is.
+//! * A step that takes no longer than the margin ends before its right.
+//! * A right that was reported as ended allows no further step, whatever the clock shows.
 
 use std::time::Duration;
 
@@ -15,26 +15,27 @@ use super::message::Loss;
 use crate::mutants::{Bug, is_on};
 use crate::types::Nanos;
 
-/// How a session of this process stands, or a claim under it.
+/// The validity of a session of this process, or of a claim under it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Standing {
-    /// It lives at least until then, by the clock of whoever holds it.
+pub enum Validity {
+    /// Valid at least until this time, by the holder's clock.
     Until(Nanos),
-    /// It is over.
+    /// Ended for this reason.
     Ended(Loss),
 }
 
-impl Standing {
-    /// How a claim stands under a session that stands like this, if the cluster has said or not that it `has_ended`.
+impl Validity {
+    /// Returns the validity of a claim under a session with this validity. `has_ended` is true if the cluster has
+    /// reported the end of the claim.
     #[must_use]
     pub fn of_claim(self, has_ended: bool) -> Self {
         match self {
             Self::Until(_) if has_ended && !is_on(Bug::HeedsSessionsOnly) => Self::Ended(Loss::Gone),
-            standing => standing,
+            validity => validity,
         }
     }
 
-    /// For how long it certainly lasts from `now` on.
+    /// Returns the time for which the right is certainly still valid.
     #[must_use]
     pub fn left(self, now: Nanos) -> Duration {
         match self {
@@ -44,33 +45,34 @@ impl Standing {
     }
 }
 
-/// How carefully something is kept within a right.
+/// The safety margin before the end of a right, and the interval of checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Guarding {
-    /// How long before the end of the right it stops: time for a step, and for the scheduler to be late.
+pub struct GuardPolicy {
+    /// The time before the end of the right at which the work stops. It covers one step and a late scheduler.
     pub margin: Duration,
-    /// How often the clock is asked at least while nothing happens.
+    /// The longest time between two checks of the clock.
     pub look: Duration,
 }
 
-impl Guarding {
-    /// Whatever ends exactly with its session.
+impl GuardPolicy {
+    /// For something that ends exactly with its session.
     pub const SESSION: Self = Self { margin: Duration::ZERO, look: Duration::from_millis(100) };
-    /// Work within this process, which stops between two steps.
+    /// For work within this process, which stops between two steps.
     pub const WORK: Self = Self { margin: Duration::from_millis(20), look: Duration::from_millis(100) };
-    /// A process of its own, which is killed.
+    /// For a command in a process of its own, which is killed.
     pub const COMMAND: Self = Self { margin: Duration::from_millis(100), look: Duration::from_millis(50) };
 
-    /// One step may begin at `now`. This is asked again before the next one, and at the returned time if there is none before.
+    /// Returns the time of the next check if a step may begin at `now`. The caller also checks before each further
+    /// step.
     ///
     /// # Errors
     ///
-    /// Why no step may begin any more.
-    pub fn step(self, standing: Standing, now: Nanos) -> Result<Nanos, Loss> {
-        let end = match standing {
-            Standing::Until(until) if is_on(Bug::MarginBehindTheEnd) => until + self.margin,
-            Standing::Until(until) => until - self.margin,
-            Standing::Ended(why) => return Err(why),
+    /// Returns the reason why no step may begin any more.
+    pub fn step(self, validity: Validity, now: Nanos) -> Result<Nanos, Loss> {
+        let end = match validity {
+            Validity::Until(until) if is_on(Bug::MarginBehindTheEnd) => until + self.margin,
+            Validity::Until(until) => until - self.margin,
+            Validity::Ended(why) => return Err(why),
         };
         if end <= now && !is_on(Bug::WorksUntilTold) {
             return Err(Loss::Silence);
@@ -85,10 +87,10 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// What it must come to, in words of milliseconds.
+    /// Returns the result of a step for times in milliseconds.
     fn may_step(until: u64, now: u64) -> Result<u64, Loss> {
-        let standing = Standing::Until(Nanos(until * MS));
-        Guarding::WORK.step(standing, Nanos(now * MS)).map(|look| look.0 / MS)
+        let validity = Validity::Until(Nanos(until * MS));
+        GuardPolicy::WORK.step(validity, Nanos(now * MS)).map(|look| look.0 / MS)
     }
 
     #[test]
@@ -103,16 +105,16 @@ mod tests {
 
     #[test]
     fn a_claim_that_has_ended_allows_nothing_though_its_session_lives() {
-        let session = Standing::Until(Nanos(1_000 * MS));
+        let session = Validity::Until(Nanos(1_000 * MS));
         assert_eq!(session.of_claim(false), session);
         let claim = session.of_claim(true);
-        assert_eq!(Guarding::WORK.step(claim, Nanos(0)), Err(Loss::Gone));
+        assert_eq!(GuardPolicy::WORK.step(claim, Nanos(0)), Err(Loss::Gone));
         assert_eq!((claim.left(Nanos(0)), session.left(Nanos(MS))), (Duration::ZERO, Duration::from_millis(999)));
     }
 
     #[test]
     fn the_end_of_the_session_says_why_whatever_became_of_the_claim() {
-        let ended = Standing::Ended(Loss::Closed);
-        assert_eq!(Guarding::SESSION.step(ended.of_claim(true), Nanos(0)), Err(Loss::Closed));
+        let ended = Validity::Ended(Loss::Closed);
+        assert_eq!(GuardPolicy::SESSION.step(ended.of_claim(true), Nanos(0)), Err(Loss::Closed));
     }
 }

@@ -1,17 +1,18 @@
-//! The client of one process.
+//! The state machine of the client.
 //!
 //! # Invariants
 //!
-//! * Every call stands in `wakes` at exactly the time that [`Call::wake`] names.
-//! * A write without a place in a session stands in `queue` or in `put_off`, and no other call does.
+//! * `wakes` contains every call at exactly the time that [`Call::wake`] returns.
+//! * A write without a place in a session is in `queue` or in `put_off`. No other call is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
 use super::call::{Call, Phase, Purpose};
-use super::keeping::Keeping;
+use super::keepalive::KeepAlive;
 use super::message::{CallError, Config, Denied, Input, Loss, Origin, Request, RequestBody, Response, Work};
+use super::pace::Pace;
 use super::patience::{AWAIT_PATIENCE, WATCH_PATIENCE};
 use super::session::{Open, Session};
 use crate::effects::{Effects, Event};
@@ -20,40 +21,43 @@ use crate::state::limits::{WINDOW, check_operation, check_query};
 use crate::state::{Answer, Operation, Query, Refused};
 use crate::types::{Nanos, NodeId, SessionId};
 
-/// See the module above.
+/// The client of one process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Client {
     config: Config,
-    /// Nodes that can be asked.
+    /// Nodes to which a link is up.
     links: BTreeSet<NodeId>,
-    /// Who led last, as far as we were told.
+    /// The last leader that an answer named.
     leader: Option<NodeId>,
     /// The last node that was asked in turn.
     turn: NodeId,
     next_number: u64,
-    /// All that is asked, by request number.
+    /// All calls by request number.
     asked: BTreeMap<u64, Call>,
     /// The request number of each call of the application.
     numbers: BTreeMap<u64, u64>,
     wakes: BTreeSet<(Nanos, u64)>,
     session: Session,
-    /// The sessions of the application.
-    keeping: Keeping,
+    /// The number of writes that may be in flight in the session.
+    pace: Pace,
+    /// The sessions that the client keeps alive for the application.
+    keepalive: KeepAlive,
     /// Writes that wait for a place in a session, oldest first.
     queue: BTreeSet<u64>,
-    /// Writes that were put off and pause before they stand in line again.
+    /// Writes that were refused for lack of room. They pause before they return to `queue`.
     put_off: BTreeSet<u64>,
-    /// Whether the session is to be closed as soon as nothing is under way in it.
+    /// True if the session is to be closed as soon as no write of it is in flight.
     is_closing: bool,
 }
 
 impl Client {
-    /// A client without a session.
+    /// Creates a client without a session.
     #[must_use]
     pub fn new(mut config: Config) -> Self {
         config.patience = config.patience.max(PATIENCE_MIN);
         Self {
             next_number: config.first_number,
+            pace: Pace::new(config.patience),
             config,
             links: BTreeSet::new(),
             leader: None,
@@ -62,14 +66,14 @@ impl Client {
             numbers: BTreeMap::new(),
             wakes: BTreeSet::new(),
             session: Session::None,
-            keeping: Keeping::default(),
+            keepalive: KeepAlive::default(),
             queue: BTreeSet::new(),
             put_off: BTreeSet::new(),
             is_closing: false,
         }
     }
 
-    /// Handles one input. Whatever must follow from it is added to `effects`.
+    /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         match input {
             Input::Call { call, work, timeout } => self.on_call(now, call, work, timeout, effects),
@@ -89,14 +93,14 @@ impl Client {
         self.tend_session(now, effects);
     }
 
-    /// When [`Input::Tick`] has something to do.
+    /// Returns the time at which [`Input::Tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         let renew = if let Session::Open(open) = &self.session { open.renew_at } else { Nanos::NEVER };
-        self.wakes.first().map_or(Nanos::NEVER, |&(at, _)| at).min(renew).min(self.keeping.next_wake())
+        self.wakes.first().map_or(Nanos::NEVER, |&(at, _)| at).min(renew).min(self.keepalive.next_wake())
     }
 
-    /// How many calls of the application have no result yet.
+    /// Returns the number of calls of the application that have no result yet.
     #[must_use]
     pub fn under_way(&self) -> usize {
         self.numbers.len()
@@ -105,7 +109,7 @@ impl Client {
     // ---- calls ----
 
     fn on_call(&mut self, now: Nanos, call: u64, work: Work, timeout: Duration, effects: &mut Effects) {
-        // Whoever ends its own session has given up what it owned already, and renews it no more.
+        // An application that ends a session has given up all that the session owned, so the client stops renewing it.
         if let Work::Write(Operation::EndSession { session, .. }) = work {
             self.lose_kept(session, Loss::Closed, effects);
         }
@@ -119,12 +123,11 @@ impl Client {
             Work::HandOver { to, epoch } => Purpose::HandOver { call, to, epoch },
         };
         let is_write = matches!(purpose, Purpose::Write { .. });
-        let is_full = self.asked.len() >= ASKED_MAX || (is_write && self.queue.len() >= QUEUE_MAX);
-        if is_full || self.numbers.contains_key(&call) {
+        if self.asked.len() >= CALLS_MAX || self.numbers.contains_key(&call) {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
             return;
         }
-        // On its way it would be lost without a word.
+        // A request that exceeds a limit would be lost in transit, without an answer.
         let checked = match &purpose {
             Purpose::Write { operation, .. } => check_operation(operation),
             Purpose::Read { query, .. } => check_query(query),
@@ -152,7 +155,7 @@ impl Client {
         number
     }
 
-    /// Asks whoever is best placed to answer; if nobody can be asked, the next link will.
+    /// Sends a call to the node that is most likely to answer. Without any link, the call waits for the next one.
     fn ask(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let Some(call) = self.asked.get(&number) else { return };
         let Some(to) = self.target(call.avoid, call.silent.filter(|_| !call.is_pardoned)) else {
@@ -175,17 +178,19 @@ impl Client {
             Purpose::HandOver { to, epoch, .. } => RequestBody::HandOver { to: *to, epoch: *epoch },
             Purpose::Write { operation, place, .. } => {
                 let (session, seq) = place.expect("a write is asked only with a place in a session");
-                // Under a session that is over, any number below the own one will do: nothing is kept there.
+                // An ended session has no stored answers, so the number of this call will do.
                 let first_incomplete = self.open(session).map_or(seq, |open| open.first_incomplete());
                 RequestBody::Write { session, seq, first_incomplete, operation: operation.clone() }
             }
         };
         let patience = match &call.purpose {
-            Purpose::Read { query: Query::Watch(_), .. } => self.config.patience.max(WATCH_PATIENCE),
+            Purpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => self.config.patience.max(WATCH_PATIENCE),
             Purpose::Read { query, .. } if query.waits() => self.config.patience.max(AWAIT_PATIENCE),
-            // Silence is rare, and most often means that the leader is frozen: by the time this is over, another one may lead.
+            // A missing answer is rare, and most often means that the leader is frozen. By the end of this time,
+            // another node may lead.
             _ if call.silent.is_none() => self.config.patience / 2,
-            // Another one may begin to lead at any moment, and only the others can tell.
+            // Do not wait long for the node that did not answer: another node may begin to lead at any moment, and only
+            // the other nodes can tell.
             _ if call.silent == Some(to) => self.config.patience / 8,
             _ => self.config.patience,
         };
@@ -196,14 +201,14 @@ impl Client {
         effects.send(to, Request { origin, forwarded: false, body });
         self.change(number, |call| {
             call.turn += 1;
-            call.ask(to, now + patience);
+            call.ask(to, now, patience);
             call.avoid = None;
             call.is_pardoned = false;
         });
     }
 
-    /// The replica of this process, else whoever leads, else everybody in turn; the node to avoid only if there is no other
-    /// but a silent one, and that only if there is no other at all.
+    /// Returns the node to ask: the replica of this process, else the leader, else every node in turn. The node to
+    /// avoid is asked only if the only other one is silent. The silent node is asked only if there is no other one.
     fn target(&self, avoid: Option<NodeId>, silent: Option<NodeId>) -> Option<NodeId> {
         let own = Some(self.config.node).filter(|_| self.config.local_replica);
         let leader = self.leader.filter(|leader| self.links.contains(leader));
@@ -235,11 +240,15 @@ impl Client {
                 continue;
             }
             if let Phase::Asked(node, _) = call.phase {
+                if matches!(call.purpose, Purpose::Write { .. }) {
+                    self.pace.on_silence();
+                }
+                let call = &self.asked[&number];
                 let is_patient = matches!(&call.purpose, Purpose::Read { query, .. } if query.waits());
                 let is_own = node == self.config.node;
                 self.change(number, |call| {
                     call.avoid = Some(node).filter(|_| !is_patient);
-                    // A frozen leader is still named by those who have not noticed: their word is not worth another wait.
+                    // Nodes that have not noticed that a leader is frozen still name it. Do not wait for it again.
                     if !is_patient && !is_own {
                         call.silent = Some(node);
                     }
@@ -252,8 +261,10 @@ impl Client {
     fn give_up(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let leader = self.leader;
         let Some(call) = self.take(number) else { return };
-        let error =
-            CallError::Deadline { maybe_applied: call.may_be_applied(), waited: call.timeout, leader, last: call.last };
+        // A write that has been in the queue all the time was delayed by earlier calls of this client.
+        let was_in_line = call.phase == Phase::Queued && matches!(self.session, Session::Open(_));
+        let last = if was_in_line { Some(Denied::Busy) } else { call.last };
+        let error = CallError::Deadline { maybe_applied: call.may_be_applied(), waited: call.timeout, leader, last };
         match call.purpose {
             Purpose::Write { call, .. }
             | Purpose::Read { call, .. }
@@ -265,7 +276,7 @@ impl Client {
             Purpose::Renew(sessions) => {
                 for session in sessions {
                     self.renew_next(session, now);
-                    self.keeping.renew_next(session, now);
+                    self.keepalive.renew_next(session, now);
                 }
             }
         }
@@ -276,8 +287,8 @@ impl Client {
     fn on_response(&mut self, now: Nanos, response: Response, effects: &mut Effects) {
         let number = response.origin.number;
         let Some(call) = self.asked.get(&number).filter(|_| response.origin.node == self.config.node) else { return };
-        // A refusal speaks of its own try. One that comes twice, or when the next try is on its way already, says nothing of
-        // that one, and what it says of its own is not waited for any more.
+        // A refusal is about its own try only. If it arrives twice, or after the next try was sent, it says nothing
+        // about that next try, and the client no longer waits for its own.
         let is_latest = response.origin.turn == call.turn && matches!(call.phase, Phase::Asked(..));
         let is_refusal =
             matches!(response.result, Err(_) | Ok(Answer::Refused(Refused::SessionExpired | Refused::Busy)));
@@ -297,8 +308,8 @@ impl Client {
         }
     }
 
-    /// Whoever waits for somebody to lead need not wait any longer. The call that brought the news keeps its pause, so that
-    /// two nodes that point at each other are not asked without end.
+    /// Sends the calls that pause for lack of a leader to the new leader at once. The call that brought the news keeps
+    /// its pause, so that two nodes that name each other are not asked without end.
     fn ask_the_new_leader(&mut self, now: Nanos, messenger: u64, effects: &mut Effects) {
         let waits = |call: &Call| {
             matches!(call.phase, Phase::Pausing(_)) && matches!(call.last, Some(Denied::NotMaster | Denied::Unknown))
@@ -313,13 +324,15 @@ impl Client {
 
     fn on_answer(&mut self, now: Nanos, number: u64, answer: Answer, effects: &mut Effects) {
         let Some(call) = self.take(number) else { return };
+        let waited = call.waited(now);
         let asked = if is_on(Bug::CountsFromAnswer) { now } else { call.begun };
         match call.purpose {
             Purpose::Write { call, operation, is_kept, .. } => {
+                self.pace.on_answer(waited);
                 if let (Operation::OpenSession(opening), &Answer::Registered(session), true) =
                     (&operation, &answer, is_kept)
                 {
-                    let until = self.keeping.keep(session, opening.ttl, asked);
+                    let until = self.keepalive.keep(session, opening.ttl, asked);
                     effects.publish.push(Event::Kept { session, until });
                 }
                 effects.publish.push(Event::Completed { call, result: Ok(answer) });
@@ -331,7 +344,7 @@ impl Client {
             Purpose::Register => {
                 self.session = match answer {
                     Answer::Registered(id) => Session::Open(Open::new(id, now + self.config.ttl / 3)),
-                    // Refused: whoever waits for a session hears why.
+                    // The session was refused: the writes that wait for it get this answer.
                     refused => {
                         self.refuse_queue(&refused, effects);
                         Session::None
@@ -349,9 +362,10 @@ impl Client {
         }
     }
 
-    /// The try was refused or its fate is unknown: once more, a little later, and if it was refused by somebody who is not
-    /// the master, elsewhere. The replica of this process hears as soon as any other who leads, so while nobody does it is
-    /// asked again more often than not: an election is no time for a flood of questions.
+    /// Schedules the next try after a refusal or an unknown outcome. If the node was not the leader, the next try goes
+    /// to another node. The replica of this process is an exception: it learns of a new leader as soon as any other
+    /// node. So while there is no leader, three of four tries go to this replica, which keeps the load low during an
+    /// election.
     fn retry(&mut self, now: Nanos, number: u64, denied: Denied, effects: &mut Effects) {
         let (own, has_own) = (self.config.node, self.config.local_replica);
         let has_leader = self.leader.is_some_and(|leader| leader != own && self.links.contains(&leader));
@@ -360,7 +374,7 @@ impl Client {
                 call.refuse();
             }
             call.last = Some(denied);
-            // When nobody who answers leads, whoever kept silent may do so by now.
+            // If the nodes that answer do not lead, the silent one may do so by now.
             call.is_pardoned = denied == Denied::NotMaster && call.has_paused_often();
             if let Phase::Asked(node, _) = call.phase {
                 call.silent = call.silent.filter(|silent| *silent != node);
@@ -374,8 +388,9 @@ impl Client {
         }
     }
 
-    /// A write that was certainly not done for want of room gives its place up while it pauses: it would take the window from all that is
-    /// asked after it. A bounded number does; there may be room for others than tasks all the same, so one more task is refused.
+    /// Lets a write that was certainly refused for lack of room give up its place in the session while it pauses.
+    /// Otherwise it would block the window for all later calls. At most [`PUT_OFF_MAX`] writes do so. Beyond that, a
+    /// task submission fails as busy; other writes keep their place, because there may still be room for them.
     fn put_off(&mut self, number: u64, effects: &mut Effects) {
         let Some(Call { purpose: Purpose::Write { operation, .. }, .. }) =
             self.asked.get(&number).filter(|call| call.doubts() == 0)
@@ -385,14 +400,15 @@ impl Client {
         if self.put_off.len() < PUT_OFF_MAX {
             self.give_up_place(number);
             self.put_off.insert(number);
-        } else if matches!(operation, Operation::Submit(_))
+        } else if matches!(operation, Operation::Submit(_) | Operation::SubmitPlanned { .. })
             && let Some(Call { purpose: Purpose::Write { call, .. }, .. }) = self.take(number)
         {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
         }
     }
 
-    /// The session is over. A write of which no other try is in doubt was certainly not done and goes into a new session.
+    /// Handles the end of the session. A write goes into a new session if no other try of it may have been done.
+    /// Otherwise its outcome is unknown.
     fn on_expired(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let Some(call) = self.asked.get(&number) else { return };
         let doubts = call.doubts();
@@ -412,7 +428,7 @@ impl Client {
         }
     }
 
-    /// A write that was certainly not done goes on under another number.
+    /// Takes the place in the session from a write that was certainly not done. It will get another number.
     fn give_up_place(&mut self, number: u64) {
         let Some(call) = self.asked.get_mut(&number) else { return };
         call.start_over();
@@ -424,7 +440,7 @@ impl Client {
         }
     }
 
-    /// It waits for a place in a session.
+    /// Lets a write wait for a place in a session.
     fn queue(&mut self, number: u64) {
         self.set_phase(number, Phase::Queued);
         self.queue.insert(number);
@@ -453,7 +469,7 @@ impl Client {
 
     // ---- the session ----
 
-    /// Opens a session if somebody waits for one, gives places in it, renews it, closes it.
+    /// Opens a session if a write waits for one, gives places to writes, renews the session and closes it.
     fn tend_session(&mut self, now: Nanos, effects: &mut Effects) {
         match &self.session {
             Session::None if self.queue.is_empty() => self.is_closing = false,
@@ -472,7 +488,18 @@ impl Client {
     }
 
     fn give_places(&mut self, now: Nanos, effects: &mut Effects) {
-        while let (Session::Open(open), Some(&number)) = (&mut self.session, self.queue.first()) {
+        while let Some(&number) = self.queue.first() {
+            let is_too_late = self.is_too_late(now, number);
+            let Session::Open(open) = &mut self.session else { return };
+            if open.in_flight() >= self.pace.limit() {
+                return;
+            }
+            if is_too_late {
+                if let Some(Call { purpose: Purpose::Write { call, .. }, .. }) = self.take(number) {
+                    effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
+                }
+                continue;
+            }
             let Some(seq) = open.take() else { return };
             let id = open.id;
             self.queue.remove(&number);
@@ -483,6 +510,17 @@ impl Client {
             });
             self.ask(now, number, effects);
         }
+    }
+
+    /// Returns true if the queue is long and a write has little time left. If it began at this point, it might end with
+    /// an unknown outcome.
+    fn is_too_late(&self, now: Nanos, number: u64) -> bool {
+        // Most lines are short, and this is asked before each write.
+        if self.queue.len() <= self.pace.limit() {
+            return false;
+        }
+        let is_late = |call: &Call| call.deadline < now + self.config.patience.min(call.timeout / 4);
+        self.asked.get(&number).is_some_and(|call| !call.may_be_applied() && is_late(call))
     }
 
     fn renew(&mut self, now: Nanos, effects: &mut Effects) {
@@ -500,7 +538,8 @@ impl Client {
         self.ask(now, number, effects);
     }
 
-    /// Says that the session may go. Nobody waits for the answer: lost, the session expires.
+    /// Closes the session if the application wants that and no write is left. The client does not wait for an answer:
+    /// if the message is lost, the session expires.
     fn close(&mut self, effects: &mut Effects) {
         let Session::Open(open) = &mut self.session else { return };
         if !self.is_closing || !open.is_idle() || !self.queue.is_empty() || !self.put_off.is_empty() {
@@ -518,14 +557,14 @@ impl Client {
         self.is_closing = false;
     }
 
-    /// Renews the sessions of the application, and tells it which have ended.
+    /// Renews the sessions of the application, and reports those that have ended without a renewal.
     fn tend_kept(&mut self, now: Nanos, effects: &mut Effects) {
-        for session in self.keeping.take_ended(now) {
+        for session in self.keepalive.take_ended(now) {
             effects.publish.push(Event::Ended { session, why: Loss::Silence });
         }
         loop {
-            let sessions = self.keeping.take_due(now);
-            let Some(timeout) = self.keeping.shortest(&sessions) else { return };
+            let sessions = self.keepalive.take_due(now);
+            let Some(timeout) = self.keepalive.shortest(&sessions) else { return };
             self.ask_to_renew(now, sessions, timeout, effects);
         }
     }
@@ -546,21 +585,21 @@ impl Client {
                 }
                 Answer::Renewed { .. } => {
                     self.renew_next(session, now + self.config.ttl / 3);
-                    if let Some(until) = self.keeping.renewed(session, asked) {
+                    if let Some(until) = self.keepalive.renewed(session, asked) {
                         effects.publish.push(Event::Kept { session, until });
                     }
                 }
-                // Somebody does not know what we mean: perhaps the next one does.
+                // This is no answer to a renewal. The next try may get one.
                 _ => {
                     self.renew_next(session, now + self.config.patience);
-                    self.keeping.renew_next(session, now + self.config.patience);
+                    self.keepalive.renew_next(session, now + self.config.patience);
                 }
             }
         }
     }
 
     fn lose_kept(&mut self, session: SessionId, why: Loss, effects: &mut Effects) {
-        if self.keeping.forget(session) {
+        if self.keepalive.forget(session) {
             effects.publish.push(Event::Ended { session, why });
         }
     }
@@ -586,9 +625,9 @@ impl Client {
         }
     }
 
-    // ---- books ----
+    // ---- bookkeeping ----
 
-    /// Changes a call and keeps `wakes` right.
+    /// Changes a call and updates `wakes`.
     fn change(&mut self, number: u64, change: impl FnOnce(&mut Call)) {
         let Some(call) = self.asked.get_mut(&number) else { return };
         let before = call.wake();
@@ -604,7 +643,7 @@ impl Client {
         self.change(number, |call| call.phase = phase);
     }
 
-    /// Takes a call out of all books.
+    /// Removes a call from all collections.
     fn take(&mut self, number: u64) -> Option<Call> {
         let call = self.asked.remove(&number)?;
         self.wakes.remove(&(call.wake(), number));
@@ -632,17 +671,15 @@ impl Client {
     }
 }
 
-/// How many writes may wait for a place in the session.
-const QUEUE_MAX: usize = 4096;
+/// The number of writes that may be put off without a place in the session.
+pub const PUT_OFF_MAX: usize = WINDOW as usize;
 
-/// How many writes may be put off without a place in the session.
-const PUT_OFF_MAX: usize = WINDOW as usize;
+/// The number of calls that may be in progress, including those that wait in the queue. This is enough to wait for as
+/// many tasks at once.
+pub const CALLS_MAX: usize = 65_536;
 
-/// How many requests may be under way in all.
-const ASKED_MAX: usize = 65_536;
-
-/// No answer comes sooner than this.
+/// The lower limit of [`Config::patience`]. No answer comes sooner.
 const PATIENCE_MIN: Duration = Duration::from_millis(1);
 
-/// Longer than any process lives.
+/// A timeout that is longer than any process lives.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);

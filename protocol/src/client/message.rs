@@ -1,10 +1,10 @@
-//! What the client is told, what it asks nodes, and how they answer.
+//! Inputs of the client, its requests to nodes, and their answers.
 //!
 //! # Invariants
 //!
-//! * A request carries all that is needed to recognise it when it comes twice: its origin, and for a write its session and
+//! * A request carries all that identifies it when it arrives twice: its origin, and for a write also its session and
 //!   number.
-//! * [`Denied`] and [`CallError`] separate "certainly not done" from "maybe done" (D9).
+//! * [`Denied`] and [`CallError`] distinguish "certainly not done" from "maybe done" (D9).
 
 use std::time::Duration;
 
@@ -13,24 +13,24 @@ use serde::{Deserialize, Serialize};
 use crate::state::{Answer, OpenSession, Operation, Query};
 use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
 
-/// What the client is told.
+/// Inputs of the client.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
-    /// Do this and complete `call` with the result.
+    /// Starts a call. The client completes it with a result.
     Call {
-        /// Comes back in [`crate::effects::Event::Completed`].
+        /// The number of the call, returned in [`crate::effects::Event::Completed`].
         call: u64,
-        /// What to do.
+        /// The work to do.
         work: Work,
-        /// Give up after this long.
+        /// The time after which the client gives up.
         timeout: Duration,
     },
-    /// Nobody waits for this call any more.
+    /// Forgets a call, because the application no longer waits for it.
     Forget {
         /// The call.
         call: u64,
     },
-    /// An answer came.
+    /// A node has answered a request.
     Response(Response),
     /// A link to a node came up.
     LinkUp {
@@ -42,194 +42,195 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
-    /// End the session.
+    /// Closes the session when no write of it is in flight.
     Close,
     /// A deadline may have passed.
     Tick,
 }
 
-/// What a client may want.
+/// The work of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Work {
     /// A write, executed once.
     Write(Operation),
     /// A read.
     Read(Query, Consistency),
-    /// An order to the master; see [`RequestBody::HandOver`].
+    /// A request to transfer leadership; see [`RequestBody::HandOver`].
     HandOver {
-        /// The heir; the best one if nobody is named.
+        /// The transfer target. With `None`, the leader chooses the best one.
         to: Option<NodeId>,
-        /// The epoch that is to end.
+        /// The epoch that the transfer is to end.
         epoch: Epoch,
     },
-    /// Open a session and keep it until it is ended or lost; see [`crate::effects::Event::Kept`].
+    /// Opens a session and renews it until it is ended or lost; see [`crate::effects::Event::Kept`].
     Keep(OpenSession),
-    /// Renew a session that somebody else keeps. Completed with [`Answer::Renewed`].
+    /// Renews a session once, for an application that keeps it alive itself. Completed with [`Answer::Renewed`].
     Renew(SessionId),
 }
 
-/// What a read may miss.
+/// The consistency of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Consistency {
-    /// Nothing that was acknowledged before it began.
+    /// The read sees every write that was acknowledged before it began.
     #[default]
     Linearizable,
-    /// Whatever the asked node has not applied yet.
+    /// The read may miss writes that the asked node has not applied yet.
     Stale,
 }
 
-/// A request to a node. Lost: sent again under the same number. Repeated: a write is recognised by session and seq.
+/// A request to a node. Lost: sent again under the same number. Repeated: a write is recognised by its session and
+/// number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Request {
-    /// Who asks: the answer finds its way back by this.
+    /// The origin of the request, by which the answer finds its way back.
     pub origin: Origin,
-    /// Whether a node has forwarded it already: it is forwarded at most once.
+    /// True if a node has forwarded the request. It is forwarded at most once.
     pub forwarded: bool,
-    /// What is asked.
+    /// The content of the request.
     pub body: RequestBody,
 }
 
-/// Names one request.
+/// Identifies a request and one try of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
-    /// The node or outside process whose client asks.
+    /// The node or external process of the client.
     pub node: NodeId,
-    /// The request's number there; a retry carries the same.
+    /// The request's number at this client. A retry has the same number.
     pub number: u64,
-    /// Which try of it: tells a late or repeated refusal of one try from the answer to another.
+    /// The number of the try. It distinguishes a late or repeated refusal of one try from the answer to another.
     pub turn: u32,
 }
 
 impl Origin {
-    /// The request, whichever try of it this is.
+    /// Returns the origin without the number of the try. It is equal for all tries of a request.
     #[must_use]
     pub fn request(self) -> Self {
         Self { turn: 0, ..self }
     }
 }
 
-/// What is asked.
+/// The content of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RequestBody {
-    /// Open a session.
+    /// Opens a session.
     Register {
-        /// For how long it lives without a renewal.
+        /// The time to live without a renewal.
         ttl: Duration,
     },
-    /// Keep sessions alive. Answered with [`Answer::Renewed`].
+    /// Renews sessions. Answered with [`Answer::Renewed`].
     Renew {
         /// The sessions, at most [`MAX_RENEWED`](crate::state::limits::MAX_RENEWED).
         sessions: Vec<SessionId>,
-        /// The own session, if it is among them, and its first request of which the client has no answer: those before it are kept
-        /// for nobody.
+        /// The client's own session, if it is among them, and its first request without an answer. The cluster may
+        /// forget its answers to earlier requests.
         heard: Option<(SessionId, Seq)>,
     },
-    /// Execute once.
+    /// Executes an operation once.
     Write {
         /// The session.
         session: SessionId,
-        /// Which request of it.
+        /// The number of the request in this session.
         seq: Seq,
-        /// The client holds the answers of all requests before this one.
+        /// The first request without an answer. The client holds the answers of all requests before it.
         first_incomplete: Seq,
-        /// What to do.
+        /// The operation.
         operation: Operation,
     },
-    /// Answer from the state.
+    /// Reads from the replicated state.
     Read {
-        /// The question.
+        /// The query.
         query: Query,
-        /// What it may miss.
+        /// The consistency of the read.
         consistency: Consistency,
     },
-    /// Hand mastership over. Answered with [`Answer::Ok`] when that begins. Only the leader of this epoch heeds it, so that it
-    /// may be asked twice.
+    /// Transfers leadership. Answered with [`Answer::Ok`] when the transfer begins. Only the leader of this epoch
+    /// obeys, so a repeated request does no harm.
     HandOver {
-        /// The heir; the best one if nobody is named.
+        /// The transfer target. With `None`, the leader chooses the best one.
         to: Option<NodeId>,
-        /// The epoch that is to end.
+        /// The epoch that the transfer is to end.
         epoch: Epoch,
     },
 }
 
-/// The answer to a request. Lost: the client asks again. Repeated: nobody waits for it.
+/// The answer to a request. Lost: the client sends the request again. Repeated: ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Response {
-    /// The request it answers.
+    /// The origin of the request.
     pub origin: Origin,
-    /// The node that led when it was answered, as far as the answering node knows.
+    /// The leader at the time of the answer, as far as the answering node knows.
     pub leader: Option<NodeId>,
     /// The answer.
     pub result: Result<Answer, Denied>,
 }
 
-/// Why a node did not answer the question itself.
+/// Reason why a node did not answer a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Denied {
-    /// Certainly not done: this node is not the leader and knows no better one than `leader`.
+    /// Certainly not done: this node is not the leader, or lost the role before the work began.
     #[error("not the master")]
     NotMaster,
-    /// Certainly not done: too much is under way.
-    #[error("too much is under way")]
+    /// Certainly not done: too much work is in flight.
+    #[error("too much work is in flight")]
     Busy,
-    /// Maybe done: leadership ended while it was under way.
+    /// Maybe done: the leader lost its role while the work was in flight.
     #[error("outcome unknown")]
     Unknown,
 }
 
-/// Why a call has no answer.
+/// Reason why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum CallError {
-    /// Nobody who can answer was reached in time. `maybe_applied` says whether it may have been done nevertheless.
+    /// No node gave an answer before the timeout.
     #[error("no answer within {waited:?}")]
     Deadline {
-        /// Whether it may have been done.
+        /// True if the work may have been done nevertheless.
         maybe_applied: bool,
-        /// How long.
+        /// The timeout of the call.
         waited: Duration,
-        /// The node that led last, as far as we know.
+        /// The last leader that the client knew of.
         leader: Option<NodeId>,
-        /// Why the last try failed.
+        /// The reason why the last try failed, if a node gave one.
         last: Option<Denied>,
     },
-    /// The session ended. `maybe_applied` is false only if this was the first try (F9).
+    /// The session has expired. `maybe_applied` is false only if this was the first try (F9).
     #[error("the session has expired")]
     SessionExpired {
-        /// Whether it may have been done.
+        /// True if the work may have been done nevertheless.
         maybe_applied: bool,
     },
-    /// This client has too many calls under way.
-    #[error("too many calls under way")]
+    /// Certainly not done: this client has too many calls in flight.
+    #[error("too many calls are in flight")]
     Busy,
 }
 
-/// Why a session of the application is over for it.
+/// Reason why the application has lost a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Loss {
-    /// The application ended it.
+    /// The application closed the session.
     #[error("it was closed")]
     Closed,
-    /// Nobody answered a renewal in time: it may live on in the cluster for a moment.
-    #[error("nobody renewed it in time")]
+    /// No renewal was answered in time. The session may live on in the cluster for a moment.
+    #[error("no renewal was answered in time")]
     Silence,
-    /// The cluster says that it does not live: somebody ended it, or it had expired.
+    /// The cluster reports that the session has ended: it has expired, or it was ended early.
     #[error("the cluster has ended it")]
     Gone,
 }
 
-/// Who runs this client.
+/// Settings of a client.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
-    /// The node or outside process.
+    /// The node or external process of the client.
     pub node: NodeId,
-    /// Whether a replica of this process can be asked first.
+    /// True if this process has a replica, which is then asked first.
     pub local_replica: bool,
     /// The session's time to live.
     pub ttl: Duration,
-    /// How long to wait for an answer before asking another node.
+    /// The usual time to wait for an answer before another node is asked.
     pub patience: Duration,
-    /// Where the numbers of requests begin: different in every run of the same node.
+    /// The first request number. It differs in every process of the same node.
     pub first_number: u64,
-    /// Now.
+    /// The current time.
     pub now: Nanos,
 }

@@ -1,26 +1,29 @@
-//! The client: session, request numbers, retries to the right node, matching answers.
+//! The client: it sends the requests of one process to the cluster, retries them, and matches the answers.
 //!
-//! A call is asked of one node at a time and asked again, under the same number, until it is answered or its time is over.
-//! Writes go under a session, which is opened with the first one and renewed while it is open; the session's request numbers
-//! make a write happen once, however often it is asked for.
+//! 1. The client sends a request to one node at a time. It sends it again under the same number until it is answered or
+//!    its timeout ends.
+//! 2. Writes belong to a session, which is opened with the first write and renewed while it is open.
+//! 3. The session and the request number identify a write, so it is executed once, however often it is sent.
 //!
 //! # Invariants
 //!
-//! * A call is completed exactly once, unless it is forgotten; and never later than its time-out.
-//! * "Certainly not done" is said only if every try was certainly refused (D9).
-//! * A write leaves its session for another one only if it was certainly not done under the first (F9).
-//! * At most [`WINDOW`](crate::state::limits::WINDOW) writes of a session are under way, so that none is refused for want of room (F9).
+//! * A call is completed exactly once, at its timeout at the latest, unless the application forgets it.
+//! * "Certainly not done" is reported only if every try was certainly refused (D9).
+//! * A write moves to another session only if it was certainly not done in the first one (F9).
+//! * At most [`WINDOW`](crate::state::limits::WINDOW) writes of a session are in flight, so that none is refused for
+//!   lack of room (F9). The limit is lower while answers are slow (`pace.rs`).
 
 mod call;
 mod guard;
-mod keeping;
+mod keepalive;
 mod machine;
 mod message;
+mod pace;
 pub(crate) mod patience;
 mod session;
 #[cfg(test)]
 mod tests;
 
-pub use guard::{Guarding, Standing};
-pub use machine::Client;
+pub use guard::{GuardPolicy, Validity};
+pub use machine::{CALLS_MAX, Client, PUT_OFF_MAX};
 pub use message::{CallError, Config, Consistency, Denied, Input, Loss, Origin, Request, RequestBody, Response, Work};

@@ -1,22 +1,21 @@
-//! How long a question is asked whose answer is still to come, and how long its place is held: said once, for those who ask and for
-//! those who are asked.
+//! Time limits of requests that wait for an event. Clients and the nodes that answer them use the same limits.
 
 use std::time::Duration;
 
-/// What a question waits for may be long in coming: silence is no failure, but after this long the question is asked again, which takes
-/// the same place anew.
+/// Time after which a client repeats a request that waits for an event. The event may be far off, so a missing answer
+/// is no failure. The repeated request replaces the earlier one at the node.
 pub(crate) const AWAIT_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long a place is held for a request that waits elsewhere or for something to happen: several times as long as it takes to be asked
-/// again.
+/// Time for which a node keeps a request that waits for an event or for the answer of another node. It is several times
+/// as long as a client takes to repeat the request.
 pub(crate) const HOLD: Duration = Duration::from_secs(6);
 
-/// How late it may be noticed that a place was held long enough.
+/// The longest delay until a node notices that it has kept a request for long enough.
 pub(crate) const SWEEP: Duration = Duration::from_millis(1_500);
 
-/// A node that serves a watch says so sooner than this, even if nothing changes: its silence is a failure.
+/// Time within which a node that serves a watch reports, even if nothing has changed. A longer silence is a failure.
 pub(crate) const WATCH_PATIENCE: Duration = Duration::from_secs(9);
 
-/// The answer that nothing happened has a second for its way.
+/// The report that nothing has changed has one second for its way.
 const _: () = assert!(HOLD.as_millis() + SWEEP.as_millis() + 1_000 <= WATCH_PATIENCE.as_millis());
 const _: () = assert!(2 * AWAIT_PATIENCE.as_millis() < HOLD.as_millis());

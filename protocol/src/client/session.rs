@@ -2,23 +2,23 @@
 //!
 //! # Invariants
 //!
-//! * A number is handed out once per session, in order and without gaps.
-//! * `incomplete` names exactly the numbers whose answers the client still waits for.
+//! * Each number is used once per session, in order and without gaps.
+//! * `incomplete` contains exactly the numbers whose answers the client still waits for.
 
 use std::collections::BTreeSet;
 
 use crate::state::limits::WINDOW;
 use crate::types::{Nanos, Seq, SessionId};
 
-/// Whether there is a session.
+/// The state of the client's session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) enum Session {
-    /// No.
+    /// There is no session.
     #[default]
     None,
-    /// It was asked for, under this request number.
+    /// The session was requested, under this request number.
     Opening(u64),
-    /// Yes.
+    /// The session is open.
     Open(Open),
 }
 
@@ -26,7 +26,7 @@ pub(super) enum Session {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Open {
     pub(super) id: SessionId,
-    /// When to ask for the next renewal; never while one is asked for.
+    /// The time of the next renewal; never while one is in flight.
     pub(super) renew_at: Nanos,
     next: Seq,
     incomplete: BTreeSet<Seq>,
@@ -37,7 +37,7 @@ impl Open {
         Self { id, renew_at, next: Seq(1), incomplete: BTreeSet::new() }
     }
 
-    /// The next number, if the window has room for it.
+    /// Takes the next number, if the window has room for it.
     pub(super) fn take(&mut self) -> Option<Seq> {
         let seq = self.next;
         if seq.0 >= self.first_incomplete().0 + WINDOW {
@@ -48,17 +48,22 @@ impl Open {
         Some(seq)
     }
 
-    /// The answer to this number is here, or nobody waits for it.
+    /// Records that the request with this number was answered or is no longer waited for.
     pub(super) fn complete(&mut self, seq: Seq) {
         self.incomplete.remove(&seq);
     }
 
-    /// The client holds the answers of all requests before this one.
+    /// Returns the first number without an answer. The client holds the answers of all requests before it.
     pub(super) fn first_incomplete(&self) -> Seq {
         self.incomplete.first().copied().unwrap_or(self.next)
     }
 
-    /// Says whether no write is under way.
+    /// Returns the number of writes in flight.
+    pub(super) fn in_flight(&self) -> usize {
+        self.incomplete.len()
+    }
+
+    /// Returns true if no write is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.incomplete.is_empty()
     }

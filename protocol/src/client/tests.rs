@@ -1,4 +1,4 @@
-//! One sentence per rule.
+//! Tests of the client. The name of each test states one rule.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(30);
 const ANSWER: Answer = Answer::Written(Revision(9));
 
-/// A client and what it said since it was last asked.
+/// A client, and the requests that it has sent since the test last read them.
 struct Bench {
     client: Client,
     now: Nanos,
@@ -40,7 +40,7 @@ impl Bench {
         Self { client: Client::new(config), now, effects: Effects::new(), turns: BTreeMap::new() }
     }
 
-    /// A client beside a replica, with a session open.
+    /// Creates a client beside a replica, with an open session.
     fn with_session() -> Self {
         let mut bench = Self::new(true);
         bench.write(1);
@@ -81,7 +81,7 @@ impl Bench {
         SessionId(session)
     }
 
-    /// What the application was told of its sessions.
+    /// Returns the events that the application has received about its sessions.
     fn news(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.effects.publish)
             .into_iter()
@@ -371,18 +371,47 @@ fn a_time_out_says_maybe_only_if_a_try_may_have_been_done() {
 }
 
 #[test]
-fn at_most_a_window_of_writes_is_under_way_and_the_rest_waits_until_the_queue_is_full() {
+fn of_writes_that_come_together_a_bounded_number_is_in_flight_and_the_rest_waits_for_its_turn() {
     let mut bench = Bench::with_session();
-    for call in 2..2 + WINDOW + 4096 {
-        bench.write(call);
+    (2..10_000).for_each(|call| bench.write(call));
+    let mut sent = bench.sent();
+    assert!(sent.len() < 64, "{} at first", sent.len());
+    // Quick answers let the client send more writes, up to the window.
+    while (sent.len() as u64) < WINDOW {
+        bench.answer(sent.remove(0).number, Ok(ANSWER));
+        sent.extend(bench.sent());
     }
+    bench.completed();
+    let (_, last, _) = place(&sent[sent.len() - 1]);
+    bench.answer(sent.remove(0).number, Ok(ANSWER));
+    assert_eq!(place(&bench.only()).1, last.next(), "one for one");
+    // Without answers, the client sends no further writes.
+    bench.after(SECOND);
+    assert_eq!(bench.sent().len() as u64, WINDOW, "each is asked again");
+}
+
+#[test]
+fn a_write_whose_turn_never_came_was_held_up_by_others() {
+    let mut bench = Bench::with_session();
+    (2..1_000).for_each(|call| bench.write(call));
+    bench.write_within(1_000, SECOND);
+    bench.after(SECOND);
+    let completed = bench.completed();
+    let [(1_000, Err(CallError::Deadline { maybe_applied: false, last: Some(Denied::Busy), .. }))] = completed[..]
+    else {
+        panic!("{completed:?}")
+    };
+}
+
+#[test]
+fn a_write_whose_turn_comes_when_its_time_is_almost_over_is_refused_and_not_left_in_doubt() {
+    let mut bench = Bench::with_session();
+    (2..200).for_each(|call| bench.write_within(call, 4 * SECOND));
     let sent = bench.sent();
-    assert_eq!(sent.len() as u64, WINDOW);
-    assert_eq!(bench.completed(), []);
-    bench.write(9999);
-    assert_eq!(bench.completed(), [(9999, Err(CallError::Busy))]);
-    bench.answer(sent[0].number, Ok(ANSWER));
-    assert_eq!(place(&bench.only()), (SessionId(7), Seq(2 + WINDOW), Seq(3)));
+    bench.now = bench.now + 4 * SECOND - Duration::from_millis(100);
+    sent.iter().for_each(|request| bench.answer(request.number, Ok(ANSWER)));
+    let refused = bench.completed().into_iter().filter(|(_, result)| *result == Err(CallError::Busy)).count();
+    assert!(refused > 100, "{refused}");
 }
 
 #[test]
@@ -401,7 +430,7 @@ fn a_write_that_is_put_off_takes_no_place_from_the_others() {
     let again = bench.after(SECOND).only();
     assert_eq!(again.number, put_off.number);
     assert_eq!(place(&again), (session, Seq(seq.0 + 2 * WINDOW + 1), Seq(seq.0 + 2 * WINDOW + 1)));
-    // One try of this is in doubt: it keeps its number.
+    // The outcome of one try is unknown, so the write keeps its number.
     bench.answer(again.number, Err(Denied::Unknown));
     let in_doubt = bench.after(SECOND).only();
     bench.answer(in_doubt.number, Err(Denied::Busy));
@@ -427,7 +456,14 @@ fn of_tasks_that_find_no_room_a_bounded_number_waits_for_it() {
     let write = bench.only();
     bench.answer(write.number, Ok(ANSWER));
     assert_eq!(bench.completed(), [(9999, Ok(ANSWER))]);
-    assert_eq!(bench.after(SECOND).sent().len() as u64, WINDOW, "each is asked again");
+    let mut again = 0;
+    let mut sent = bench.after(SECOND).sent();
+    while !sent.is_empty() {
+        again += sent.len() as u64;
+        sent.iter().for_each(|request| bench.answer(request.number, Ok(ANSWER)));
+        sent = bench.sent();
+    }
+    assert_eq!(again, WINDOW, "each is asked again in its turn");
 }
 
 #[test]
@@ -577,7 +613,7 @@ fn kept(session: SessionId, until: Nanos) -> Event {
     Event::Kept { session, until }
 }
 
-/// The end of a session of six seconds that was asked for now.
+/// Returns the end of a session of six seconds that was requested at `asked`.
 fn end_of(asked: Nanos) -> Nanos {
     asked + shortened(6 * SECOND) - Duration::from_millis(1)
 }
@@ -586,7 +622,7 @@ const RENEWED: Answer = Answer::Renewed { ended: Vec::new() };
 
 #[test]
 fn a_session_of_the_application_ends_a_time_to_live_after_it_was_asked_for_by_the_slowest_clock() {
-    // F10: counted from the question, because the log's time begins before the answer comes.
+    // Counted from the request, because the log counts from a time before the answer arrives (F10).
     let mut bench = Bench::with_session();
     let asked = bench.now;
     let work = Work::Keep(OpenSession { ttl: 6 * SECOND, about: About::default() });

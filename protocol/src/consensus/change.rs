@@ -1,18 +1,22 @@
-//! Changing who votes and who listens: into a joint configuration, and out of it.
+//! Changes of the configuration: which nodes vote, and which ones only hold the log.
 //!
-//! Every change takes the same two steps, whatever its size (C3). The first enters a joint configuration, in which
-//! everything needs a quorum of the old voters **and** of the new ones; the second leaves it, once it is committed. So no
-//! two configurations that follow each other can decide without knowing of each other, and no case needs a rule of its own.
+//! Every change takes the same two steps, whatever its size (C3).
 //!
-//! A configuration is in force from the moment at which it is appended, and no longer when it is truncated (C1): waiting
-//! for its commit would let two majorities live side by side.
+//! 1. The leader enters a joint configuration. Every decision then needs a quorum of the old voters **and** of the new
+//!    ones.
+//! 2. When the joint configuration is committed, the leader leaves it.
+//!
+//! So two successive configurations can never decide independently of each other.
+//!
+//! A configuration is in force as soon as it is appended, and a truncation revokes it (C1). If it were in force only
+//! when committed, two separate majorities could exist at the same time.
 //!
 //! # Invariants
 //!
-//! * One change at a time: a joint configuration is left before the next one is entered.
-//! * A leader begins a change only after an entry of its own epoch is committed (C2), so a change that an older leader left
-//!   behind can no longer be committed beside it.
-//! * A new voter already holds the log: it was a learner that is caught up and was heard.
+//! * One change is in progress at a time: a joint configuration is left before the next one is entered.
+//! * A leader begins a change only after an entry of its own epoch is committed (C2). So an unfinished change of an
+//!   older leader can no longer be committed beside it.
+//! * A new voter holds the log already: it was a learner that was caught up and has answered recently.
 
 use std::time::Duration;
 
@@ -21,36 +25,38 @@ use crate::effects::Role;
 use crate::types::{Epoch, Index, Nanos, NodeId};
 
 use super::follower::INDEX_MAX;
-use super::{Consensus, Drop, Effect, Message, broken, quorum};
+use super::mutants::{Bug, is_on};
+use super::{Consensus, Drop, Effect, Message, quorum};
 
-/// Who is to vote and who is to listen after a change.
+/// The voters and learners after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Target {
     /// The voters.
     pub voters: Vec<NodeId>,
-    /// Those who hold the log without a vote.
+    /// The nodes that hold the log without a vote.
     pub learners: Vec<NodeId>,
 }
 
-/// Why a change was not begun.
+/// The reason why a change was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Refusal {
-    /// Another change is under way, or the leader is too new to know whether one is: try again soon.
-    #[error("another change is under way, or may be")]
+    /// Another change is in progress, or the leader is too new to know if there is one. Retry soon.
+    #[error("another change is in progress, or may be")]
     UnderWay,
-    /// The node would become a voter but is not a learner that is caught up and was heard: try again when it is.
+    /// The node would become a voter, but it is not a learner that is caught up and has answered recently. Retry when
+    /// it is.
     #[error("node {0} is not a learner that is caught up")]
     Behind(NodeId),
-    /// Too few of the new voters were heard: the change could not be completed.
+    /// Too few of the new voters have answered recently, so the change could not be completed.
     #[error("too few of the new voters were heard")]
     Unheard,
-    /// There must be one to seven voters, and no node with two places.
-    #[error("one to seven voters, and no node in two places")]
+    /// The number of voters is not between one and seven, or a node is both a voter and a learner.
+    #[error("there must be one to seven voters, and a node cannot be both voter and learner")]
     Malformed,
 }
 
-/// The joint configuration on the way from `conf` to `target`. A voter that is to become a learner keeps its vote until
-/// the joint configuration is left.
+/// Returns the joint configuration between `conf` and `target`. A voter that becomes a learner keeps its vote until the
+/// joint configuration is left.
 pub(super) fn enter(conf: &ConfState, target: &Target) -> Result<ConfState, Refusal> {
     if is_joint(conf) {
         return Err(Refusal::UnderWay);
@@ -64,32 +70,36 @@ pub(super) fn enter(conf: &ConfState, target: &Target) -> Result<ConfState, Refu
     Ok(ConfState { voters: target.voters, outgoing: conf.voters.clone(), learners, learners_next })
 }
 
-/// The configuration after a joint one.
+/// Returns the configuration that follows a joint one.
 pub(super) fn leave(joint: &ConfState) -> ConfState {
     let learners: Vec<NodeId> = joint.learners.iter().chain(&joint.learners_next).copied().collect();
     ConfState { voters: joint.voters.clone(), learners: sorted(&learners), ..ConfState::default() }
 }
 
-/// Whether a configuration is on the way from one to another.
+/// Returns true if this is a joint configuration.
 pub(super) fn is_joint(conf: &ConfState) -> bool {
     !conf.outgoing.is_empty()
 }
 
-/// One follower in the eyes of the leader.
+/// The state of one follower, as the leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
-    /// Who.
+    /// The follower.
     pub node: NodeId,
-    /// Whether it answered something sent within the last election timeout.
+    /// True if it has answered a message of the last election timeout.
     pub is_heard: bool,
-    /// Whether its disk lives, too: within that time it also took something, if it lacks anything that the leader's disk has.
+    /// True if it also takes new entries, which shows that its disk works. False if it has lacked entries that are on
+    /// the leader's disk for an election timeout, and has acknowledged none in that time.
     pub keeps_up: bool,
-    /// Whether it is a learner that may become a voter (C2).
+    /// True if it is a learner that may become a voter (C2).
     pub is_caught_up: bool,
+    /// The time at which the leader sent the latest message that the follower has answered. Zero if there is none.
+    pub acked: Nanos,
 }
 
 impl Consensus {
-    /// Begins a change, if this node leads the epoch in which it was decided and all of C2 holds.
+    /// Begins a configuration change, if this node leads the epoch in which it was proposed and all conditions of C2
+    /// hold.
     pub(super) fn on_propose_conf(&mut self, context: u64, epoch: Epoch, target: &Target, effects: &mut Vec<Effect>) {
         match self.may_change(epoch, target) {
             Ok(joint) => {
@@ -101,12 +111,12 @@ impl Consensus {
         }
     }
 
-    /// C2.
+    /// Checks the conditions for a change and returns its joint configuration (C2).
     fn may_change(&self, epoch: Epoch, target: &Target) -> Result<ConfState, Drop> {
         if let Some(why) = self.refuses_proposals(epoch) {
             return Err(why);
         }
-        let knows_its_past = self.commit.index >= self.noop || broken!(self, ChangesTooEarly);
+        let knows_its_past = self.commit.index >= self.noop || is_on(Bug::ChangesTooEarly);
         let (since, conf) = self.confs.last().expect("a leader has a configuration");
         if *since > self.commit.index || !knows_its_past {
             return Err(Drop::Change(Refusal::UnderWay));
@@ -117,17 +127,21 @@ impl Consensus {
             return Err(Drop::Change(Refusal::Behind(*late)));
         }
         let new = ConfState { voters: joint.voters.clone(), ..ConfState::default() };
-        let keeps_up = |node, within| node == self.node || self.keeps_up(node, within);
+        // The leader's own disk may hang, because a quorum of others commits without it (R9a).
+        let keeps_up = |node: NodeId, within: Duration| match node == self.node {
+            true => self.pending_for() <= within,
+            false => self.keeps_up(node, within),
+        };
         let of_quorum = |node: NodeId| u64::from(keeps_up(node, self.profile.election_timeout));
-        if quorum::reached(&new, of_quorum) == 0 && !broken!(self, ChangesTooEarly) {
+        if quorum::reached(&new, of_quorum) == 0 && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(Refusal::Unheard));
         }
-        // With two voters left, or one, a single one that is dead, or whose disk is, keeps the cluster from ever leaving what it
-        // entered (D4); one that is far behind keeps it from that for long, and may die meanwhile.
+        // With one or two voters left, one dead node or dead disk would keep the cluster in the joint configuration
+        // forever (D4). A voter that is far behind would delay it for long, and may die in the meantime.
         let shrinks = new.voters.len() < conf.voters.len() && new.voters.len() < VOTERS_SAFE;
         let lately = self.profile.heartbeat * 2;
-        let is_sound = |node| node == self.node || (self.keeps_up(node, lately) && self.is_close(node));
-        if shrinks && !new.voters.iter().all(|node| is_sound(*node)) && !broken!(self, ChangesTooEarly) {
+        let is_sound = |node| keeps_up(node, lately) && (node == self.node || self.is_close(node));
+        if shrinks && !new.voters.iter().all(|node| is_sound(*node)) && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(Refusal::Unheard));
         }
         #[cfg(feature = "mutants")]
@@ -135,14 +149,14 @@ impl Consensus {
         Ok(joint)
     }
 
-    /// Whether this node leads and could begin a change now, if that is a good one (C2).
+    /// Returns true if this node leads and could begin a valid change now (C2).
     #[must_use]
     pub fn may_begin_change(&self) -> bool {
         let is_settled = |(since, conf): &(Index, ConfState)| *since <= self.commit.index && !is_joint(conf);
         self.is_at_work() && self.commit.index >= self.noop && self.confs.last().is_some_and(is_settled)
     }
 
-    /// On a leader: how the others who hold the log are.
+    /// Returns the state of all followers. Empty on a node that does not lead.
     pub fn followers(&self, now: Nanos) -> impl Iterator<Item = Follower> {
         let peers = if self.role == Role::Leader { self.peers.as_slice() } else { &[] };
         peers.iter().map(move |peer| Follower {
@@ -150,39 +164,44 @@ impl Consensus {
             is_heard: peer.was_heard(now, self.profile.election_timeout),
             keeps_up: peer.keeps_up(now, self.profile.election_timeout, self.log.durable()),
             is_caught_up: self.conf().is_some_and(|conf| self.is_caught_up(conf, peer.node)),
+            acked: peer.acked,
         })
     }
 
-    /// Whether a leader said that this node has no place in a configuration newer than any it knows (C6).
+    /// Returns true if a leader has told this node that it has no place in a configuration which is newer than any that
+    /// the node knows (C6).
     #[must_use]
     pub fn is_dismissed(&self) -> bool {
         self.confs.last().is_some_and(|(since, _)| *since < self.excluded_at)
     }
 
-    /// Whether a learner may become a voter.
+    /// Returns true if a node is a learner that may become a voter.
     fn is_caught_up(&self, conf: &ConfState, node: NodeId) -> bool {
         conf.learners.contains(&node) && self.keeps_up(node, self.profile.election_timeout) && self.is_close(node)
     }
 
-    /// Whether a follower holds all but the newest entries.
+    /// Returns true if a follower holds all but the newest entries.
     fn is_close(&self, node: NodeId) -> bool {
         let end = self.log.last().index.0;
         self.peers.iter().any(|peer| peer.node == node && peer.matched.0 + CATCH_UP >= end)
     }
 
-    /// On a leader: whether a follower answered something sent within this span.
+    /// Returns true if a follower has answered a message that this leader sent within this time.
     pub(super) fn was_heard(&self, node: NodeId, within: Duration) -> bool {
         self.peers.iter().any(|peer| peer.node == node && peer.was_heard(self.now, within))
     }
 
-    /// On a leader: whether a follower answered something sent within this span, and its disk lives.
+    /// Returns true if a follower has answered a message that this leader sent within this time, and also takes new
+    /// entries.
     fn keeps_up(&self, node: NodeId, within: Duration) -> bool {
         let durable = self.log.durable();
         self.peers.iter().any(|peer| peer.node == node && peer.keeps_up(self.now, within, durable))
     }
 
-    /// Leaves a joint configuration when it is committed (C3), also one that an older leader entered; and goes when the
-    /// configuration without this leader is committed (C4). Called whenever the commit index of a leader has moved.
+    /// Completes configuration changes. Called when the commit index of a leader has grown.
+    ///
+    /// A committed joint configuration is left, also if an older leader has entered it (C3). When a configuration
+    /// without this leader is committed, the leader steps down (C4).
     pub(super) fn follow_up_change(&mut self, effects: &mut Vec<Effect>) {
         let Some((since, conf)) = self.confs.last().filter(|(since, _)| *since <= self.commit.index) else { return };
         if is_joint(conf) {
@@ -200,7 +219,8 @@ impl Consensus {
         }
     }
 
-    /// Those who are out of the configuration that was just committed are told so; nobody sends them entries any more.
+    /// Tells the removed nodes that they have no place in the configuration that was just committed. They receive no
+    /// entries any more.
     fn tell_leavers(&self, effects: &mut Vec<Effect>) {
         let [.., (_, old), (_, new)] = &self.confs[..] else { return };
         let left = quorum::members(old).into_iter().filter(|node| *node != self.node && !quorum::holds(new, *node));
@@ -209,7 +229,8 @@ impl Consensus {
         }
     }
 
-    /// A leader answers whoever has no place in a committed configuration, so that a removed node stops asking (C6).
+    /// Tells a node that it has no place in the committed configuration, so that a removed node stops asking for votes
+    /// (C6).
     pub(super) fn answer_outsider(&self, from: NodeId, effects: &mut Vec<Effect>) {
         let Some((since, conf)) = self.confs.last() else { return };
         if self.role == Role::Leader && *since <= self.commit.index && !quorum::holds(conf, from) {
@@ -217,8 +238,8 @@ impl Consensus {
         }
     }
 
-    /// What a leader says to whoever has no place in a committed configuration and does not ask: a learner that was dropped
-    /// while it was cut off has no reason to. `None` for everybody else.
+    /// Returns the message for a node that has no place in the committed configuration, and `None` for all others. The
+    /// caller sends it to nodes that do not ask: a learner that was removed while it was disconnected has no reason to.
     #[must_use]
     pub fn dismissal(&self, node: NodeId) -> Option<Message> {
         let (since, conf) = self.confs.last()?;
@@ -232,9 +253,11 @@ impl Consensus {
         effects.push(Effect::Send { to, message, after: self.hard_pending() });
     }
 
-    /// A leader says that we have no place in the configuration that begins at `config`. What we hold ourselves may be
-    /// newer: then it is the leader who is behind (F21). It may also be untrue: it counts only until a leader sends us
-    /// entries, and not at all while another one than `from` leads us, in its epoch or a later one.
+    /// Handles the message that this node has no place in the configuration that begins at `config`.
+    ///
+    /// If this node knows a newer configuration, the leader is behind and the message is ignored (F21). The message may
+    /// also be wrong. So it counts only until a leader sends entries, and it is ignored if this node follows another
+    /// leader of the same epoch or a later one.
     pub(super) fn on_not_member(&mut self, from: NodeId, epoch: Epoch, config: Index, effects: &mut Vec<Effect>) {
         let is_led_by_another = epoch <= self.hard.epoch && self.leader.is_some_and(|leader| leader != from);
         if is_led_by_another || config.0 > INDEX_MAX {
@@ -250,7 +273,7 @@ impl Consensus {
         }
     }
 
-    /// The log of a leader's followers is sent to those who have a place in the configuration that was just appended.
+    /// Updates the list of followers that receive the log, after a new configuration was appended.
     pub(super) fn adjust_peers(&mut self) {
         let (next, now) = (self.log.last().index.next(), self.now);
         let members = self.conf().map(quorum::members).unwrap_or_default();
@@ -271,11 +294,12 @@ fn sorted(nodes: &[NodeId]) -> Vec<NodeId> {
     nodes
 }
 
-/// More voters make every commit slower and protect nobody (C2).
+/// The largest number of voters. More would make every commit slower, with little benefit (C2).
 const VOTERS_MAX: usize = 7;
-/// With this many voters, one of them may die.
+/// The smallest number of voters that tolerates the loss of one.
 const VOTERS_SAFE: usize = 3;
-/// A learner this close to the end of the log is caught up: what it lacks is on its way (C2).
+/// The number of entries that a learner may lack and still count as caught up. These entries are usually in flight
+/// (C2).
 const CATCH_UP: u64 = 64;
 
 #[cfg(test)]

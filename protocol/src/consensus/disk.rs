@@ -1,31 +1,34 @@
-//! What we asked the disk to remember, and what it has answered.
+//! The batches that this node must make durable, and how far the disk has done so.
 //!
 //! # Invariants
 //!
-//! * One counter numbers all batches of a node, the founding promises included.
-//! * A completion counts by its number and never by an index: an entry that was truncated and written anew is durable only
-//!   with its own batch.
+//! * One counter numbers all batches of a node, including the founding promises.
+//! * A batch is confirmed by its number and never by a log index. An entry that was truncated and written again is
+//!   durable only with its own batch.
 
 use std::time::Duration;
 
 use crate::durable::{Entry, HardState, Payload, Persist};
 use crate::types::{Epoch, Index, Nanos, NodeId};
 
-use super::{Consensus, Effect, Role, broken};
+use super::mutants::{Bug, is_on, is_on_for_votes};
+use super::{Consensus, Effect, Role};
 
 /// A batch that is not durable yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pending {
     /// Its number.
     seq: u64,
-    /// When it was written.
+    /// The time at which the batch was created.
     at: Nanos,
-    /// The log is durable up to here once it is; zero if it holds no entries.
+    /// The log is durable up to here when this batch is. Zero if the batch holds no entries.
     pub(super) last: Index,
+    /// The size of its commands, in bytes.
+    bytes: usize,
 }
 
 impl Consensus {
-    /// Makes something durable that is not consensus, under the same counter; answers with the batch's number.
+    /// Creates a batch for data outside of consensus, with a number from the same counter. Returns that number.
     pub fn persist(&mut self, now: Nanos, effects: &mut Vec<Effect>, fill: impl FnOnce(&mut Persist)) -> u64 {
         self.begin(now);
         fill(self.batch(effects));
@@ -33,11 +36,11 @@ impl Consensus {
         self.seq
     }
 
-    /// The batch of this step: one, whatever is put into it.
+    /// Returns the batch of this step, and creates it if necessary. A step has at most one batch.
     pub(super) fn batch<'a>(&mut self, effects: &'a mut Vec<Effect>) -> &'a mut Persist {
         let place = self.open.unwrap_or_else(|| {
             self.seq += 1;
-            self.pending.push_back(Pending { seq: self.seq, at: self.now, last: Index(0) });
+            self.pending.push_back(Pending { seq: self.seq, at: self.now, last: Index(0), bytes: 0 });
             effects.push(Effect::Persist(Persist { seq: self.seq, ..Persist::default() }));
             effects.len() - 1
         });
@@ -48,38 +51,42 @@ impl Consensus {
         }
     }
 
-    /// Changes epoch and vote.
+    /// Sets the epoch and the vote.
     pub(super) fn set_hard(&mut self, epoch: Epoch, vote: Option<NodeId>, effects: &mut Vec<Effect>) {
         let old = self.hard;
         self.hard = HardState { epoch, vote };
         let grows = epoch > old.epoch || (epoch == old.epoch && old.vote.is_none());
-        assert!(grows || self.has_bug_with_votes(), "a vote is set at most once per epoch: {old:?} to {:?}", self.hard);
+        assert!(grows || is_on_for_votes(), "a vote is set at most once per epoch: {old:?} to {:?}", self.hard);
         self.batch(effects).hard_state = Some(self.hard);
         self.hard_seq = self.seq;
     }
 
-    /// Adds one entry to the log, in memory and in the batch.
+    /// Adds one entry to the log in memory and to the batch.
     pub(super) fn append_entry(&mut self, entry: Entry, effects: &mut Vec<Effect>) {
         assert!(entry.id.epoch <= self.hard.epoch, "an entry of an epoch that has not begun");
         if let Payload::Config(conf) = &entry.payload {
             self.confs.push((entry.id.index, conf.clone()));
         }
         let is_change = matches!(entry.payload, Payload::Config(_));
+        let bytes = entry.payload.command_bytes();
         self.batch(effects).append.push(entry.clone());
-        self.pending.back_mut().expect("the batch was just opened").last = entry.id.index;
+        let batch = self.pending.back_mut().expect("the batch was just opened");
+        batch.last = entry.id.index;
+        batch.bytes += bytes;
+        self.unsaved += bytes;
         self.log.push(entry);
         if is_change && self.role == Role::Leader {
             self.adjust_peers();
         }
     }
 
-    /// Removes the entry at `from` and all that follow.
+    /// Removes the entry at `from` and all later ones.
     pub(super) fn truncate(&mut self, from: Index, effects: &mut Vec<Effect>) {
         assert!(from > self.commit.index, "a committed entry is never truncated");
         assert!(self.role != Role::Leader, "a leader never truncates its own log");
         self.log.truncate(from);
         self.confs.retain(|(index, _)| *index < from);
-        if !broken!(self, CountsTruncated) {
+        if !is_on(Bug::CountsTruncated) {
             for batch in &mut self.pending {
                 batch.last = batch.last.min(Index(from.0 - 1));
             }
@@ -87,13 +94,14 @@ impl Consensus {
         self.batch(effects).truncate_from = Some(from);
     }
 
-    /// All batches up to `seq` are durable.
+    /// Handles the message that all batches up to `seq` are durable.
     pub(super) fn on_persisted(&mut self, seq: u64, effects: &mut Vec<Effect>) {
         let held = self.log.durable();
         while let Some(done) = self.pending.pop_front_if(|batch| batch.seq <= seq) {
+            self.unsaved -= done.bytes;
             self.log.note_durable(done.last);
         }
-        // Those who had all that we had begin to lack something now.
+        // Followers that had everything on this disk begin to lack entries now.
         self.peers.iter_mut().filter(|peer| peer.matched >= held).for_each(|peer| peer.took = self.now);
         self.durable_seq = self.durable_seq.max(seq.min(self.seq));
         self.note_installed(effects);
@@ -104,7 +112,7 @@ impl Consensus {
         }
     }
 
-    /// The store failed: nothing may be promised or acknowledged again.
+    /// Halts this node after a fatal error. It then neither promises nor acknowledges anything.
     pub(super) fn fail(&mut self, why: String, effects: &mut Vec<Effect>) {
         self.drop_reads(effects);
         self.role = Role::Halted;
@@ -112,13 +120,13 @@ impl Consensus {
         effects.push(Effect::Fatal(why));
     }
 
-    /// Forgets when batches were written.
+    /// Removes the times at which batches were created.
     #[cfg(feature = "mutants")]
     pub(super) fn forget_batch_times(&mut self) {
         self.pending.iter_mut().for_each(|batch| batch.at = Nanos(1));
     }
 
-    /// Counts batches from the last durable one; says which that was.
+    /// Renumbers the batches, so that the last durable one has the number zero. Returns its old number.
     #[cfg(feature = "mutants")]
     pub(super) fn forget_batch_numbers(&mut self) -> u64 {
         let durable = std::mem::take(&mut self.durable_seq);
@@ -131,12 +139,14 @@ impl Consensus {
         durable
     }
 
-    /// The batch that must be durable before anyone may learn of our epoch or vote.
+    /// Returns the batch that must be durable before a message may reveal this node's epoch or vote. `None` if both are
+    /// durable.
     pub(super) fn hard_pending(&self) -> Option<u64> {
         (self.hard_seq > self.durable_seq).then_some(self.hard_seq)
     }
 
-    /// The batch that must be durable before the log up to `index` may be acknowledged (F19).
+    /// Returns the batch that must be durable before the log up to `index` may be acknowledged (F19). `None` if there
+    /// is none.
     pub(super) fn log_pending(&self, index: Index) -> Option<u64> {
         let log = if index <= self.log.durable() {
             None
@@ -146,12 +156,13 @@ impl Consensus {
         log.max(self.hard_pending())
     }
 
-    /// For how long the oldest batch has waited.
+    /// Returns the age of the oldest batch that is not durable, or zero if there is none.
     pub(super) fn pending_for(&self) -> Duration {
         self.pending.front().map_or(Duration::ZERO, |oldest| self.now.since(oldest.at))
     }
 
-    /// When the oldest batch has waited for longer than an election timeout (E8).
+    /// Returns the time at which the oldest batch will have waited for one election timeout. The disk then counts as
+    /// stalled (E8).
     pub(super) fn stalls_at(&self) -> Nanos {
         self.pending.front().map_or(Nanos::NEVER, |oldest| oldest.at + self.profile.election_timeout)
     }

@@ -1,29 +1,34 @@
-//! Who leads: pre-vote, vote, stickiness, stepping down.
+//! Elections: pre-vote, vote, the promise to a leader, and stepping down.
 //!
-//! A follower that heard a leader promises to help nobody else for P: the leader's lease rests on that and nothing waives
-//! it. From P to E it merely protects a healthy leader from disturbance, and evidence of death waives that part (F4).
+//! A follower that has heard from a leader promises to help no other node to be elected for the time P. The leader's
+//! lease depends on this promise. Only the leader itself can end it early, by a leadership transfer. From P to E the
+//! follower still refuses to help, but only to protect a healthy leader from disturbance. Evidence of the leader's
+//! death ends that second part early (F4).
 //!
-//! A restarted node does not know when it promised, so it keeps the promise from its start; how long is its profile's P. A
-//! node that is restarted with a shorter P must therefore stay down until the old promise is over. Only lease reads rest on
-//! that.
+//! A node is called *sticky* while it refuses to help. A leader in touch with its quorum is sticky too.
+//!
+//! A restarted node does not know when it made its last promise. So it behaves as if that was at its start, and uses
+//! the P of its own profile. A node that is restarted with a shorter P must therefore stay down until the old promise
+//! has ended. Only lease reads depend on that.
 //!
 //! # Invariants
 //!
-//! * An epoch is raised and a vote given only together with a batch; no message tells of either before that is durable.
-//! * An equal epoch never clears a vote.
-//! * A sticky node counts neither its own pre-vote nor begins a candidature (F3).
-//! * Handling a pre-vote changes nothing.
+//! * A new epoch or vote is always part of a batch. No message reveals it before that batch is durable.
+//! * A message with the same epoch never clears a vote.
+//! * A sticky node neither counts its own pre-vote nor starts an election (F3).
+//! * A pre-vote request changes nothing at its receiver.
 
 use crate::durable::{ConfState, Payload};
 use crate::effects::Role;
 use crate::types::{Epoch, Index, LogId, Nanos, NodeId};
 
 use super::lease::Asker;
+use super::mutants::{Bug, is_on};
 use super::quorum::{self, Tally};
-use super::{Consensus, Drop, Effect, Message, broken};
+use super::{Consensus, Drop, Effect, Message};
 
 impl Consensus {
-    /// A deadline may have passed.
+    /// Handles deadlines that have passed.
     pub(super) fn on_tick(&mut self, effects: &mut Vec<Effect>) {
         match self.role {
             Role::Leader if self.now >= self.heartbeat_due => self.on_beat(effects),
@@ -34,7 +39,7 @@ impl Consensus {
         }
     }
 
-    /// A heartbeat is due. How late this comes is itself a sign of health.
+    /// Sends the heartbeats that are due. Their delay is one of the signs of a slow leader.
     fn on_beat(&mut self, effects: &mut Vec<Effect>) {
         let late = self.now.since(self.heartbeat_due);
         if late >= self.profile.heartbeat {
@@ -44,8 +49,8 @@ impl Consensus {
         self.check_health(effects);
     }
 
-    /// Nobody was heard for a while: E8 (a node whose disk stalls, or that is about to stop, does not campaign, unless nobody else
-    /// does for long, F29), then E3.
+    /// Starts a pre-vote, because no leader was heard for a while (E3). A node with a stalled disk, or one that is
+    /// about to stop, does so only if there was no leader for four election timeouts (E8, F29).
     fn on_election_deadline(&mut self, effects: &mut Vec<Effect>) {
         let heard = self.contact.map(|(at, _)| at).max(self.boot).unwrap_or(Nanos(0));
         let is_abandoned = self.now >= heard + self.profile.election_timeout * 4;
@@ -56,7 +61,7 @@ impl Consensus {
         }
     }
 
-    /// Asks whether an election would succeed (E3).
+    /// Asks the voters if they would elect this node (E3).
     pub(super) fn pre_campaign(&mut self, effects: &mut Vec<Effect>) {
         self.role = Role::PreCandidate;
         if !self.is_sticky() {
@@ -68,7 +73,7 @@ impl Consensus {
         self.count_pre_votes(effects);
     }
 
-    /// Asks for votes (E4), because nobody leads or because the leader wants it (T1).
+    /// Starts an election and asks for votes (E4). `transfer` is true if the old leader has asked for it (T1).
     pub(super) fn campaign(&mut self, transfer: bool, effects: &mut Vec<Effect>) {
         let epoch = self.hard.epoch.next();
         self.role = Role::Candidate;
@@ -88,7 +93,7 @@ impl Consensus {
         }
     }
 
-    /// Any message from another node; nobody outside a cluster is heard before a genesis is accepted here.
+    /// Handles a message from another node. Before this node has accepted a genesis, it ignores all of them.
     pub(super) fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Vec<Effect>) {
         let is_absurd = message.epoch() > EPOCH_MAX;
         if matches!(message, Message::PreVote { .. } | Message::Vote { .. } | Message::AppendReply(_)) {
@@ -118,15 +123,15 @@ impl Consensus {
     }
 
     fn on_pre_vote(&mut self, from: NodeId, epoch: Epoch, last: LogId, effects: &mut Vec<Effect>) {
-        let granted = epoch > self.hard.epoch && last >= self.log.last() && !self.is_sticky();
+        let granted = epoch > self.hard.epoch && self.is_electable(last) && !self.is_sticky();
         let named = if granted { epoch } else { self.hard.epoch };
-        // A rejection tells our own epoch, which may have been raised a moment ago.
+        // A rejection reveals this node's epoch, which may not be durable yet.
         let after = if granted { None } else { self.hard_pending() };
         effects.push(Effect::Send { to: from, message: Message::PreVoteReply { epoch: named, granted }, after });
     }
 
     fn on_pre_vote_reply(&mut self, from: NodeId, epoch: Epoch, granted: bool, effects: &mut Vec<Effect>) {
-        if !granted && epoch > self.hard.epoch && !broken!(self, IgnoresHigherEpochs) {
+        if !granted && epoch > self.hard.epoch && !is_on(Bug::IgnoresHigherEpochs) {
             return self.follow(epoch, None, effects);
         }
         let is_ours = if granted { epoch == self.hard.epoch.next() } else { epoch <= self.hard.epoch };
@@ -136,9 +141,10 @@ impl Consensus {
         }
     }
 
-    /// A sticky node does not count itself and never goes further (F3).
+    /// Starts the election if a quorum would vote for this node. A sticky node does not count its own pre-vote and
+    /// never starts an election (F3). The same holds for a node that lacks a committed entry (E10).
     fn count_pre_votes(&mut self, effects: &mut Vec<Effect>) {
-        let is_bound = self.is_sticky() && !broken!(self, BreaksOwnPromise);
+        let is_bound = (self.is_sticky() && !is_on(Bug::BreaksOwnPromise)) || !self.is_electable(self.log.last());
         let own = (!is_bound).then_some(true);
         match self.tally(own) {
             Tally::Won if !is_bound => self.campaign(false, effects),
@@ -149,14 +155,14 @@ impl Consensus {
 
     fn on_vote(&mut self, from: NodeId, epoch: Epoch, last: LogId, transfer: bool, effects: &mut Vec<Effect>) {
         if epoch < self.hard.epoch || (!transfer && self.is_sticky()) {
-            return; // E2, E5: not even its epoch is adopted.
+            return; // The message is ignored, and even its epoch is not adopted (E2, E5).
         }
         if epoch > self.hard.epoch {
             self.follow(epoch, None, effects);
         }
         let is_free = self.hard.vote.is_none() || self.hard.vote == Some(from);
         let is_idle = matches!(self.role, Role::Follower | Role::PreCandidate) && self.leader.is_none();
-        let granted = is_free && is_idle && last >= self.log.last();
+        let granted = is_free && is_idle && self.is_electable(last);
         if granted {
             if self.hard.vote.is_none() {
                 self.set_hard(epoch, Some(from), effects);
@@ -165,7 +171,7 @@ impl Consensus {
             self.deadline = self.draw_patience();
         }
         let message = Message::VoteReply { epoch: self.hard.epoch, granted };
-        let after = if broken!(self, TellsUnsyncedVotes) { None } else { self.hard_pending() };
+        let after = if is_on(Bug::TellsUnsyncedVotes) { None } else { self.hard_pending() };
         effects.push(Effect::Send { to: from, message, after });
     }
 
@@ -174,7 +180,8 @@ impl Consensus {
             self.follow(epoch, None, effects);
         } else if epoch == self.hard.epoch && self.role == Role::Candidate {
             if !granted {
-                // Its vote is another's: nobody may win this epoch, and a whole timeout would be too long a wait to find out.
+                // The voter has probably voted for another node, so this epoch may have no winner. A whole timeout would
+                // be too long to find out.
                 self.deadline = self.deadline.min(self.draw_short_patience());
             }
             self.note_vote(from, granted);
@@ -182,7 +189,7 @@ impl Consensus {
         }
     }
 
-    /// Our own vote counts when it is durable (E6, F25).
+    /// Becomes leader if a quorum has voted for this node. Its own vote counts when it is durable (E6, F25).
     pub(super) fn count_votes(&mut self, effects: &mut Vec<Effect>) {
         let own = self.hard_pending().is_none().then_some(true);
         match self.tally(own) {
@@ -192,7 +199,7 @@ impl Consensus {
         }
     }
 
-    /// Takes the lead (E6). Nothing that was acknowledged before counts for the lease (L2).
+    /// Becomes leader (E6). Earlier acknowledgements do not count for the lease (L2).
     fn win(&mut self, effects: &mut Vec<Effect>) {
         self.role = Role::Leader;
         self.leader = Some(self.node);
@@ -210,14 +217,15 @@ impl Consensus {
         self.heartbeat_all(effects);
     }
 
-    /// Follows `leader` in `epoch`, or waits for one: E1 if the epoch is higher, else a step-down that keeps the vote.
+    /// Becomes a follower of `leader` in `epoch`, or waits for a leader. A higher epoch clears the vote (E1). In the
+    /// same epoch the vote is kept.
     pub(super) fn follow(&mut self, epoch: Epoch, leader: Option<NodeId>, effects: &mut Vec<Effect>) {
         assert!(epoch >= self.hard.epoch, "an epoch never falls");
         if epoch > self.hard.epoch && self.waived {
-            // An election is under way: it gets its chance before we ask again.
+            // Another node has started an election. This node gives it time to succeed before it starts its own.
             self.deadline = self.deadline.max(self.draw_patience());
         }
-        if epoch > self.hard.epoch || (broken!(self, ClearsVote) && self.role != Role::Follower) {
+        if epoch > self.hard.epoch || (is_on(Bug::ClearsVote) && self.role != Role::Follower) {
             self.set_hard(epoch, None, effects);
         }
         if matches!(self.role, Role::Leader | Role::Candidate) {
@@ -230,19 +238,19 @@ impl Consensus {
         self.leader = leader;
     }
 
-    /// E7 and E8: a leader that lost touch with its quorum, or with its own disk, stops at once.
+    /// Steps down if this leader has lost contact with its quorum (E7).
     pub(super) fn check_leadership(&mut self, effects: &mut Vec<Effect>) {
         if self.role != Role::Leader {
             return;
         }
-        let is_alone = self.now > self.quorum_contact() + self.profile.election_timeout;
-        if is_alone || self.now >= self.stalls_at() {
+        if self.now > self.quorum_contact() + self.profile.election_timeout {
             self.follow(self.hard.epoch, None, effects);
         }
     }
 
-    /// Evidence of death (F4): waives what is left of stickiness once the promise is over. It is not believed further than
-    /// that, so the incarnation it names does not matter here.
+    /// Handles evidence that a node is dead (F4). If it is the last leader, this node may help to elect another one as
+    /// soon as its promise has ended. Evidence has no stronger effect than that, so the incarnation does not matter
+    /// here.
     pub(super) fn on_evidence(&mut self, node: NodeId) {
         if self.role == Role::Leader {
             return self.on_unreachable(node);
@@ -255,10 +263,12 @@ impl Consensus {
         }
     }
 
-    /// Gossip suspects a node (E9): if it is our leader, a pre-vote comes sooner. It moves no right.
+    /// Handles a suspicion from gossip (E9). If the node is the leader, the next pre-vote starts sooner. No right is
+    /// lost by a suspicion.
     ///
-    /// All hear of it at about the same moment, and candidates of one moment split the votes. So whoever could win waits for a moment
-    /// of its own; whoever cannot, because it is still bound to the leader, asks at once whether there is a newer one.
+    /// All nodes learn of a suspicion at about the same time, and candidates that start at the same time split the
+    /// votes. So each node waits for a random time before it starts an election. A node that is still sticky cannot
+    /// win, so it asks the others at once. Their answers tell it if there is a newer leader.
     pub(super) fn on_suspected(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
         let is_leader = self.leader == Some(node) && node != self.node;
         if !is_leader || self.role != Role::Follower || !self.may_campaign() || self.now >= self.stalls_at() {
@@ -273,7 +283,8 @@ impl Consensus {
         }
     }
 
-    /// When the next election begins here: E to 2E from now; soon again while evidence of death stands.
+    /// Returns a random time for the next election on this node: E to 2E from now, or less than a heartbeat interval if
+    /// the leader is probably dead.
     pub(super) fn draw_deadline(&mut self) -> Nanos {
         let (least, spread) = match self.waived {
             true => (nanos(self.profile.heartbeat) / 4, nanos(self.profile.heartbeat) / 2),
@@ -282,7 +293,8 @@ impl Consensus {
         Nanos(self.now.0.saturating_add(least).saturating_add(self.draw(spread)))
     }
 
-    /// When an election that is under way is given up.
+    /// Returns a random time after which this node gives up the current election: E to 2E from now, or less on evidence
+    /// of death.
     fn draw_patience(&mut self) -> Nanos {
         if self.waived {
             return self.draw_short_patience();
@@ -291,14 +303,16 @@ impl Consensus {
         Nanos(self.now.0.saturating_add(timeout).saturating_add(self.draw(timeout)))
     }
 
-    /// The same on evidence of death, or when the votes are split: sooner, but never as soon as a pre-vote: disks must be able to
-    /// answer, or elections would overtake each other for ever.
+    /// Returns a shorter time to wait for the current election, used on evidence of death and for split votes: E/2 to E
+    /// from now. It must be longer than the delay before a pre-vote, so that disks can answer. Otherwise elections
+    /// could interrupt each other forever.
     fn draw_short_patience(&mut self) -> Nanos {
         let half = nanos(self.profile.election_timeout) / 2;
         Nanos(self.now.0.saturating_add(half).saturating_add(self.draw(half)))
     }
 
-    /// Whether this node votes in the configuration in force or in the latest committed one (C5), and is not about to exchange its log.
+    /// Returns true if this node is a voter in the configuration in force or in the latest committed one (C5), and is
+    /// not about to replace its log.
     pub(super) fn may_campaign(&self) -> bool {
         let votes = |conf: &ConfState| quorum::votes(conf, self.node);
         let committed = || self.confs.iter().rev().find(|(index, _)| *index <= self.commit.index);
@@ -306,33 +320,52 @@ impl Consensus {
         is_whole && (self.conf().is_some_and(votes) || committed().is_some_and(|(_, conf)| votes(conf)))
     }
 
-    /// Whether nobody else votes, for certain: then nobody else can lead, and no promise was made to anyone who does (E5).
-    /// A configuration that is not known to be committed may have been appended by a leader who is not in it.
+    /// Returns true if a log that ends with `last` is at least as new as this node's log (E4), and may hold every entry
+    /// of which a leader has told this node that it is committed (E10).
+    ///
+    /// If no disk loses acknowledged entries, the second condition never refuses a candidate that could win: every log
+    /// that a quorum elects holds all committed entries. The condition protects entries that another voter has
+    /// acknowledged and then lost with its disk.
+    pub(super) fn is_electable(&self, last: LogId) -> bool {
+        let reaches = last.epoch >= self.required.epoch && last.index >= self.required.index;
+        last >= self.log.last() && (reaches || is_on(Bug::ForgetsCommits))
+    }
+
+    /// Returns the index up to which this node's log lacks committed entries, if it does.
+    pub(crate) fn lacks(&self) -> Option<Index> {
+        (!self.is_electable(self.log.last())).then_some(self.required.index)
+    }
+
+    /// Returns true if this node is certainly the only voter. Then no other node can lead, and this node has promised
+    /// nothing to another leader (E5). An uncommitted configuration is not enough, because the leader that appended it
+    /// may not be a member of it.
     pub(super) fn is_alone(&self) -> bool {
         let newest = self.confs.last().filter(|(since, _)| *since <= self.commit.index);
         newest.is_some_and(|(_, conf)| conf.outgoing.is_empty() && conf.voters == [self.node])
     }
 
-    /// Whether this node must neither help nor begin an election (E5).
+    /// Returns true if this node must neither help with an election nor start one (E5).
     pub(super) fn is_sticky(&self) -> bool {
         let timeout = self.profile.election_timeout;
         if self.role == Role::Leader {
             return self.now < self.lease_end() || self.now < self.quorum_contact() + timeout;
         }
-        if self.now < self.promise_end() && !(self.waived && broken!(self, EvidenceWaivesPromise)) {
+        if self.now < self.promise_end() && !(self.waived && is_on(Bug::EvidenceWaivesPromise)) {
             return true;
         }
         let is_recent = |since: Option<Nanos>| since.is_some_and(|since| self.now < since + timeout);
         !self.waived && (is_recent(self.contact.map(|(at, _)| at)) || is_recent(self.boot))
     }
 
-    /// When the promise to the last leader ends, also to one forgotten in a crash; nothing waives it.
+    /// Returns the end of the promise to the last leader. After a restart it counts from the start, because the node
+    /// may have forgotten a promise. Evidence of death does not shorten it.
     fn promise_end(&self) -> Nanos {
         let since = self.contact.map(|(at, _)| at).max(self.boot);
         since.map_or(Nanos(0), |since| since + self.profile.promise)
     }
 
-    /// Notes what a voter answered. A grant is final; a rejection may have been for an earlier, stickier moment.
+    /// Notes the answer of a voter. A grant is final. A later grant replaces a rejection, because the voter may have
+    /// been sticky before.
     fn note_vote(&mut self, from: NodeId, granted: bool) {
         if !self.conf().is_some_and(|conf| quorum::votes(conf, from)) {
             return;
@@ -356,10 +389,10 @@ impl Consensus {
         quorum::tally(conf, vote)
     }
 
-    /// Fails the reads that were waiting: certainly not done.
+    /// Refuses all waiting reads. They are certainly not done.
     pub(super) fn drop_reads(&mut self, effects: &mut Vec<Effect>) {
         for read in self.reads.drain(..) {
-            // Another node sees that the leader changes, or asks again.
+            // A read of another node needs no answer: that node notices the change of leader, or asks again.
             if let Asker::Here(context) = read.asker {
                 effects.push(Effect::Dropped { context, why: Drop::NotLeader });
             }
@@ -367,10 +400,10 @@ impl Consensus {
     }
 }
 
-/// No cluster lives to see this epoch; whoever names a higher one would leave us without a next.
+/// The highest valid epoch. A higher one in a message would leave no next epoch.
 pub(crate) const EPOCH_MAX: Epoch = Epoch(1 << 62);
 
-/// A span as the number of its nanoseconds.
+/// Returns a duration in nanoseconds.
 pub(super) fn nanos(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }

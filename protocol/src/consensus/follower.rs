@@ -1,22 +1,23 @@
-//! The log of a follower: what it takes from a leader, and what it answers.
+//! Replication on a follower: it takes log entries from the leader and acknowledges them.
 //!
 //! # Invariants
 //!
-//! * Only a conflicting suffix is truncated, and never a committed entry.
-//! * The commit index never passes the last entry that the leader just confirmed.
-//! * An acknowledgement leaves only after what it acknowledges is durable.
+//! * Only a conflicting suffix of the log is truncated, and never a committed entry.
+//! * The commit index never passes the last entry that the leader has just confirmed.
+//! * An acknowledgement is sent only when the acknowledged entries are durable.
 
 use crate::durable::Entry;
 use crate::effects::Role;
-use crate::types::{Epoch, Index, NodeId};
+use crate::types::{Epoch, Index, LogId, NodeId};
 
-use super::{Append, AppendReply, Consensus, Effect, Message, Verdict, broken};
+use super::mutants::{Bug, is_on};
+use super::{Append, AppendReply, Consensus, Effect, Message, Verdict};
 
 impl Consensus {
-    /// A leader sends entries, or only says that it is there.
+    /// Handles log entries or a heartbeat from a leader.
     pub(super) fn on_append(&mut self, from: NodeId, append: Append, effects: &mut Vec<Effect>) {
         if append.epoch < self.hard.epoch {
-            // E2: our epoch frees a leader that a quorum has left behind.
+            // The answer carries this node's epoch, so that an outdated leader steps down (E2).
             let verdict = Verdict::Rejected { at: append.prev.index, hint: self.log.last() };
             return self.answer(from, &append, verdict, None, effects);
         }
@@ -24,62 +25,83 @@ impl Consensus {
             return;
         }
         if self.hear(from, append.epoch, effects) {
+            let (prev, commit) = (append.prev, append.commit);
             self.take(from, append, effects);
+            self.note_committed(LogId { epoch: Epoch(0), index: commit });
+            if prev.index <= commit {
+                self.note_committed(prev);
+            }
         }
     }
 
-    /// A leader of our epoch or of a higher one was heard: follows it, and renews the promise. Says whether the node still
-    /// stands.
+    /// Notes that a leader has called `entry` committed. Epoch 0 stands for an unknown epoch. If this node lacks the
+    /// entry, it stores the epoch and index that a log must reach to hold it (E10).
+    pub(super) fn note_committed(&mut self, entry: LogId) {
+        let is_held = self.log.last().index >= entry.index && self.log.epoch_at(entry.index) >= Some(entry.epoch);
+        if entry.index > self.commit.index && !is_held {
+            self.required.epoch = self.required.epoch.max(entry.epoch);
+            self.required.index = self.required.index.max(entry.index);
+        } else if self.required.index <= self.commit.index {
+            self.required = LogId::default();
+        }
+    }
+
+    /// Follows a leader of this epoch or a higher one, and renews the promise to it. Returns false if this node had to
+    /// halt.
     pub(super) fn hear(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) -> bool {
         if epoch == self.hard.epoch && self.role == Role::Leader {
-            self.fail(format!("{from} leads epoch {epoch} too"), effects);
+            self.fail(format!("{from} also leads epoch {epoch}"), effects);
             return false;
         }
         self.follow(epoch, Some(from), effects);
         self.contact = Some((self.now, from));
-        // A leader sends only to those who have a place: whoever said that we have none was wrong, or is outdated.
+        // A leader sends only to members of its configuration. So an earlier message that this node has no place was
+        // wrong or is outdated.
         self.excluded_at = Index(0);
         self.waived = false;
         self.deadline = self.draw_deadline();
         true
     }
 
-    /// R1 to R5.
+    /// Handles an append from the leader. Truncates the log only at a conflicting entry, and replies when the new
+    /// entries are durable (R1 to R5).
     fn take(&mut self, from: NodeId, mut append: Append, effects: &mut Vec<Effect>) {
         let end = Index(append.prev.index.0 + append.entries.len() as u64);
-        if !broken!(self, DeniesForgotten) && !self.skip_covered(&mut append) {
-            // F18: no more than our disk has.
+        if !is_on(Bug::DeniesForgotten) && !self.skip_covered(&mut append) {
+            // Acknowledges no more than what is on this node's disk (F18).
             let known = self.commit.index.min(self.log.durable());
             return self.answer(from, &append, Verdict::Matched(known), None, effects);
         }
         let held = self.log.epoch_at(append.prev.index);
-        if held != Some(append.prev.epoch) && !(held.is_some() && broken!(self, TrustsPlaces)) {
+        if held != Some(append.prev.epoch) && !(held.is_some() && is_on(Bug::TrustsPlaces)) {
             return self.reject(from, &append, effects);
         }
         if !self.take_entries(&mut append.entries, effects) {
             return;
         }
-        let confirmed = if broken!(self, CommitsUnverified) { self.log.last().index } else { end };
+        let confirmed = if is_on(Bug::CommitsUnverified) { self.log.last().index } else { end };
         self.commit_to(append.commit.min(confirmed));
-        let after = if broken!(self, AcksUnsynced) { self.hard_pending() } else { self.log_pending(end) };
+        let after = if is_on(Bug::AcksUnsynced) { self.hard_pending() } else { self.log_pending(end) };
         self.answer(from, &append, Verdict::Matched(end), after, effects);
     }
 
-    /// R2: says where the logs may still agree.
+    /// Refuses an append that does not match, and tells the leader where the logs may still be equal (R2).
     fn reject(&mut self, from: NodeId, append: &Append, effects: &mut Vec<Effect>) {
         if append.prev.index <= self.commit.index {
-            return self.fail(format!("{from} denies the committed entry {}", append.prev.index), effects);
+            return self
+                .fail(format!("the log of {from} conflicts with the committed entry {}", append.prev.index), effects);
         }
         let hint = self.log.agreement(append.prev.index, append.prev.epoch);
         let verdict = Verdict::Rejected { at: append.prev.index, hint };
         self.answer(from, append, verdict, None, effects);
     }
 
-    /// R3: skips what matches, truncates at the first conflict, appends the rest. Says whether the node still stands.
+    /// Skips the entries that match, truncates the log at the first conflict, and appends the rest (R3). Returns false
+    /// if this node had to halt.
     fn take_entries(&mut self, entries: &mut Vec<Entry>, effects: &mut Vec<Effect>) -> bool {
         let matching = |entry: &&Entry| self.log.epoch_at(entry.id.index) == Some(entry.id.epoch);
         let matching = entries.iter().take_while(matching).count();
-        let skip = if broken!(self, TruncatesAlways) { 0 } else { matching };
+        let skip = if is_on(Bug::TruncatesAlways) { 0 } else { matching };
         let Some(first) = entries.get(skip) else { return true };
         let first = first.id;
         if first.index <= self.log.last().index {
@@ -90,9 +112,9 @@ impl Consensus {
             self.truncate(first.index, effects);
         }
         for entry in entries.drain(skip..) {
-            // The time of an entry is checked here too: what a peer sends must not break us.
+            // Checked here too, because an invalid message from a peer must not cause a panic.
             if entry.time < self.log.last_time() {
-                self.fail(format!("the time of entry {} runs backwards", entry.id), effects);
+                self.fail(format!("entry {} has an earlier time than the entry before it", entry.id), effects);
                 return false;
             }
             self.append_entry(entry, effects);
@@ -100,7 +122,7 @@ impl Consensus {
         true
     }
 
-    /// R4: the commit index only grows.
+    /// Raises the commit index to `index`. The commit index never falls (R4).
     pub(super) fn commit_to(&mut self, index: Index) {
         if index > self.commit.index {
             self.commit = self.log.id_at(index).expect("committed past the end of the log");
@@ -115,10 +137,11 @@ impl Consensus {
     }
 }
 
-/// No log grows past this; whoever names a higher place would make sums overflow.
-pub(super) const INDEX_MAX: u64 = 1 << 62;
+/// The highest valid log index. A higher one in a message would make sums overflow.
+pub(crate) const INDEX_MAX: u64 = 1 << 62;
 
-/// Whether the entries follow one another and `prev`, in an order that a leader of that epoch can have written.
+/// Returns true if the entries follow `prev` and each other without a gap, and a leader of that epoch can have written
+/// them in this order.
 fn is_well_formed(append: &Append) -> bool {
     let mut last = append.prev;
     for entry in &append.entries {

@@ -1,50 +1,57 @@
-//! Whether this leader is well enough to lead.
+//! Detection of a slow leader.
 //!
-//! A leader whose disk, links or event loop have become slow is not dead, so nobody suspects it; everything just takes long,
-//! until it stalls for an election timeout and an election follows. It knows better and earlier than the others, and hands
-//! over while it still can (E8).
+//! If the disk, the links or the event loop of a leader become slow, the leader is not dead, so no node suspects it.
+//! The whole cluster is slow, until the leader stalls for an election timeout and an election follows. The leader
+//! notices the problem earlier than the others, and transfers its leadership while it still can (E8).
 //!
-//! Three signs are measured, each as a span: the age of the oldest batch that the disk has not answered, how much later than
-//! a heartbeat interval a quorum last answered, and how late our own timer fires. The worst of them
-//! counts.
+//! It measures three signs as durations. The worst one counts.
+//!
+//! * Disk: the age of the oldest batch that is not durable, minus four election timeouts. The leader's disk delays no
+//!   write while a quorum of other disks works, and a disk that is slow for all nodes is no reason for another leader.
+//! * Links: the age of the latest message that a quorum has answered, minus one heartbeat interval.
+//! * Event loop: the delay of the node's own timer.
 //!
 //! # Invariants
 //!
-//! * A single bad moment moves nothing: a sign must be bad for a while, and it must become clearly good before it may be bad
-//!   anew.
-//! * Hand-overs by ourselves are rare, so that two sick nodes do not play ping-pong.
-//! * The heir was heard lately and holds the whole log; otherwise we stay.
+//! * A short problem has no effect. A sign must be bad for a while, and it must become clearly good before a new
+//!   problem is counted.
+//! * Transfers for this reason are rare, so that two slow nodes do not pass the leadership back and forth.
+//! * The transfer target has answered recently and holds the whole log. If the leader's disk is the problem, the target
+//!   holds entries that this disk lacks, and a quorum has committed some of them. Otherwise, the votes for the target
+//!   could wait for disks that hang, too. If there is no such node, the leader stays.
 
 use std::time::Duration;
 
+use crate::mutants;
 use crate::profile::Profile;
 use crate::types::Nanos;
 
+use super::progress::Progress;
 use super::{Consensus, Effect, HandOverCause, Symptom};
 
-/// How a leader has felt lately.
+/// The recent health of a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Health {
-    /// Since when the worst sign is bad.
+    /// The time since which the worst sign is bad.
     bad_since: Option<Nanos>,
-    /// When we handed over last because of that.
+    /// The time of the last transfer because of bad health.
     tried_at: Option<Nanos>,
-    /// How late our timer fired last, and when.
+    /// The last delay of the timer, and the time of its measurement.
     lag: Option<(Nanos, Duration)>,
 }
 
 impl Health {
-    /// Forgets how it was, but not when it handed over.
+    /// Forgets the measurements, but not the time of the last transfer.
     pub(super) fn reset(&mut self) {
         (self.bad_since, self.lag) = (None, None);
     }
 
-    /// Notes that our timer fired this late.
+    /// Notes a delay of the timer.
     pub(super) fn note_lag(&mut self, now: Nanos, span: Duration) {
         self.lag = Some((now, span));
     }
 
-    /// Judges the worst sign; says whether it has been bad for long enough to hand over now.
+    /// Notes the worst sign. Returns true if it has been bad for long enough to start a transfer now.
     fn judge(&mut self, now: Nanos, worst: Duration, profile: &Profile) -> bool {
         let bad = profile.election_timeout / 4;
         if worst < bad / 2 {
@@ -56,7 +63,7 @@ impl Health {
         is_sick && self.tried_at.is_none_or(|at| now >= at + profile.election_timeout * PAUSE)
     }
 
-    /// How late it fired lately; a single time is forgotten before it could make us sick.
+    /// Returns the recent delay of the timer. A single delay is forgotten before it could cause a transfer.
     fn recent_lag(&self, now: Nanos, profile: &Profile) -> Duration {
         let recent = self.lag.filter(|(at, _)| now < *at + profile.election_timeout / 4);
         recent.map_or(Duration::ZERO, |(_, span)| span)
@@ -64,10 +71,11 @@ impl Health {
 }
 
 impl Consensus {
-    /// On a leader, with every heartbeat: hands over if it is sick and somebody else is not.
+    /// Starts a leadership transfer if this leader is slow and another node can take over. Called with every heartbeat.
     pub(super) fn check_health(&mut self, effects: &mut Vec<Effect>) {
         let profile = self.profile;
-        let disk = self.pending_for();
+        let patience = if mutants::is_on(mutants::Bug::SlowDiskDeposes) { 0 } else { DISK_PATIENCE };
+        let disk = self.pending_for().saturating_sub(profile.election_timeout * patience);
         let links = self.now.since(self.quorum_contact()).saturating_sub(profile.heartbeat);
         let timer = self.health.recent_lag(self.now, &profile);
         let signs = [(disk, Symptom::Disk), (links, Symptom::Links), (timer, Symptom::Timer)];
@@ -75,15 +83,23 @@ impl Consensus {
         if !self.health.judge(self.now, worst, &profile) || !self.may_hand_over() {
             return;
         }
-        let last = self.log.last().index;
-        if let Some(heir) = self.heir_among(|peer| peer.matched == last) {
+        let (last, durable, commit) = (self.log.last().index, self.log.durable(), self.commit.index);
+        let (is_fit, span): (&dyn Fn(&Progress) -> bool, _) = match symptom {
+            // The target needs a disk that works, and so do its voters: they hold entries that this disk lacks.
+            Symptom::Disk => (&|peer| commit > durable && peer.matched > durable, self.pending_for()),
+            Symptom::Links | Symptom::Timer => (&|peer| peer.matched == last, worst),
+        };
+        if let Some(heir) = self.heir_among(is_fit) {
             self.health.tried_at = Some(self.now);
-            self.begin_transfer(heir, HandOverCause::Slow(symptom, worst), effects);
+            self.begin_transfer(heir, HandOverCause::Slow(symptom, span), effects);
         }
     }
 }
 
-/// Election timeouts between two hand-overs that nobody asked for.
+/// The time in election timeouts for which a leader's disk may be silent without being a sign of bad health.
+const DISK_PATIENCE: u32 = 4;
+
+/// The least time between two transfers for bad health, in election timeouts.
 const PAUSE: u32 = 10;
 
 #[cfg(test)]
@@ -98,7 +114,7 @@ mod tests {
         Nanos(ms * 1_000_000)
     }
 
-    /// Judges one sign after the other, 50 ms apart, and says at which of them a hand-over is due.
+    /// Judges the signs in order, 50 ms apart. Returns the position of the first one that causes a transfer.
     fn judged(signs: &[Duration]) -> Option<usize> {
         let mut health = Health::default();
         signs.iter().enumerate().position(|(place, sign)| health.judge(at(place as u64 * 50), *sign, &Profile::LAN))

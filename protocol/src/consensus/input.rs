@@ -1,9 +1,9 @@
-//! What the core is told, and what follows from it.
+//! The inputs and effects of the consensus core.
 //!
 //! # Invariants
 //!
-//! * Effects are carried out in their order; a message waits for the batch that its `after` names.
-//! * Entries are applied by the caller in the step that says so; the core counts them as applied from then on.
+//! * The caller carries out effects in their order. A message waits for the batch that its `after` names.
+//! * The caller applies entries in the step that says so. The core counts them as applied from then on.
 
 use std::time::Duration;
 
@@ -15,210 +15,219 @@ use crate::types::{Epoch, Incarnation, Index, LogId, NodeId};
 
 use super::{Message, Refusal, Target};
 
-/// What the core is told.
+/// An input for the consensus core.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
     /// A deadline may have passed.
     Tick,
-    /// A message came.
+    /// A message has arrived.
     Message {
         /// The authenticated sender.
         from: NodeId,
-        /// What it said.
+        /// The message.
         message: Message,
     },
-    /// Append one entry with this payload, if we still lead `epoch`.
+    /// Append one entry with this payload, if this node still leads `epoch`.
     Propose {
-        /// Comes back in [`Effect::Accepted`] or [`Effect::Dropped`].
+        /// Repeated in [`Effect::Accepted`] or [`Effect::Dropped`].
         context: u64,
-        /// The epoch in which this was decided (F7).
+        /// The epoch in which the proposal was made (F7).
         epoch: Epoch,
         /// Encoded commands.
         payload: Bytes,
     },
-    /// Begin a change of voters and learners, if we still lead `epoch`. [`Effect::Accepted`] names the place of the joint
-    /// configuration; the change is done when a configuration that is not joint is applied after it.
+    /// Begin a change of voters and learners, if this node still leads `epoch`. [`Effect::Accepted`] gives the position
+    /// of the joint configuration. The change is complete when a configuration after it is applied that is not joint.
     ProposeConf {
-        /// Comes back in [`Effect::Accepted`] or [`Effect::Dropped`].
+        /// Repeated in [`Effect::Accepted`] or [`Effect::Dropped`].
         context: u64,
-        /// The epoch in which this was decided (F7).
+        /// The epoch in which the change was proposed (F7).
         epoch: Epoch,
-        /// Who is to vote and to listen.
+        /// The voters and learners after the change.
         target: Target,
     },
-    /// Hand leadership over to this voter.
+    /// Transfer leadership to this voter.
     Transfer {
-        /// Comes back in [`Effect::Dropped`] if it is refused.
+        /// Repeated in [`Effect::Dropped`] if the transfer is refused.
         context: u64,
-        /// The heir.
+        /// The transfer target.
         to: NodeId,
     },
-    /// The answer to [`Effect::Surrender`]: the master of this epoch has stopped, and everything it said is on its way (F6).
+    /// The answer to [`Effect::Surrender`]: the master of this epoch has stopped, and all its output has been passed on
+    /// (F6).
     Surrendered {
-        /// Its epoch.
+        /// The epoch of the master.
         epoch: Epoch,
     },
-    /// A linearizable read: tell the index to wait for. A node that follows a leader asks it.
+    /// A linearizable read. The core answers with the index that must be applied first. A follower asks the leader for
+    /// it.
     Read {
-        /// Comes back in [`Effect::ReadReady`] or [`Effect::Dropped`].
+        /// Repeated in [`Effect::ReadReady`] or [`Effect::Dropped`].
         context: u64,
-        /// Whether a valid lease may confirm it.
+        /// The way in which the read is confirmed.
         mode: ReadMode,
     },
-    /// A snapshot of our own, named by [`Consensus::snap_meta`], is durable.
+    /// A snapshot that this node has made is durable. Its description comes from [`Consensus::snap_meta`].
     ///
     /// [`Consensus::snap_meta`]: super::Consensus::snap_meta
     Saved {
-        /// What it stands for.
+        /// The description of the snapshot.
         meta: SnapMeta,
-        /// How many of the entries in it are kept.
+        /// The number of log entries before the end of the snapshot that are kept.
         trailing: u64,
     },
-    /// The image asked for by [`Effect::Fetch`] is staged, whole and readable. Followed by [`Effect::Installed`] when it is
-    /// installed; by nothing if it is no longer needed.
+    /// The image that [`Effect::Fetch`] asked for is staged, complete and readable. The core answers with
+    /// [`Effect::Installed`] when it is installed, or not at all if the snapshot is no longer needed.
     Staged {
-        /// What it stands for.
+        /// The description of the snapshot.
         meta: SnapMeta,
     },
     /// All batches up to this one are durable.
     Persisted {
-        /// The batch.
+        /// The number of the last durable batch.
         seq: u64,
     },
-    /// The store failed: final.
+    /// The store has failed. This is final.
     StorageFailed {
-        /// Its words.
+        /// The error message.
         why: String,
     },
-    /// Proof-like, but untrusted: the link was closed by the peer's side and a new dial was refused, both seen here (F4).
+    /// Evidence that a node is dead: its side closed the link, and its address refused a new connection. Both were seen
+    /// by this node. This is not a proof (F4).
     Evidence {
-        /// Who seems to be dead.
+        /// The node that is probably dead.
         node: NodeId,
-        /// The run of it.
+        /// The incarnation of that node.
         incarnation: Incarnation,
     },
-    /// The link to this peer broke: what was in flight is lost.
+    /// The link to a peer broke, so messages in flight are lost.
     Unreachable {
         /// The peer.
         node: NodeId,
     },
-    /// Gossip suspects the leader: a pre-vote may come sooner (E9).
+    /// Gossip suspects that a node is dead. If it is the leader, a pre-vote may start sooner (E9).
     Suspected {
-        /// The suspect.
+        /// The suspected node.
         node: NodeId,
     },
 }
 
-/// How a read is confirmed.
+/// The way in which a linearizable read is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReadMode {
-    /// By one round of heartbeats started after it came.
+    /// By one round of heartbeats that starts after the read came.
     Quorum,
-    /// By the lease if it is valid, else as `Quorum`.
+    /// By the lease if it is valid, and otherwise as with `Quorum`.
     Lease,
 }
 
-/// What follows from an input, in this order.
+/// An effect of an input. The caller carries out effects in their order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Make this durable.
+    /// Make this batch durable.
     Persist(Persist),
-    /// Send this when `after` is durable.
+    /// Send this message when the batch `after` is durable.
     Send {
         /// The receiver.
         to: NodeId,
-        /// What to say.
+        /// The message.
         message: Message,
-        /// The batch that must be durable before.
+        /// The number of the batch that must be durable before.
         after: Option<u64>,
     },
-    /// These entries (both ends included) are committed and durable here: apply them.
+    /// Apply these entries, both ends included. They are committed, and durable on this node.
     Apply {
-        /// The first.
+        /// The first entry.
         from: Index,
-        /// The last.
+        /// The last entry.
         to: Index,
     },
-    /// Fetch the image of this snapshot and stage it. Said again whenever the leader says it; what is under way goes on.
+    /// Fetch the image of this snapshot and stage it. This is repeated whenever the leader announces its snapshot. A
+    /// transfer that has begun continues.
     Fetch {
-        /// Who has it.
+        /// The node that has the snapshot.
         from: NodeId,
-        /// What it stands for.
+        /// The description of the snapshot.
         meta: SnapMeta,
     },
-    /// A staged snapshot is installed and durable: the state is that of its image from here on, before anything else is
-    /// applied.
+    /// A staged snapshot is installed and durable. The caller must replace its state by that of the image before it
+    /// applies anything else.
     Installed {
-        /// What it stands for.
+        /// The description of the snapshot.
         meta: SnapMeta,
     },
-    /// The read may be answered from a state that has applied this much.
+    /// The read may be answered from a state in which `index` is applied.
     ReadReady {
-        /// Of the read.
+        /// The context of the read.
         context: u64,
-        /// What must be applied; it already is when this effect comes after the `Apply` of the same step.
+        /// The index that must be applied. It is applied already if the caller carries out the effects in their order,
+        /// because the `Apply` of the same step comes first.
         index: Index,
     },
-    /// The proposal has this place. It is done iff the entry applied there has this epoch (F30).
+    /// The proposal was appended at this position. It is done if and only if the entry that is applied there has this
+    /// epoch (F30).
     Accepted {
-        /// Of the proposal.
+        /// The context of the proposal.
         context: u64,
-        /// Its place.
+        /// The position of the entry.
         id: LogId,
     },
-    /// The proposal or read was certainly not done.
+    /// The proposal or read was refused, and is certainly not done.
     Dropped {
-        /// Of the proposal or read.
+        /// The context of the proposal or read.
         context: u64,
-        /// Why.
+        /// The reason.
         why: Drop,
     },
     /// The role, the epoch or the leader changed.
     Role {
-        /// The role now.
+        /// The new role.
         role: Role,
-        /// The epoch now.
+        /// The new epoch.
         epoch: Epoch,
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// The lease that may be shown began, was extended or ended.
+    /// The lease that may be shown to the application has begun, was extended or has ended.
     Authority(Option<Authority>),
-    /// Leadership is being handed over: the master of this epoch must stop, then comes [`Input::Surrendered`].
+    /// A leadership transfer has begun. The master of this epoch must stop, and the caller then sends
+    /// [`Input::Surrendered`].
     Surrender {
-        /// Its epoch.
+        /// The epoch of the master.
         epoch: Epoch,
-        /// Who shall lead.
+        /// The transfer target.
         heir: NodeId,
-        /// Why.
+        /// The reason for the transfer.
         why: HandOverCause,
     },
-    /// The hand-over was given up: the master of this epoch may work again. Its lease stays off.
+    /// The leadership transfer has failed, and the master of this epoch may continue. The leader gets no new lease in
+    /// this epoch.
     Resume {
-        /// Its epoch.
+        /// The epoch of the master.
         epoch: Epoch,
     },
-    /// Stop the process.
+    /// A fatal error: the process must stop.
     Fatal(String),
 }
 
-/// Why leadership is handed over.
+/// The reason for a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HandOverCause {
-    /// The shell said so: this node stops, or an operator wants it.
+    /// The caller asked for it, because this node stops or an operator wants it.
     Told,
-    /// This leader is slow, by the worst sign of it (E8).
+    /// This leader is slow. Contains the worst symptom and its size (E8).
     Slow(Symptom, Duration),
 }
 
-/// What shows that a leader is slow.
+/// A sign that a leader is slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Symptom {
-    /// The age of the oldest batch that the disk has not answered.
+    /// The disk is slow, measured by the age of the oldest batch that is not durable.
     Disk,
-    /// How much later than a heartbeat interval a quorum answered last.
+    /// The links are slow, measured by the age of the latest message that a quorum has answered, minus one heartbeat
+    /// interval.
     Links,
-    /// How late our own timer fires.
+    /// The event loop is slow, measured by the delay of the node's own timer.
     Timer,
 }
 
@@ -226,28 +235,31 @@ impl std::fmt::Display for HandOverCause {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Told => f.write_str("it was told to"),
-            Self::Slow(Symptom::Disk, span) => write!(f, "its disk has not answered for {} ms", span.as_millis()),
+            Self::Slow(Symptom::Disk, span) => {
+                write!(f, "the leader's disk has not answered for {} ms", span.as_millis())
+            }
             Self::Slow(Symptom::Links, span) => write!(f, "a quorum answers {} ms late", span.as_millis()),
-            Self::Slow(Symptom::Timer, span) => write!(f, "its timers fire {} ms late", span.as_millis()),
+            Self::Slow(Symptom::Timer, span) => write!(f, "the leader's timers fire {} ms late", span.as_millis()),
         }
     }
 }
 
-/// Why a proposal or read was not taken.
+/// The reason why a proposal or read was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Drop {
-    /// We do not lead.
+    /// This node is not the leader.
     NotLeader,
-    /// We lead, but in another epoch than the one in which it was decided.
+    /// This node leads another epoch than the one in which the proposal was made.
     Epoch,
-    /// Too much is under way.
+    /// Too many proposals or reads are pending.
     Busy,
-    /// Leadership is being handed over: ask again soon, here or elsewhere.
+    /// A leadership transfer is in progress. Retry soon, on this node or another one.
     HandOver,
-    /// The leader confirmed the read, but the log did not bring in time what it must show: ask elsewhere.
+    /// The leader confirmed the read, but this node did not receive the log entries for it in time. Retry on another
+    /// node.
     Behind,
-    /// Leadership can be handed over only to another voter.
+    /// The transfer target is not another voter.
     NoVoter,
-    /// The configuration cannot be changed like this, or not now.
+    /// The configuration change is not allowed, or not now.
     Change(Refusal),
 }

@@ -1,10 +1,12 @@
-//! The log of a leader: what it writes, sends and commits.
+//! Replication on the leader: it writes log entries, sends them to the followers and commits them.
 //!
 //! # Invariants
 //!
-//! * Only an entry of the leader's own epoch is committed by counting; the older ones follow with it (dissertation 3.6.2).
-//! * The leader counts itself only as far as its own disk does.
-//! * What is in flight to one follower is bounded (R8), and so is what is not committed.
+//! * Only an entry of the leader's own epoch is committed by counting replicas. Older entries are committed with it
+//!   (Raft dissertation, section 3.6.2).
+//! * The leader counts its own log only as far as it is on its own disk.
+//! * The data in flight to one follower is bounded (R8). So is the uncommitted part of the log, and the part that the
+//!   leader's own disk lacks.
 
 use bytes::Bytes;
 
@@ -12,13 +14,16 @@ use crate::durable::{Entry, Payload};
 use crate::effects::Role;
 use crate::types::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
 
+use super::mutants::{Bug, is_on};
 use super::progress::{BYTES_MAX, Pace, Progress};
-use super::{Append, AppendReply, Consensus, Drop, Effect, Message, Verdict, broken, quorum};
+use super::{Append, AppendReply, Consensus, Drop, Effect, Message, Verdict, quorum};
 
 impl Consensus {
-    /// Appends one entry, if this node leads the epoch in which it was decided (F7) and not too much is under way.
+    /// Appends one entry, if this node leads the epoch in which it was proposed (F7), and not too much is uncommitted
+    /// or waits for this node's disk.
     pub(super) fn on_propose(&mut self, context: u64, epoch: Epoch, payload: Bytes, effects: &mut Vec<Effect>) {
-        let is_full = self.uncommitted > 0 && self.uncommitted + payload.len() > UNCOMMITTED_MAX + URGENT_MAX;
+        let exceeds = |held: usize, limit: usize| held > 0 && held + payload.len() > limit + URGENT_MAX;
+        let is_full = exceeds(self.uncommitted, UNCOMMITTED_MAX) || exceeds(self.unsaved, UNSAVED_MAX);
         let why = self.refuses_proposals(epoch).or(is_full.then_some(Drop::Busy));
         if let Some(why) = why {
             return effects.push(Effect::Dropped { context, why });
@@ -29,12 +34,12 @@ impl Consensus {
         self.send_all(effects);
     }
 
-    /// Whether the log takes more than what is urgent.
+    /// Returns true if the log accepts proposals that are not urgent.
     pub(crate) fn has_room(&self) -> bool {
-        self.uncommitted < UNCOMMITTED_MAX
+        self.uncommitted < UNCOMMITTED_MAX && self.unsaved < UNSAVED_MAX
     }
 
-    /// Why nothing that was decided in `epoch` may be appended here, if so.
+    /// Returns the reason why a proposal of `epoch` cannot be appended, or `None` if it can.
     pub(super) fn refuses_proposals(&self, epoch: Epoch) -> Option<Drop> {
         match self.role {
             Role::Leader if epoch != self.hard.epoch => Some(Drop::Epoch),
@@ -43,7 +48,8 @@ impl Consensus {
         }
     }
 
-    /// Sends what was just appended to everyone who need not wait for company.
+    /// Sends new entries at once to the followers with few appends in flight. The others get them in larger messages
+    /// later.
     pub(super) fn send_all(&mut self, effects: &mut Vec<Effect>) {
         for at in 0..self.peers.len() {
             if self.peers[at].is_eager() {
@@ -52,7 +58,7 @@ impl Consensus {
         }
     }
 
-    /// Writes one entry of this epoch, stamped with cluster time.
+    /// Appends one entry of this epoch with the current cluster time.
     pub(super) fn write(&mut self, payload: Payload, effects: &mut Vec<Effect>) -> LogId {
         let id = LogId { epoch: self.hard.epoch, index: self.log.last().index.next() };
         let time = self.cluster_time(self.now).max(self.log.last_time());
@@ -60,38 +66,41 @@ impl Consensus {
         id
     }
 
-    /// Begins anew with every follower (E6).
+    /// Resets what this leader knows about its followers, after it was elected (E6).
     pub(super) fn reset_peers(&mut self) {
         self.tell_at = Nanos::NEVER;
         self.peers.clear();
         self.adjust_peers();
-        if broken!(self, LeaseFromWinning) {
+        if is_on(Bug::LeaseFromWinning) {
             for peer in &mut self.peers {
                 (peer.acked, peer.promise) = (self.now, self.profile.promise);
             }
         }
     }
 
-    /// One heartbeat to everyone; probes and lost tails are sent again with it. Entries that were not answered in time are no
-    /// heartbeat: their answer may wait for a slow disk, and that must not cost us the lead (F19).
+    /// Sends a heartbeat to every follower. New entries replace the heartbeat, unless earlier entries are unanswered for a
+    /// heartbeat interval. Their answers may wait for a slow disk, and a slow disk of a follower must not depose the
+    /// leader (F19).
     pub(super) fn heartbeat_all(&mut self, effects: &mut Vec<Effect>) {
         self.heartbeat_due = self.now + self.profile.heartbeat;
         for at in 0..self.peers.len() {
             let peer = &mut self.peers[at];
             let is_late = peer.oldest().is_some_and(|sent| sent + self.profile.heartbeat <= self.now);
-            let is_late_probe = peer.pace == Pace::Probe && is_late;
-            if is_late_probe {
+            let is_probe = peer.pace == Pace::Probe;
+            if is_late && is_probe {
                 peer.lose_flight();
             }
-            let repeats_entries = is_late_probe && peer.next <= self.log.last().index;
-            if !self.send_entries(at, effects) || repeats_entries {
+            // A probe without entries is answered like a heartbeat.
+            let waits_for_disk = is_late && (!is_probe || peer.next <= self.log.last().index);
+            if !self.send_entries(at, effects) || waits_for_disk {
                 self.send_heartbeat(at, effects);
             }
         }
         self.urge_heir(effects);
     }
 
-    /// Sends what the windows allow (R8) and says whether that was anything.
+    /// Sends as many entries as the limits allow (R8), or announces the snapshot if the follower needs one. Returns
+    /// true if it sent an append.
     fn send_entries(&mut self, at: usize, effects: &mut Vec<Effect>) -> bool {
         let mut is_any = false;
         if matches!(self.peers[at].pace, Pace::Snapshot { .. }) || self.peers[at].next <= self.log.base().index {
@@ -108,7 +117,8 @@ impl Consensus {
         is_any
     }
 
-    /// The next append to a follower: some entries, or none for a probe that has nothing to send.
+    /// Returns the next entries for a follower and the position before them. A probe may have no entries. Returns
+    /// `None` if there is nothing to send or no room.
     fn next_entries(&self, at: usize) -> Option<(LogId, Vec<Entry>)> {
         let peer = &self.peers[at];
         let waiting = self.log.from(peer.next);
@@ -132,7 +142,7 @@ impl Consensus {
         Some((prev, waiting[..count].to_vec()))
     }
 
-    /// Says that we are there and how much is committed. `prev` is what the follower is known to hold, never more (F17).
+    /// Sends a heartbeat with the commit index. `prev` is an entry that the follower is known to hold (F17).
     fn send_heartbeat(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let prev = self.log.id_at(self.peers[at].matched).unwrap_or_default();
         self.send_append(at, prev, Vec::new(), effects);
@@ -146,7 +156,7 @@ impl Consensus {
         effects.push(Effect::Send { to, message: Message::Append(append), after });
     }
 
-    /// R6: what a follower holds, and where to go on.
+    /// Handles the answer of a follower to an append (R6).
     pub(super) fn on_append_reply(&mut self, from: NodeId, reply: &AppendReply, effects: &mut Vec<Effect>) {
         if reply.epoch > self.hard.epoch {
             return self.follow(reply.epoch, None, effects);
@@ -159,14 +169,15 @@ impl Consensus {
         match reply.verdict {
             Verdict::Matched(index) if index > self.log.last().index => {}
             Verdict::Matched(index) => self.on_matched(at, index, reply.sent, effects),
-            Verdict::Rejected { at: place, hint } => self.on_rejected(at, place, hint, effects),
+            Verdict::Rejected { at: place, hint } => self.on_rejected(at, place, hint, reply.sent, effects),
         }
     }
 
-    /// Accepted or not: the follower renewed its promise after we sent that (L1). Promising less than it says is safe, so
-    /// its word is taken up to our own election timeout.
+    /// Notes the promise in an answer (L1). A rejection also counts, because the follower renewed its promise too. The
+    /// promise is capped at this node's election timeout: it is always safe to count on less than the follower has
+    /// promised.
     fn note_ack(&mut self, at: usize, reply: &AppendReply) {
-        let sent = if broken!(self, LeaseFromReceipt) { self.now } else { reply.sent };
+        let sent = if is_on(Bug::LeaseFromReceipt) { self.now } else { reply.sent };
         let peer = &mut self.peers[at];
         peer.is_eager_for_commits = reply.is_eager;
         if sent > peer.acked {
@@ -181,7 +192,8 @@ impl Consensus {
         let peer = &mut self.peers[at];
         let is_news = index > peer.matched;
         peer.note_matched(index, base, self.now);
-        // An answer to something sent after the oldest append, which is still unacknowledged long after: it was lost.
+        // This answers a message that was sent after the oldest append. If that one is still unacknowledged after a
+        // long time, it was lost.
         let is_lost = peer.oldest().is_some_and(|oldest| sent >= oldest && oldest + patience < self.now);
         if is_lost && peer.pace == Pace::Replicate {
             peer.lose_flight();
@@ -190,26 +202,31 @@ impl Consensus {
         if is_news {
             self.advance_commit(effects);
         }
-        // A commit may have completed a change: then the places of the followers are others, or this node leads no more.
+        // A commit may have completed a configuration change. Then the list of followers is another one, or this node
+        // no longer leads.
         if self.peers.get(at).is_some_and(|peer| peer.node == node) {
             self.serve(at, effects);
             self.urge_heir(effects);
         }
     }
 
-    fn on_rejected(&mut self, at: usize, place: Index, hint: LogId, effects: &mut Vec<Effect>) {
-        let peer = &self.peers[at];
+    fn on_rejected(&mut self, at: usize, place: Index, hint: LogId, sent: Nanos, effects: &mut Vec<Effect>) {
+        let peer = &mut self.peers[at];
+        let has_lost = peer.has_lost(place, sent);
         let is_stale = match peer.pace {
             Pace::Replicate => place <= peer.matched,
             Pace::Probe => place.0 != peer.next.0 - 1,
             Pace::Snapshot { .. } => false,
         };
-        if is_stale {
+        if has_lost {
+            peer.forget_matched();
+        } else if is_stale {
             return;
         }
         let hinted = hint.index.min(Index(place.0.saturating_sub(1)));
         if self.snapshot.is_some() && hinted < self.log.base().index {
-            // The logs part before ours begins: that needs our snapshot, and the probe will find so.
+            // The logs differ before the first entry that this leader holds. The probe will find that the follower
+            // needs a snapshot.
             self.peers[at].probe_from(hinted.next());
         } else {
             let agreed = self.log.agreement(hinted, hint.epoch);
@@ -218,14 +235,14 @@ impl Consensus {
         self.serve(at, effects);
     }
 
-    /// Sends what is waiting; if nothing is, a commit index that has moved will be told (R9).
+    /// Sends waiting entries. If there are none, makes sure that the follower learns the new commit index (R9).
     fn serve(&mut self, at: usize, effects: &mut Vec<Effect>) {
         if !self.send_entries(at, effects) {
             self.tell_as_wanted(at, effects);
         }
     }
 
-    /// Tells the commit index to those who have not heard of it with an append (R9).
+    /// Sends the commit index to the followers that have not received it with an append (R9).
     pub(super) fn tell_commit(&mut self, effects: &mut Vec<Effect>) {
         self.tell_at = Nanos::NEVER;
         for at in 0..self.peers.len() {
@@ -235,7 +252,8 @@ impl Consensus {
         }
     }
 
-    /// Tells a follower that `index` is committed, if it holds that much and has not heard: it is about to wait for it (R9).
+    /// Tells a follower that `index` is committed, if it holds that entry and does not know it yet. The follower is
+    /// about to wait for it (R9).
     pub(super) fn tell_commit_to(&mut self, node: NodeId, index: Index, effects: &mut Vec<Effect>) {
         let awaits = |peer: &Progress| peer.node == node && peer.told < index.min(peer.matched);
         if let Some(at) = self.peers.iter().position(awaits) {
@@ -243,7 +261,7 @@ impl Consensus {
         }
     }
 
-    /// Tells a follower the commit index at once if somebody waits for it there, else soon.
+    /// Tells a follower the commit index: at once if one of its clients waits for commits, and otherwise soon.
     fn tell_as_wanted(&mut self, at: usize, effects: &mut Vec<Effect>) {
         if !self.owes_commit(at) {
             return;
@@ -264,12 +282,12 @@ impl Consensus {
         peer.pace == Pace::Replicate && peer.is_idle() && peer.told < self.commit.index.min(peer.matched)
     }
 
-    /// R7: commits what is durable on a quorum, if its epoch is ours.
+    /// Commits the entries that are durable on a quorum, if the last of them is of this epoch (R7).
     pub(super) fn advance_commit(&mut self, effects: &mut Vec<Effect>) {
-        let own = if broken!(self, CountsUnsynced) { self.log.last().index } else { self.log.durable() };
+        let own = if is_on(Bug::CountsUnsynced) { self.log.last().index } else { self.log.durable() };
         let index = Index(self.reached(own.0, |peer| peer.matched.0));
         let is_ours = self.log.epoch_at(index) == Some(self.hard.epoch);
-        if index <= self.commit.index || !(is_ours || broken!(self, CommitsOldEpochs)) {
+        if index <= self.commit.index || !(is_ours || is_on(Bug::CommitsOldEpochs)) {
             return;
         }
         for entry in self.log.range(self.commit.index.next(), index) {
@@ -277,7 +295,7 @@ impl Consensus {
                 self.uncommitted -= bytes.len();
             }
         }
-        // Whoever waits for a new leader or another configuration waits for this.
+        // Clients and nodes may wait for a new leader or a new configuration, so these commits are reported at once.
         let is_urgent = self.log.range(self.commit.index.next(), index).iter().any(is_turning_point);
         self.commit_to(index);
         if is_urgent {
@@ -288,14 +306,17 @@ impl Consensus {
         self.follow_up_change(effects);
     }
 
-    /// The link to a follower broke: what was in flight is lost.
+    /// Handles a broken link to a follower. Messages in flight are lost, and uncommitted entries must be acknowledged
+    /// again (R10).
     pub(super) fn on_unreachable(&mut self, node: NodeId) {
+        let commit = if is_on(Bug::TrustsLostLinks) { Index(u64::MAX) } else { self.commit.index };
         if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == node) {
-            peer.lose_flight();
+            peer.lose_link(commit);
         }
     }
 
-    /// The replicated clock: on a leader it goes on from the last entry at winning (F10), elsewhere it stands there.
+    /// Returns the replicated time. On a leader it continues from the last entry before its election (F10). On other
+    /// nodes it is the time of the last entry.
     #[must_use]
     pub fn cluster_time(&self, now: Nanos) -> ClusterTime {
         match self.role {
@@ -304,7 +325,7 @@ impl Consensus {
         }
     }
 
-    /// The greatest value that a quorum has reached, where `own` is this node's.
+    /// Returns the greatest value that a quorum has reached. `own` is the value of this node.
     pub(super) fn reached(&self, own: u64, value: impl Fn(&Progress) -> u64) -> u64 {
         let of = |node: NodeId| {
             if node == self.node {
@@ -319,12 +340,12 @@ impl Consensus {
     }
 }
 
-/// Whether an entry begins a leadership or changes who votes.
+/// Returns true if an entry begins an epoch or changes the configuration.
 fn is_turning_point(entry: &Entry) -> bool {
     !matches!(entry.payload, Payload::Commands(_))
 }
 
-/// What an entry counts for in the windows.
+/// Returns the size of an entry for the limits on data in flight, in bytes.
 fn size(entry: &Entry) -> usize {
     let body = match &entry.payload {
         Payload::Commands(bytes) => bytes.len(),
@@ -334,18 +355,23 @@ fn size(entry: &Entry) -> usize {
     body + ENTRY_OVERHEAD
 }
 
-/// A commit index that moved is told with the next append, or on its own after this part of a heartbeat: under load that
-/// halves the messages of a write, and no follower is further behind than that.
+/// A new commit index is sent with the next append, or alone after this fraction of a heartbeat interval. Under load
+/// this halves the messages per write, and no follower learns of a commit later than that.
 const TELL_PART: u32 = 16;
-/// Entries in one message (R8).
+/// The largest number of entries in one message (R8).
 const MESSAGE_ENTRIES_MAX: usize = 512;
-/// Bytes in one message, unless a single entry is larger (R8, F14).
+/// The largest size of the entries in one message, in bytes. A single entry may be larger (R8, F14).
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
-/// Bytes in a probe, unless a single entry is larger: it is sent again and again to whoever has a disk that hangs.
+/// The largest size of the entries in a probe, in bytes. A single entry may be larger. Probes are small because they
+/// are sent again and again to a follower whose disk hangs.
 const PROBE_BYTES_MAX: usize = 16 * 1024;
-/// Bytes of commands that may wait for their commit; no-ops and inherited entries do not count (F22).
+/// The largest size of uncommitted commands, in bytes. No-ops and entries of earlier leaders do not count (F22).
 const UNCOMMITTED_MAX: usize = 8 * 1024 * 1024;
-/// Bytes of commands beyond that, for what is urgent: whoever proposes asks [`Consensus::has_room`] for everything else.
+/// The largest size of commands that wait for the leader's own disk, in bytes (F22). They can be committed already, if
+/// a quorum of other disks is faster. It is far below the limit at which the store fails.
+const UNSAVED_MAX: usize = 128 * 1024 * 1024;
+/// Additional space for urgent commands, in bytes. Callers check [`Consensus::has_room`] before they propose anything
+/// else.
 const URGENT_MAX: usize = 8 * 1024 * 1024;
-/// Place, time and framing of an entry.
+/// The size of an entry without its commands: position, time and framing, in bytes.
 const ENTRY_OVERHEAD: usize = 48;

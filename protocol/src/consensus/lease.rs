@@ -1,44 +1,49 @@
-//! The lease, and the reads that it or a round of heartbeats confirms.
+//! The leader's lease, and linearizable reads on the leader.
 //!
-//! A follower that answered a message sent at `s` helps nobody else before its own clock shows P more; with clocks within
-//! the bound that is not before `s + P / (1 + rho)` here. The lease ends when a quorum of such promises may have ended.
+//! A follower that answers a message sent at time `s` helps no other node to be elected until P has passed on its own
+//! clock. If the clock rates differ by less than the bound, that is not before `s + P / (1 + rho)` on the leader's
+//! clock. The lease lasts as long as a quorum is certainly bound by such promises. So every answer to an append or a
+//! heartbeat can renew it: `note_ack` in `leader` records the answer, and `lease_end` computes the new end.
+//!
+//! A read is confirmed by the lease, or by one round of heartbeats.
 //!
 //! # Invariants
 //!
-//! * Winning an election gives no lease; only acknowledgements in this epoch do (L2).
-//! * A lease is valid only on a leader whose no-op is applied and who has not begun to hand over (L3, L4). No write rests
-//!   on it.
-//! * A read is confirmed by acknowledgements of messages sent at or after its arrival, and by nothing older.
+//! * A won election gives no lease. Only acknowledgements in this epoch do (L2).
+//! * A lease is valid only if the leader has applied its no-op and has not begun a leadership transfer (L3, L4). Writes
+//!   do not depend on it.
+//! * A read is confirmed only by answers to messages that were sent when the read came or later.
 
 use crate::effects::Role;
 use crate::profile::shortened;
 use crate::types::{Index, Nanos, NodeId};
 
 use super::election::nanos;
-use super::{Consensus, Drop, Effect, ReadMode, broken};
+use super::mutants::{Bug, is_on};
+use super::{Consensus, Drop, Effect, ReadMode};
 
-/// A read that waits: for the no-op, for a round of heartbeats, for its index to be applied.
+/// A read that waits on the leader: for the no-op, for a round of heartbeats, or until its index is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PendingRead {
-    /// Who gets the answer.
+    /// The receiver of the answer.
     pub(super) asker: Asker,
-    /// When it arrived.
+    /// The time of its arrival.
     at: Nanos,
-    /// What must be applied; taken when the no-op of this epoch is committed (F24).
+    /// The index that must be applied. It is set when the no-op of this epoch is committed (F24).
     index: Option<Index>,
 }
 
-/// Who reads.
+/// The origin of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Asker {
-    /// A caller on this node, by context.
+    /// A caller on this node, with the context of the read.
     Here(u64),
-    /// Another node, which waits for its own applied index, by the number of its question.
+    /// Another node, with the number of its question. That node waits until it has applied the index itself.
     Node(NodeId, u64),
 }
 
 impl Consensus {
-    /// A linearizable read.
+    /// Handles a linearizable read of a caller on this node.
     pub(super) fn on_read(&mut self, context: u64, mode: ReadMode, effects: &mut Vec<Effect>) {
         if self.role != Role::Leader {
             return self.on_read_elsewhere(context, mode, effects);
@@ -46,13 +51,14 @@ impl Consensus {
         self.queue_read(Asker::Here(context), mode, effects);
     }
 
-    /// A read on the leader, for a caller here or for another node; one that the lease confirms is answered at once.
+    /// Queues a read on the leader, for a caller on this node or for another node. If the lease confirms the read, it
+    /// is answered at once.
     pub(super) fn queue_read(&mut self, asker: Asker, mode: ReadMode, effects: &mut Vec<Effect>) {
         if self.reads.len() >= READS_MAX {
             if let Asker::Here(context) = asker {
                 effects.push(Effect::Dropped { context, why: Drop::Busy });
             }
-            return; // Another node asks again.
+            return; // Another node asks again by itself.
         }
         let index = (self.commit.index >= self.noop).then_some(self.commit.index);
         let is_current = index.is_some_and(|index| index <= self.applied);
@@ -72,12 +78,13 @@ impl Consensus {
         }
     }
 
-    /// Answers what is confirmed and applied, oldest first, and starts one round of heartbeats for all that is not.
+    /// Answers the reads that are confirmed and applied, oldest first. Starts one round of heartbeats if others are not
+    /// confirmed yet.
     pub(super) fn answer_reads(&mut self, effects: &mut Vec<Effect>) {
         if self.reads.is_empty() {
             return;
         }
-        let confirmed = if broken!(self, ReadsByOldRounds) { self.now } else { self.quorum_ack() };
+        let confirmed = if is_on(Bug::ReadsByOldRounds) { self.now } else { self.quorum_ack() };
         if self.commit.index >= self.noop {
             let commit = self.commit.index;
             let unplaced = self.reads.iter_mut().rev().take_while(|read| read.index.is_none());
@@ -100,29 +107,31 @@ impl Consensus {
         }
     }
 
-    /// When our lease ends, if it is valid now: what lease reads and the authority shown to applications rest on (L3).
+    /// Returns the end of the lease if it is valid now. Lease reads and the authority shown to applications depend on
+    /// it (L3).
     #[must_use]
     pub fn lease_until(&self, now: Nanos) -> Option<Nanos> {
-        let is_begun = self.applied >= self.noop || broken!(self, LeaseFromWinning);
+        let is_begun = self.applied >= self.noop || is_on(Bug::LeaseFromWinning);
         let is_master = self.role == Role::Leader && is_begun && !self.is_lease_off;
         is_master.then(|| self.lease_end()).filter(|end| now < *end)
     }
 
-    /// Whether this node may act as master: it leads, its no-op is applied and it is in touch with a quorum (F4). Its acts
-    /// are committed by the log, so this needs no clock bound.
+    /// Returns true if this node may act as master: it leads, has applied its no-op, and is in touch with a quorum
+    /// (F4). This needs no bound on clock rates, because all actions of the master are committed through the log.
     #[must_use]
     pub fn has_authority(&self, now: Nanos) -> bool {
         self.is_at_work() && self.is_in_touch(now)
     }
 
-    /// Whether this node's master may exist: the node leads, its no-op is applied, and it is not handing over.
+    /// Returns true if this node leads, has applied its no-op, and is not transferring leadership. Only then does it
+    /// run a master.
     #[must_use]
     pub fn is_at_work(&self) -> bool {
         self.role == Role::Leader && self.applied >= self.noop && self.transfer.is_none()
     }
 
-    /// Whether what this node knows of the leader is recent: on the leader itself, that it is in touch with a quorum;
-    /// elsewhere, that it was heard within the election timeout.
+    /// Returns true if this node's knowledge of the leader is recent. The leader itself must be in touch with a quorum.
+    /// Another node must have heard from the leader within the election timeout.
     #[must_use]
     pub fn is_fresh(&self, now: Nanos) -> bool {
         match self.role {
@@ -134,8 +143,8 @@ impl Consensus {
         }
     }
 
-    /// On a leader: the voters that keep up, itself included: within the last election timeout each answered something sent in it,
-    /// and took something if it lacks anything that our own disk has.
+    /// Returns the voters that keep up, including this leader. Such a voter has answered a message of the last election
+    /// timeout, and it also takes new entries if it lacks any that are on the leader's disk. Empty on other nodes.
     #[must_use]
     pub fn heard(&self, now: Nanos) -> Vec<NodeId> {
         if self.role != Role::Leader {
@@ -149,17 +158,18 @@ impl Consensus {
         heard
     }
 
-    /// The latest time such that a quorum answered something that we sent at or after it.
+    /// Returns the latest time `t` such that a quorum has answered messages sent at `t` or later.
     pub(super) fn quorum_ack(&self) -> Nanos {
         Nanos(self.reached(self.now.0, |peer| peer.acked.0))
     }
 
-    /// [`Consensus::quorum_ack`] for check-quorum: a new leader has one election timeout to hear from its quorum (E7).
+    /// Returns [`Consensus::quorum_ack`] for check-quorum. A new leader gets one election timeout to hear from its
+    /// quorum (E7).
     pub(super) fn quorum_contact(&self) -> Nanos {
         self.quorum_ack().max(self.elected_at)
     }
 
-    /// When a quorum of promises may have ended (L1).
+    /// Returns the time until which a quorum is certainly bound by its promises (L1).
     pub(super) fn lease_end(&self) -> Nanos {
         let own = self.now + shortened(self.profile.promise);
         let promised = |acked: Nanos, promise| if acked == Nanos(0) { 0 } else { acked.0 + nanos(shortened(promise)) };
@@ -171,5 +181,5 @@ impl Consensus {
     }
 }
 
-/// Reads that may wait at once.
+/// The largest number of reads that may wait at a time.
 pub(super) const READS_MAX: usize = 16 * 1024;

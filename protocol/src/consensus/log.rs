@@ -1,11 +1,11 @@
-//! The log in memory: what stands where, and how much of it is on our own disk.
+//! The replicated log in memory, with the position up to which it is durable.
 //!
 //! # Invariants
 //!
-//! * Entries follow `base` without a gap; their epochs and times never decrease.
-//! * The base only grows; whatever it stands for is in a snapshot.
-//! * `durable` never passes the last entry, and a truncation takes it back: what is appended there later is durable only
-//!   when its own batch is.
+//! * Entries follow `base` without a gap. Their epochs and times never decrease.
+//! * The base only grows. A snapshot covers all entries up to it.
+//! * `durable` never passes the last entry. A truncation lowers it, and entries that are appended there later are
+//!   durable only when their own batch is.
 
 use crate::durable::Entry;
 use crate::types::{ClusterTime, Epoch, Index, LogId};
@@ -15,33 +15,34 @@ use crate::types::{ClusterTime, Epoch, Index, LogId};
 pub(super) struct Log {
     /// The entry before the first one held.
     base: LogId,
-    /// Its time: zero for the genesis.
+    /// The cluster time of the base. Zero for the genesis.
     base_time: ClusterTime,
     entries: Vec<Entry>,
     durable: Index,
 }
 
 impl Log {
-    /// A log that was read from disk, so all of it is durable.
+    /// Creates a log from entries that were read from disk, so all of them are durable.
     pub(super) fn new(base: LogId, entries: Vec<Entry>) -> Self {
         let durable = entries.last().map_or(base.index, |entry| entry.id.index);
         Self { base, base_time: ClusterTime(0), entries, durable }
     }
 
-    /// The same, of which the base's time is known: only that of a log without entries is ever asked for.
+    /// Creates a log like [`Log::new`], with the cluster time of the base. That time is needed only if the log has no
+    /// entries.
     pub(super) fn after(base: LogId, base_time: ClusterTime, entries: Vec<Entry>) -> Self {
         Self { base_time, ..Self::new(base, entries) }
     }
 
-    /// Forgets the entries up to `base`, which is one of them.
+    /// Removes the entries up to `base`, which must be one of them.
     pub(super) fn compact(&mut self, base: LogId) {
         self.base_time = self.time_at(base.index).expect("an entry that is held becomes the base");
         self.entries.drain(..=self.place(base.index));
         self.base = base;
     }
 
-    /// Begins anew after `base`: with what stands behind it, or with nothing. `durable` is what counts as durable until the
-    /// batch that does the same on the disk has done it.
+    /// Replaces the beginning of the log by a snapshot that ends at `base`. Keeps the entries after it if
+    /// `keeps_suffix` is true. `durable` is the position that counts as durable until the batch of this change is.
     pub(super) fn install(&mut self, base: LogId, base_time: ClusterTime, keeps_suffix: bool, durable: Index) {
         self.entries.retain(|entry| keeps_suffix && entry.id.index > base.index);
         (self.base, self.base_time, self.durable) = (base, base_time, durable);
@@ -55,40 +56,40 @@ impl Log {
         self.entries.push(entry);
     }
 
-    /// Removes the entry at `from` and all that follow.
+    /// Removes the entry at `from` and all later ones.
     pub(super) fn truncate(&mut self, from: Index) {
         assert!(from > self.base.index, "the base is never truncated");
         self.entries.truncate(self.place(from));
         self.durable = self.durable.min(Index(from.0 - 1));
     }
 
-    /// Notes that everything up to `index` is on our disk.
+    /// Notes that the log is durable up to `index`.
     pub(super) fn note_durable(&mut self, index: Index) {
         self.durable = self.durable.max(index);
         assert!(self.durable <= self.last().index, "durable past the end of the log");
     }
 
-    /// The entry before the first one held.
+    /// Returns the entry before the first one that the log holds.
     pub(super) fn base(&self) -> LogId {
         self.base
     }
 
-    /// How much is on our own disk.
+    /// Returns the index up to which the log is on this node's disk.
     pub(super) fn durable(&self) -> Index {
         self.durable
     }
 
-    /// The end of the log.
+    /// Returns the last entry.
     pub(super) fn last(&self) -> LogId {
         self.entries.last().map_or(self.base, |entry| entry.id)
     }
 
-    /// The time of the last entry.
+    /// Returns the cluster time of the last entry.
     pub(super) fn last_time(&self) -> ClusterTime {
         self.entries.last().map_or(self.base_time, |entry| entry.time)
     }
 
-    /// When the entry at `index` was written, if we can know.
+    /// Returns the cluster time of the entry at `index`, if the log knows it.
     pub(super) fn time_at(&self, index: Index) -> Option<ClusterTime> {
         if index == self.base.index {
             return Some(self.base_time);
@@ -96,7 +97,7 @@ impl Log {
         (index > self.base.index).then(|| self.entries.get(self.place(index)))?.map(|entry| entry.time)
     }
 
-    /// Who wrote the entry at `index`, if we can know.
+    /// Returns the epoch of the entry at `index`, if the log knows it.
     pub(super) fn epoch_at(&self, index: Index) -> Option<Epoch> {
         if index == self.base.index {
             return Some(self.base.epoch);
@@ -107,12 +108,12 @@ impl Log {
         self.entries.get(self.place(index)).map(|entry| entry.id.epoch)
     }
 
-    /// The entry's full place, if we can know it.
+    /// Returns the epoch and index of the entry at `index`, if the log knows them.
     pub(super) fn id_at(&self, index: Index) -> Option<LogId> {
         self.epoch_at(index).map(|epoch| LogId { epoch, index })
     }
 
-    /// The entries from `from` to `to`, both included, as far as they are held.
+    /// Returns the entries from `from` to `to`, both included, as far as the log holds them.
     pub(super) fn range(&self, from: Index, to: Index) -> &[Entry] {
         if self.entries.is_empty() {
             return &[];
@@ -122,19 +123,20 @@ impl Log {
         &self.entries[start..end.max(start)]
     }
 
-    /// The entries from `from` on.
+    /// Returns the entries from `from` to the end.
     pub(super) fn from(&self, from: Index) -> &[Entry] {
         self.range(from, self.last().index)
     }
 
-    /// The last place at or before `at` whose epoch is not above `epoch`: where two logs may still agree (R2, R6).
+    /// Returns the last entry at or before `at` whose epoch is not above `epoch`. Up to there, two logs may be equal
+    /// (R2, R6).
     pub(super) fn agreement(&self, at: Index, epoch: Epoch) -> LogId {
         let end = self.place(at.min(self.last().index).max(self.base.index).next());
         let held = self.entries[..end].partition_point(|entry| entry.id.epoch <= epoch);
         held.checked_sub(1).map_or(self.base, |place| self.entries[place].id)
     }
 
-    /// Where the entry at `index` (after the base) stands in `entries`.
+    /// Returns the position in `entries` of the entry at `index`, which must be after the base.
     fn place(&self, index: Index) -> usize {
         usize::try_from(index.0 - self.base.index.0 - 1).expect("the log fits into memory")
     }

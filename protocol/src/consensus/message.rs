@@ -1,4 +1,4 @@
-//! What voters say to each other.
+//! The messages between replicas for elections, replication and reads.
 
 use std::time::Duration;
 
@@ -7,155 +7,164 @@ use serde::{Deserialize, Serialize};
 use crate::durable::{Entry, SnapMeta};
 use crate::types::{Epoch, Index, LogId, Nanos};
 
-/// One message between two replicas. One-way; it may be lost, repeated and overtaken.
+/// A message between two replicas. It is one-way, and it may be lost, repeated or overtaken by another one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// "Would you vote for me in `epoch`?" Changes nothing at the receiver. Lost: asked again after the next time-out.
-    /// Repeated: answered again.
+    /// Asks if the receiver would vote for the sender in `epoch`. This changes nothing at the receiver. If lost, the
+    /// sender asks again after its next timeout. If repeated, it is answered again.
     PreVote {
-        /// The epoch that the sender would campaign in.
+        /// The epoch in which the sender would start an election.
         epoch: Epoch,
-        /// The end of its log.
+        /// The last entry of the sender's log.
         last: LogId,
     },
-    /// The answer to [`Message::PreVote`]: a grant names the asked epoch, a rejection the receiver's own.
+    /// The answer to [`Message::PreVote`].
     PreVoteReply {
-        /// See above.
+        /// For a grant, the epoch of the question. For a rejection, the epoch of the node that answers.
         epoch: Epoch,
-        /// Whether the sender would vote.
+        /// True if the node would vote for the candidate.
         granted: bool,
     },
-    /// "Vote for me in `epoch`." Lost: the candidate starts again. Repeated: granted again to the same candidate.
+    /// Asks for a vote in `epoch`. If lost, the candidate starts again. If repeated, the vote is granted again to the
+    /// same candidate.
     Vote {
-        /// The epoch of the candidature.
+        /// The epoch of the election.
         epoch: Epoch,
-        /// The end of the candidate's log.
+        /// The last entry of the candidate's log.
         last: LogId,
-        /// The old leader asked for this: stickiness does not apply.
+        /// True if the old leader has asked the candidate to take over. Then voters grant the vote although they are in
+        /// touch with that leader.
         transfer: bool,
     },
-    /// The answer to [`Message::Vote`]; a grant leaves only after it is durable.
+    /// The answer to [`Message::Vote`]. A grant is sent only when it is durable.
     VoteReply {
-        /// The receiver's epoch.
+        /// The epoch of the node that answers.
         epoch: Epoch,
-        /// Whether it voted for the candidate.
+        /// True if the node voted for the candidate.
         granted: bool,
     },
-    /// Entries after `prev`, or none: then it is a heartbeat. Lost: sent again after the next answer or heartbeat.
-    /// Repeated: entries already held are skipped.
+    /// Log entries after `prev`. Without entries it is a heartbeat. If lost, it is sent again after the next answer or
+    /// heartbeat. If repeated, entries that the follower holds are skipped.
     Append(Append),
-    /// The answer to [`Message::Append`]. An acceptance leaves only after what it acknowledges is durable.
+    /// The answer to [`Message::Append`]. It acknowledges entries only when they are durable.
     AppendReply(AppendReply),
-    /// "What you lack is forgotten here: fetch my snapshot." The image itself travels beside this. Lost: said again after an
-    /// election timeout. Repeated: the transfer goes on.
+    /// Tells a follower to fetch the leader's snapshot, because the leader no longer has the log entries that the
+    /// follower lacks. The image itself travels in other messages ([`crate::image::Message`]). If lost, this is sent
+    /// again after an election timeout. If repeated, a transfer that has begun continues.
     Snapshot(Box<Snapshot>),
-    /// How much the receiver of [`Message::Snapshot`] holds by now; leaves when that is durable. Lost: the snapshot is
-    /// named again, or a heartbeat's answer says the same. Repeated: `index` only grows.
+    /// The answer to [`Message::Snapshot`]: the index up to which the follower's log is durable. If lost, the leader
+    /// announces the snapshot again, or the answer to a heartbeat says the same. If repeated, nothing changes, because
+    /// `index` only grows.
     SnapshotReply(SnapshotReply),
-    /// "You have no place in the committed configuration that begins at `config`", from a leader: the receiver stops asking
-    /// for votes unless it knows a newer one (C6, F21). Lost: it asks again and is told again. Repeated: no change.
+    /// Tells a node that it has no place in the committed configuration that begins at `config`. The node then stops
+    /// asking for votes, unless it knows a newer configuration (C6, F21). If lost, the node asks again and is told
+    /// again. If repeated, nothing changes.
     NotMember {
         /// The leader's epoch.
         epoch: Epoch,
-        /// Where that configuration begins.
+        /// The index at which that configuration begins.
         config: Index,
     },
-    /// "Campaign at once, I want you to lead." From the leader of this epoch, when its master has stopped and the receiver holds
-    /// its whole log (T1). Lost: sent again every heartbeat interval. Repeated: the epoch is another by then.
+    /// Tells the transfer target to start an election at once. The leader sends this when its master has stopped and
+    /// the target holds the whole log (T1). If lost, it is sent again at every heartbeat interval. If repeated, it is
+    /// ignored, because the epoch has changed.
     TimeoutNow {
         /// The leader's epoch.
         epoch: Epoch,
     },
-    /// "How far is the log committed?" From a node that is to answer a read. Lost: asked again. Repeated: answered again.
+    /// Asks the leader for the commit index, to answer a read on another node. If lost, the node asks again. If
+    /// repeated, it is answered again.
     ReadIndex {
-        /// The asker's epoch.
+        /// The epoch of the node that asks.
         epoch: Epoch,
-        /// Names the question.
+        /// The number of the question.
         number: u64,
-        /// Whether a valid lease may confirm it.
+        /// True if a valid lease is enough to confirm the index.
         may_lease: bool,
     },
-    /// The answer to [`Message::ReadIndex`]. Lost: the question comes again. Repeated: recognised by the number.
+    /// The answer to [`Message::ReadIndex`]. If lost, the node asks again. If repeated, it is recognised by the number.
     ReadIndexReply {
-        /// The sender's epoch.
+        /// The epoch of the node that answers.
         epoch: Epoch,
-        /// Of the question.
+        /// The number of the question.
         number: u64,
-        /// What must be applied; `None` from a node that does not lead.
+        /// The index that must be applied before the read is answered. `None` if the node that answers is not the
+        /// leader.
         index: Option<Index>,
     },
 }
 
-/// See [`Message::Append`].
+/// The content of [`Message::Append`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Append {
     /// The leader's epoch.
     pub epoch: Epoch,
     /// The entry before the first one sent. `LogId(0, 0)` always matches.
     pub prev: LogId,
-    /// What follows it.
+    /// The entries after `prev`.
     pub entries: Vec<Entry>,
     /// The leader's commit index.
     pub commit: Index,
-    /// When it was sent, by the leader's clock; echoed.
+    /// The time of sending, by the leader's clock. The answer repeats it.
     pub sent: Nanos,
 }
 
-/// See [`Message::Snapshot`].
+/// The content of [`Message::Snapshot`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The leader's epoch.
     pub epoch: Epoch,
-    /// What its snapshot stands for.
+    /// The description of the leader's snapshot.
     pub meta: SnapMeta,
-    /// When it was sent, by the leader's clock; echoed.
+    /// The time of sending, by the leader's clock. The answer repeats it.
     pub sent: Nanos,
 }
 
-/// See [`Message::SnapshotReply`].
+/// The content of [`Message::SnapshotReply`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotReply {
     /// The follower's epoch.
     pub epoch: Epoch,
-    /// It holds everything up to here, committed and durable.
+    /// The follower holds all entries up to here, committed and durable.
     pub index: Index,
-    /// `sent` of the message it answers.
+    /// The field `sent` of the message that this answers.
     pub sent: Nanos,
-    /// The follower's own promise P, as in [`AppendReply`].
+    /// The promise P of the follower, as in [`AppendReply`].
     pub promise: Duration,
 }
 
-/// See [`Message::AppendReply`].
+/// The content of [`Message::AppendReply`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendReply {
     /// The follower's epoch.
     pub epoch: Epoch,
-    /// Whether the log matched at `prev`.
+    /// The result of comparing the logs at `prev`.
     pub verdict: Verdict,
-    /// `sent` of the message it answers.
+    /// The field `sent` of the message that this answers.
     pub sent: Nanos,
-    /// The follower's own promise P: how long after that message it helps nobody else.
+    /// The promise P of the follower: the time after that message in which it helps no other node to be elected.
     pub promise: Duration,
-    /// Whether somebody waits there for what is committed: then it is told at once.
+    /// True if a client of the follower waits for commits. The leader then reports each commit at once.
     pub is_eager: bool,
 }
 
-/// Whether a follower's log matched.
+/// The result of comparing a follower's log with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Verdict {
-    /// The follower's durable log agrees with the leader's up to here.
+    /// The logs are equal up to this index, and the follower's part is durable.
     Matched(Index),
-    /// It did not match.
+    /// The logs differ at `prev`, or the follower refuses the message because of its epoch.
     Rejected {
-        /// `prev.index` of the message.
+        /// The field `prev.index` of the message.
         at: Index,
-        /// Where the logs may still agree: the last entry of the follower at or before `at` whose epoch is not above `prev`'s.
+        /// The last position at which the logs may be equal: the follower's last entry at or before `at` whose epoch is
+        /// not above that of `prev`.
         hint: LogId,
     },
 }
 
 impl Message {
-    /// The epoch that it names.
+    /// Returns the epoch of the message.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         match self {
@@ -174,7 +183,7 @@ impl Message {
         }
     }
 
-    /// Says whether this message is small and bound to time: it travels in the control class.
+    /// Returns true if this message is small and useless when late. It then travels in the control class.
     #[must_use]
     pub fn is_control(&self) -> bool {
         !matches!(self, Self::Append(append) if !append.entries.is_empty())

@@ -1,75 +1,85 @@
-//! One leader per epoch, one log on a quorum.
+//! The consensus core: a replicated log with at most one leader per epoch.
 //!
-//! This is Raft in the shape that etcd gave it: pre-vote, check-quorum, a lease acknowledged by a quorum, quorum arithmetic
-//! for joint configurations, learners. It is told what happened and what time it is ([`Input`]) and answers with what must follow
-//! ([`Effect`]); it never reads a clock, draws its randomness from a seeded state of its own, and can be cloned, compared
-//! and hashed, so that a simulator and a model checker can drive it.
+//! This is Raft with the extensions that etcd uses: pre-vote, check-quorum, a lease that a quorum acknowledges, joint
+//! configurations and learners. The core is a pure state machine. The caller gives it the current time and an
+//! [`Input`], and it answers with [`Effect`]s. It never reads a clock, and its random numbers come from a seed in its
+//! own state. It can be cloned, compared and hashed, so that a simulator and a model checker can run it.
 //!
 //! # Invariants
 //!
-//! * At most one node is elected in any epoch; a vote is durable before it is sent.
+//! * At most one node is elected in any epoch. A vote is durable before it is sent.
 //! * A committed entry is on the disks of a quorum, and every later leader has it.
-//! * Only what is committed **and** on our own disk is applied, on the leader too.
-//! * At most one lease is valid at any time, as long as clocks drift less than the bound. No write rests on that.
-//! * `now` strictly grows from input to input, so a message sent before a read can never confirm it (F24).
+//! * An entry is applied only if it is committed. This node's own disk may get it later.
+//! * At most one lease is valid at any time, if the clock rates differ by less than the bound. Writes do not depend on
+//!   leases.
+//! * `now` strictly grows from input to input. So a message that was sent before a read can never confirm it (F24).
 //!
-//! # Where things are
+//! # Modules
 //!
-//! `election` decides who leads, `follower` and `leader` move the log, `snapshot` forgets the beginning of it and installs
-//! another's, `lease` confirms reads and `ask` those of followers, `change` moves the voters, `transfer` hands leadership
-//! over, `health` says when to, `disk` numbers what must be durable, `log`, `progress` and `quorum` are plain data.
+//! * `election`: elections and stepping down.
+//! * `leader` and `follower`: replication of the log.
+//! * `snapshot`: removal of old log entries, and snapshots for followers that need them.
+//! * `lease`: the lease, and linearizable reads on the leader.
+//! * `follower_reads`: linearizable reads on followers.
+//! * `change`: changes of voters and learners.
+//! * `transfer`: leadership transfer.
+//! * `health`: detection of a slow leader.
+//! * `disk`: numbering of the batches that must become durable.
+//! * `log`, `progress` and `quorum`: plain data structures without effects.
 
-mod ask;
 mod change;
 mod disk;
 mod election;
 mod follower;
+mod follower_reads;
 mod health;
 mod input;
 mod leader;
 mod lease;
 mod log;
 mod message;
-#[cfg(feature = "mutants")]
-mod mutants;
+#[doc(hidden)]
+pub mod mutants;
 #[cfg(test)]
 mod oracle;
 mod progress;
 mod quorum;
 mod snapshot;
+#[cfg(feature = "mutants")]
+mod timeless;
 mod transfer;
 
 use std::collections::VecDeque;
 
 pub use change::{Follower, Refusal, Target};
 pub(crate) use election::EPOCH_MAX;
+pub(crate) use follower::INDEX_MAX;
 pub use input::{Drop, Effect, HandOverCause, Input, ReadMode, Symptom};
 pub use message::{Append, AppendReply, Message, Snapshot, SnapshotReply, Verdict};
-#[cfg(feature = "mutants")]
-pub use mutants::Bug;
 
 use crate::durable::{ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, SnapMeta};
 use crate::effects::{Authority, Role};
 use crate::profile::Profile;
 use crate::types::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
 
-use ask::Asks;
 use disk::Pending;
+use follower_reads::FollowerReads;
 use health::Health;
 use lease::PendingRead;
 use log::Log;
+use mutants::{Bug, is_on, is_on_for_votes};
 use progress::Progress;
 use snapshot::Installing;
 use transfer::Transfer;
 
-/// What a core is built with.
+/// The configuration of a consensus core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
-    /// Who we are.
+    /// This node.
     pub node: NodeId,
     /// The timers.
     pub profile: Profile,
-    /// Where its randomness starts. Equal seeds and inputs give equal outputs.
+    /// The seed of its random numbers. Equal seeds and inputs give equal outputs.
     pub seed: u64,
 }
 
@@ -81,82 +91,87 @@ pub struct Consensus {
     random: u64,
     now: Nanos,
 
-    // What is durable, or will be when its batch is.
+    // Durable data. Some of it may still be in a batch on its way to the disk.
     hard: HardState,
     log: Log,
-    /// The configurations of the log with the places where they begin; the last one is in force (C1). Empty before the
-    /// genesis.
+    /// The configurations in the log, each with the index where it begins. The last one is in force (C1). Empty before
+    /// the genesis.
     confs: Vec<(Index, ConfState)>,
     seq: u64,
     durable_seq: u64,
-    /// The last batch that changed epoch or vote.
+    /// The number of the last batch that changed the epoch or the vote.
     hard_seq: u64,
     pending: VecDeque<Pending>,
-    /// Where this step's batch stands in the caller's effects; `None` between steps.
+    /// The size of the commands in these batches, in bytes.
+    unsaved: usize,
+    /// The position of this step's batch in the caller's effects. `None` between steps.
     open: Option<usize>,
     hinted: Index,
 
     commit: LogId,
     applied: Index,
-    /// Our durable snapshot.
+    /// The durable snapshot of this node.
     snapshot: Option<SnapMeta>,
-    /// A snapshot whose install is on its way to the disk.
+    /// A snapshot that is being installed, until that is durable.
     installing: Option<Installing>,
-    /// Who named its snapshot last, in which epoch, and when by its clock.
+    /// The leader that last announced its snapshot, its epoch, and the time of that message by the leader's clock.
     fetching: Option<(NodeId, Epoch, Nanos)>,
 
     role: Role,
     leader: Option<NodeId>,
-    /// When this node started with a log, and so may have promised something that it does not remember.
+    /// The time at which this node started with an existing log. It may have made a promise before that, which it does
+    /// not remember.
     boot: Option<Nanos>,
-    /// When the last append of a leader of our epoch was handled, and whose it was.
+    /// The time of the last message from a leader of this epoch, and that leader.
     contact: Option<(Nanos, NodeId)>,
-    /// Evidence of death of that leader waives our stickiness beyond the promise, until the next append (F4).
+    /// The last leader is probably dead, so this node may help with an election as soon as its promise has ended. Reset
+    /// by the next message of a leader (F4).
     waived: bool,
-    /// When an election begins here unless a leader is heard.
+    /// The time at which this node starts an election, unless it hears from a leader before.
     deadline: Nanos,
-    /// A leader says that we have no place in the configuration that begins here (C6).
+    /// The index of a configuration in which this node has no place, according to a leader (C6).
     excluded_at: Index,
     votes: Vec<(NodeId, bool)>,
+    /// The epoch and the index that the last entry of a log must both reach. Only such a log can hold the entries that a
+    /// leader has called committed and that this node lacks. Zero if there are none (E10).
+    required: LogId,
 
-    /// Reads that the leader is asked about.
-    asks: Asks,
-    /// Somebody here waits for what is committed.
+    /// Linearizable reads for which this node asks the leader.
+    follower_reads: FollowerReads,
+    /// A client of this node waits for a commit, so the leader should report commits at once.
     is_eager: bool,
 
-    // Only on a leader.
+    // Used only on a leader, except `is_leaving`.
     elected_at: Nanos,
     time_base: ClusterTime,
     noop: Index,
     peers: Vec<Progress>,
     heartbeat_due: Nanos,
-    /// When followers hear of a commit index that no append has told them.
+    /// The time at which the leader reports the commit index to followers that have not received it with an append.
     tell_at: Nanos,
     uncommitted: usize,
     health: Health,
     transfer: Option<Transfer>,
     /// This node is about to stop.
     is_leaving: bool,
-    /// The heir that did not take over when it was asked last, and in which epoch.
+    /// The last transfer target that did not become leader, and the epoch of that transfer.
     unwilling: Option<(Epoch, NodeId)>,
-    /// A hand-over was begun in this epoch, so its lease is over (L4).
+    /// A leadership transfer has begun in this epoch, so its lease has ended for good (L4).
     is_lease_off: bool,
     /// The master of this epoch was asked to stop and has not answered.
     owes_surrender: bool,
-    /// Who left with the configuration that begins here was told so.
+    /// The index of the newest configuration whose removed nodes were told of their removal.
     told_leavers: Index,
     reads: VecDeque<PendingRead>,
-    /// When the last round of heartbeats for reads began.
+    /// The start of the last round of heartbeats for reads.
     read_round: Nanos,
 
     told_role: (Role, Epoch, Option<NodeId>),
     told_authority: Option<Authority>,
-    #[cfg(feature = "mutants")]
-    bug: Option<Bug>,
 }
 
 impl Consensus {
-    /// A core that remembers what `durable` holds.
+    /// Creates a core that continues from the data in `durable`.
     #[must_use]
     pub fn new(config: Config, durable: Durable, now: Nanos) -> Self {
         let Durable { genesis, hard_state, snapshot, base, entries, commit_hint, .. } = durable;
@@ -164,7 +179,7 @@ impl Consensus {
         let covered = snapshot.as_ref().map_or(base, |meta| meta.last);
         let log = Log::after(base, snapshot.as_ref().map_or(ClusterTime(0), |meta| meta.time), entries);
         let mut confs = Vec::new();
-        // F16: that of the snapshot, and those that begin after it.
+        // The configuration of the snapshot, and those that begin after it (F16).
         if let Some(meta) = &snapshot {
             confs.push((meta.last.index, meta.conf.clone()));
         } else if let Some(genesis) = &genesis {
@@ -189,6 +204,7 @@ impl Consensus {
             durable_seq: 0,
             hard_seq: 0,
             pending: VecDeque::new(),
+            unsaved: 0,
             open: None,
             hinted: commit,
             applied: covered.index,
@@ -203,7 +219,8 @@ impl Consensus {
             deadline: now,
             excluded_at: Index(0),
             votes: Vec::new(),
-            asks: Asks::default(),
+            required: LogId::default(),
+            follower_reads: FollowerReads::default(),
             is_eager: false,
             elected_at: Nanos(0),
             time_base: ClusterTime(0),
@@ -223,18 +240,22 @@ impl Consensus {
             read_round: Nanos(0),
             told_role: (Role::Follower, hard_state.epoch, None),
             told_authority: None,
-            #[cfg(feature = "mutants")]
-            bug: None,
         };
         if !core.is_alone() {
             core.boot = core.is_founded().then_some(now);
             core.deadline = core.draw_deadline();
         }
+        if is_on(Bug::VotesAtBoot) {
+            core.boot = None;
+        }
+        if is_on(Bug::ForgetsVote) {
+            core.hard.vote = None;
+        }
         core
     }
 
-    /// Takes the place of an initial voter (F1): the genesis is durable with the batch that this adds, whose number it
-    /// answers with. A node that is in a cluster already keeps its own and answers `None`.
+    /// Joins a new cluster with its genesis (F1). Returns the number of the batch with which the genesis becomes
+    /// durable. Returns `None` if this node is in a cluster already or has halted.
     pub fn adopt_genesis(&mut self, now: Nanos, genesis: &Genesis, effects: &mut Vec<Effect>) -> Option<u64> {
         if self.is_founded() || self.role == Role::Halted {
             return None;
@@ -253,8 +274,8 @@ impl Consensus {
         Some(self.seq)
     }
 
-    /// Begins an election now instead of at the next deadline, by all the rules: as a founder does, and whoever knows
-    /// that nobody can lead yet. Does nothing while this node is in touch with a leader.
+    /// Starts a pre-vote now instead of at the next deadline, for example on the founder of a new cluster. Does nothing
+    /// while this node is in touch with a leader.
     pub fn campaign_now(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         self.begin(now);
         let is_led = self.leader.is_some() && self.is_sticky();
@@ -264,7 +285,7 @@ impl Consensus {
         self.finish(effects);
     }
 
-    /// Handles one input. Whatever must follow from it is added to `effects`.
+    /// Handles one input and adds everything that follows from it to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Vec<Effect>) {
         self.begin(now);
         self.check_leadership(effects);
@@ -288,18 +309,20 @@ impl Consensus {
         self.finish(effects);
     }
 
-    /// Says whether somebody here waits for what is committed: if so, the leader tells it at once instead of with the next append
-    /// (R9). It hears of this with our next answer.
+    /// Sets whether a client of this node waits for commits. If so, the leader reports each commit at once instead of
+    /// with the next append (R9). The leader learns this from the node's next reply.
     pub fn want_commits(&mut self, is_eager: bool) {
         self.is_eager = is_eager;
     }
 
-    /// This node is about to stop: it leads only if nobody else does for long, and is no heir.
+    /// Notes that this node is about to stop. It then refuses to be a transfer target, and it starts an election only
+    /// if the cluster has had no leader for long (F29).
     pub fn leave(&mut self) {
         self.is_leaving = true;
     }
 
-    /// When to call [`Consensus::step`] with [`Input::Tick`] if nothing else happens.
+    /// Returns the time at which [`Consensus::step`] must be called with [`Input::Tick`] if there is no other input
+    /// before.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         if self.role == Role::Halted || !self.is_founded() {
@@ -310,103 +333,117 @@ impl Consensus {
         }
         if self.role != Role::Leader {
             let election = if self.may_campaign() { self.deadline } else { Nanos::NEVER };
-            return election.min(self.asks.due(self.profile.heartbeat));
+            return election.min(self.follower_reads.due(self.profile.heartbeat));
         }
         let shown = self.told_authority.map_or(Nanos::NEVER, |authority| authority.until);
-        // Check-quorum fails when more than an election timeout has passed, so a nanosecond later.
+        // Check-quorum fails when more than an election timeout has passed, so one nanosecond later.
         let alone = (self.quorum_contact() + self.profile.election_timeout).next();
         let given_up = self.transfer.as_ref().map_or(Nanos::NEVER, |transfer| transfer.until);
-        self.heartbeat_due.min(self.tell_at).min(alone).min(self.stalls_at()).min(shown).min(given_up)
+        self.heartbeat_due.min(self.tell_at).min(alone).min(shown).min(given_up)
     }
 
-    /// The role.
+    /// Returns the role of this node.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
     }
 
-    /// The highest epoch heard of.
+    /// Returns the highest epoch that this node has seen.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.hard.epoch
     }
 
-    /// Who leads, as far as we know.
+    /// Returns the leader, if this node knows it.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// How much is known to be committed.
+    /// Returns the index up to which the log is known to be committed.
     #[must_use]
     pub fn commit(&self) -> Index {
         self.commit.index
     }
 
-    /// How much the caller was told to apply.
+    /// Returns the index up to which the caller was told to apply entries.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The end of the log.
+    /// Returns true if everything up to `index` is applied and on this node's own disk, and also an entry of the
+    /// current epoch. Then the same holds for everything that was committed in earlier epochs.
+    #[must_use]
+    pub fn holds(&self, index: Index) -> bool {
+        let held = self.applied.min(self.log.durable());
+        held >= index && self.log.epoch_at(held) == Some(self.hard.epoch)
+    }
+
+    /// Returns the last entry of the log.
     #[must_use]
     pub fn last(&self) -> LogId {
         self.log.last()
     }
 
-    /// The entry before the first one held.
+    /// Returns the entry before the first one that the log holds.
     #[must_use]
     pub fn base(&self) -> LogId {
         self.log.base()
     }
 
-    /// How much of the log is on our own disk.
+    /// Returns the index up to which the log is on this node's own disk.
     #[must_use]
     pub fn durable(&self) -> Index {
         self.log.durable()
     }
 
-    /// Epoch and vote, durable or about to be.
+    /// Returns the index up to which the log is on at least one disk. On a leader, this can be the disk of a follower.
+    #[must_use]
+    pub fn durable_anywhere(&self) -> Index {
+        self.peers.iter().map(|peer| peer.matched).fold(self.log.durable(), Index::max)
+    }
+
+    /// Returns the epoch and the vote. They may still be on their way to the disk.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.hard
     }
 
-    /// The entries of a range, both ends included, as far as they are held.
+    /// Returns the entries of a range, as far as the log holds them. Both ends are included.
     #[must_use]
     pub fn entries(&self, range: std::ops::RangeInclusive<Index>) -> &[Entry] {
         self.log.range(*range.start(), *range.end())
     }
 
-    /// The configuration in force; `None` before a genesis is accepted.
+    /// Returns the configuration in force, or `None` before a genesis is accepted.
     #[must_use]
     pub fn conf(&self) -> Option<&ConfState> {
-        if broken!(self, ConfiguresLate) {
+        if is_on(Bug::ConfiguresLate) {
             return self.confs.iter().rev().find(|(since, _)| *since <= self.commit.index).map(|(_, conf)| conf);
         }
         self.confs.last().map(|(_, conf)| conf)
     }
 
-    /// Whether this node has a place in the newest configuration that it knows of, with or without a vote.
+    /// Returns true if this node is a voter or learner in the newest configuration that it knows.
     #[must_use]
     pub fn is_member(&self) -> bool {
         !self.is_dismissed() && self.conf().is_some_and(|conf| quorum::holds(conf, self.node))
     }
 
-    /// Whether a genesis was accepted.
+    /// Returns true if this node has accepted a genesis.
     #[must_use]
     pub fn is_founded(&self) -> bool {
         !self.confs.is_empty()
     }
 
-    /// Begins a step: time strictly grows (F24).
+    /// Begins a step. Time strictly grows from step to step (F24).
     fn begin(&mut self, now: Nanos) {
         self.now = now.max(Nanos(self.now.0.saturating_add(1)));
         self.open = None;
     }
 
-    /// Ends a step: applies, answers reads, tells what changed, and checks what must be true.
+    /// Ends a step: applies entries, answers reads, reports changes of role and lease, and checks the invariants.
     fn finish(&mut self, effects: &mut Vec<Effect>) {
         let to = self.applicable();
         if to > self.applied {
@@ -416,7 +453,7 @@ impl Consensus {
         if self.role == Role::Leader {
             self.answer_reads(effects);
         }
-        self.tend_asks(effects);
+        self.tend_follower_reads(effects);
         self.tell(effects);
         if self.open.is_some() && self.commit.index > self.hinted {
             self.hinted = self.commit.index;
@@ -426,7 +463,8 @@ impl Consensus {
         self.check();
     }
 
-    /// Tells the role and the lease if they changed. A lease that merely grew is told a few times per heartbeat.
+    /// Reports the role and the lease if they have changed. An extension of the lease is reported only if it is at
+    /// least a quarter of a heartbeat interval long, or if the reported lease has ended.
     fn tell(&mut self, effects: &mut Vec<Effect>) {
         let role = (self.role, self.hard.epoch, self.leader);
         if role != self.told_role {
@@ -448,28 +486,32 @@ impl Consensus {
         }
     }
 
-    /// What must be true after every step, in release builds too.
+    /// Checks the invariants that must hold after every step, also in release builds.
     fn check(&self) {
         assert!(
             self.log.epoch_at(self.commit.index) == Some(self.commit.epoch),
             "a committed entry changed or vanished"
         );
-        assert!(self.applied <= self.commit.index.min(self.log.durable()), "applied what is not committed and durable");
+        assert!(self.applied <= self.commit.index, "applied what is not committed");
         assert!(self.log.last().epoch <= self.hard.epoch, "an entry of an epoch that has not begun");
         if self.role == Role::Leader {
-            assert!(self.hard.vote == Some(self.node) || self.has_bug_with_votes(), "a leader voted for itself");
+            assert!(self.hard.vote == Some(self.node) || is_on_for_votes(), "a leader voted for itself");
             let begins = self.log.epoch_at(self.noop).is_none_or(|epoch| epoch == self.hard.epoch);
             let is_held = self.noop > self.log.base().index && self.noop <= self.log.last().index;
             assert!(begins && (is_held || self.noop <= self.applied), "a leader's epoch begins with its no-op");
         }
     }
 
-    /// How much may be applied (R9a).
+    /// Returns the index up to which entries may be applied: all that are committed. A quorum of disks has them, so this
+    /// node's own disk may be slower (R9a). While a snapshot is being installed, nothing is applied.
     fn applicable(&self) -> Index {
-        self.commit.index.min(self.log.durable())
+        if crate::mutants::is_on(crate::mutants::Bug::AwaitsOwnDisk) && self.commit.index > self.log.durable() {
+            return self.applied;
+        }
+        if self.installing.is_some() { self.applied } else { self.commit.index }
     }
 
-    /// A number below `bound`, from a generator of our own (splitmix64).
+    /// Returns a pseudo-random number below `bound` (splitmix64).
     fn draw(&mut self, bound: u64) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.random;
@@ -478,27 +520,3 @@ impl Consensus {
         (mixed ^ (mixed >> 31)) % bound.max(1)
     }
 }
-
-#[cfg(not(feature = "mutants"))]
-impl Consensus {
-    /// Whether votes are broken on purpose; never in a product.
-    #[inline]
-    fn has_bug_with_votes(&self) -> bool {
-        false
-    }
-}
-
-/// Says whether the core is broken on purpose in this way: always `false` unless the feature `mutants` is on.
-macro_rules! broken {
-    ($core:expr, $bug:ident) => {{
-        #[cfg(feature = "mutants")]
-        {
-            $core.has_bug(crate::consensus::Bug::$bug)
-        }
-        #[cfg(not(feature = "mutants"))]
-        {
-            false
-        }
-    }};
-}
-use broken;

@@ -1,187 +1,112 @@
-//! Ways to break the core on purpose, to see that the simulator finds them, and to free it from time for a model checker.
-//!
-//! Only with the cargo feature `mutants`; without it nothing of this is compiled.
+//! Deliberate bugs in the consensus core, which the simulator and the model checker must find.
 
+#[cfg(feature = "mutants")]
 use crate::durable::ConfState;
-use crate::effects::Role;
-use crate::types::{Nanos, NodeId};
+#[cfg(feature = "mutants")]
+use crate::types::NodeId;
 
-use super::Consensus;
-use super::change::leave;
-use super::progress::Progress;
+crate::deliberate_bugs! {
+    if feature = "mutants";
 
-/// One deliberate bug.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Bug {
-    /// A leader commits entries of older epochs by counting (R7).
+    /// Lets a leader commit entries of older epochs by counting replicas (R7).
     CommitsOldEpochs,
-    /// A restarted node forgets that it may have promised something (E5).
+    /// Lets a restarted node vote at once, although it may have made a promise before it stopped (E5).
     VotesAtBoot,
-    /// A follower commits whatever its log holds, not only what the leader just confirmed (R4).
+    /// Lets a follower commit up to the end of its log, beyond the last entry that the leader has confirmed (R4).
     CommitsUnverified,
-    /// The vote does not survive a crash (E4).
+    /// Loses the vote of a node when it restarts (E4).
     ForgetsVote,
-    /// An append truncates a suffix that matches (R3).
+    /// Truncates the log at every append, also where the entries match (R3).
     TruncatesAlways,
-    /// Stepping down in the same epoch clears the vote (E1).
+    /// Clears the vote of a node that steps down in the same epoch (E1).
     ClearsVote,
-    /// The lease counts from the arrival of an acknowledgement instead of from the send time (L1).
+    /// Counts the lease from the arrival of an acknowledgement instead of from the time when the message was sent (L1).
     LeaseFromReceipt,
-    /// Winning an election counts as an acknowledgement by everyone, and the lease begins with it (L2, L3). With the
-    /// no-op applied first, a quorum has acknowledged something sent after the win, and the bug would hardly show.
+    /// Counts a won election as an acknowledgement by every follower, and begins the lease at once (L2, L3). The lease
+    /// must begin before the no-op is applied, or the bug would hardly show: by then a quorum has acknowledged a
+    /// message of this epoch.
     LeaseFromWinning,
-    /// Evidence of death waives the promise too (F4).
+    /// Lets evidence of death end the promise too (F4).
     EvidenceWaivesPromise,
-    /// A sticky node counts its own pre-vote and campaigns (F3).
+    /// Lets a node that is bound to a leader count its own pre-vote and start an election (F3).
     BreaksOwnPromise,
-    /// The leader counts its own log before it is durable (1.2).
+    /// Lets the leader count its own log entries before they are durable.
     CountsUnsynced,
-    /// A follower acknowledges before its log is durable (R5).
+    /// Lets a follower acknowledge entries before they are durable (R5).
     AcksUnsynced,
-    /// The answer to a vote does not wait for the disk (1.2).
+    /// Sends the answer to a vote request before the vote is durable (E4).
     TellsUnsyncedVotes,
-    /// A completion of an old batch counts for entries that were truncated and written anew (1.2).
+    /// Counts entries as durable that were truncated and written again, when only the first version was durable.
     CountsTruncated,
-    /// A read is confirmed by an answer to something sent before it came (F24).
+    /// Confirms a read by the answer to a message that was sent before the read came (F24).
     ReadsByOldRounds,
-    /// A follower does not look at the epoch of the entry before the new ones (R2).
+    /// Lets a follower accept entries without comparing the epoch of the previous entry (R2).
     TrustsPlaces,
-    /// A follower takes a previous entry that it has forgotten for one that it never had (R1).
+    /// Lets a follower refuse an append whose previous entry is covered by its snapshot, as if it never had that entry
+    /// (R1).
     DeniesForgotten,
-    /// A configuration is in force when it is committed, not when it is appended (C1).
+    /// Uses a new configuration when it is committed instead of when it is appended (C1).
     ConfiguresLate,
-    /// A leader changes one voter in one step, and before an entry of its own epoch is committed: the bug that Raft had until
-    /// 2015 (C2, MC1). Where every change is joint, that clause alone can be removed without harm: every joint configuration
-    /// that may follow the committed one needs a quorum of that one.
+    /// Lets a leader change one voter in a single step, and before an entry of its own epoch is committed (C2). Raft
+    /// had this bug until 2015. Both parts are needed: where every change is joint, the second rule alone can be
+    /// removed without harm, because every joint configuration that may follow the committed one needs a quorum of that
+    /// one.
     ChangesTooEarly,
-    /// In a joint configuration the new half decides alone (C3).
+    /// Lets the new voters of a joint configuration decide alone (C3).
     NewHalfDecides,
-    /// Whoever gave up its log starts again under its old identity (F2): a bug of the simulator's disk, for the core never
-    /// knows. In a node the store keeps this rule.
+    /// Lets a node that has given up its log start again with its old identity (F2). This is a bug of the simulated
+    /// disk, because the core cannot know about it. In a real node the store prevents it.
     RetiredVotes,
-    /// A follower takes the answer to an older question for one to its own (F24).
+    /// Lets a follower take the answer to an older question for the answer to its current one (F24).
     ReadsByOldAnswers,
-    /// A hand-over leaves the lease valid (L4).
+    /// Keeps the lease valid during a leadership transfer (L4).
     TransferKeepsLease,
-    /// An heir is told to campaign before it holds the whole log (T1).
+    /// Tells the transfer target to start an election before it holds the whole log (T1).
     TransferSkipsMatch,
-    /// A rejected pre-vote with a higher epoch is not adopted (E3).
+    /// Ignores the higher epoch in a rejected pre-vote (E3).
     IgnoresHigherEpochs,
-    /// A leader counts itself although it has no vote (C4).
+    /// Lets a leader count itself although it has no vote (C4).
     CountsItself,
-    /// An install keeps what stands behind the snapshot, although the logs part before that (S3).
+    /// Keeps the log entries after an installed snapshot, although they conflict with it (S3).
     KeepsConflicts,
-    /// An install drops a suffix that matches (S3).
+    /// Removes the log entries after an installed snapshot, although they match (S3).
     DropsSuffix,
-    /// An install keeps the configurations of the log that it replaced (F16).
+    /// Keeps the configurations of a log that an installed snapshot has replaced (F16).
     ForgetsConfs,
-    /// A snapshot is said to be of what is committed, not of what is applied (S1).
+    /// Labels a snapshot with the commit index instead of the applied index (S1).
     NamesCommit,
-    /// The log is cut where it is applied, not where the durable snapshot ends (F16).
+    /// Removes log entries up to the applied index instead of the end of the durable snapshot (F16).
     CutsUnsaved,
+    /// Lets a node vote for a log that cannot hold an entry of which a leader has said that it is committed (E10).
+    ForgetsCommits,
+    /// Trusts the acknowledgements of a follower for uncommitted entries after its link broke (R10).
+    TrustsLostLinks,
 }
 
-impl Bug {
-    /// All of them.
-    pub const ALL: [Self; 30] = [
-        Self::CommitsOldEpochs,
-        Self::VotesAtBoot,
-        Self::CommitsUnverified,
-        Self::ForgetsVote,
-        Self::TruncatesAlways,
-        Self::ClearsVote,
-        Self::LeaseFromReceipt,
-        Self::LeaseFromWinning,
-        Self::EvidenceWaivesPromise,
-        Self::BreaksOwnPromise,
-        Self::CountsUnsynced,
-        Self::AcksUnsynced,
-        Self::TellsUnsyncedVotes,
-        Self::CountsTruncated,
-        Self::ReadsByOldRounds,
-        Self::TrustsPlaces,
-        Self::DeniesForgotten,
-        Self::ConfiguresLate,
-        Self::NewHalfDecides,
-        Self::RetiredVotes,
-        Self::ReadsByOldAnswers,
-        Self::TransferKeepsLease,
-        Self::TransferSkipsMatch,
-        Self::IgnoresHigherEpochs,
-        Self::CountsItself,
-        Self::KeepsConflicts,
-        Self::DropsSuffix,
-        Self::ForgetsConfs,
-        Self::NamesCommit,
-        Self::CutsUnsaved,
-    ];
+/// Returns true if a bug in votes is switched on. Asserts about votes are then skipped, so that the simulator finds the
+/// bug.
+pub(super) fn is_on_for_votes() -> bool {
+    is_on(Bug::ForgetsVote) || is_on(Bug::ClearsVote)
 }
 
-impl Consensus {
-    /// Breaks this core. Call it right after [`Consensus::new`].
-    #[must_use]
-    pub fn with_bug(mut self, bug: Option<Bug>) -> Self {
-        self.bug = bug;
-        match bug {
-            Some(Bug::VotesAtBoot) => self.boot = None,
-            Some(Bug::ForgetsVote) => self.hard.vote = None,
-            _ => {}
-        }
-        self
-    }
-
-    /// Forgets when anything happened, so that a model checker meets the same state again: every promise is over, nothing
-    /// stalls, and a heartbeat is due at every tick. What the log does must be safe then too. Answers as
-    /// [`Consensus::forget_steps`].
-    pub fn forget_time(&mut self) -> u64 {
-        (self.elected_at, self.read_round) = (Nanos(1), Nanos(0));
-        (self.contact, self.boot, self.waived, self.told_authority) = (None, None, false, None);
-        self.asks = super::Asks::default();
-        self.peers.iter_mut().for_each(Progress::forget_time);
-        self.forget_batch_times();
-        self.forget_steps(Nanos(2))
-    }
-
-    /// Forgets how many steps were made before `now` and what only chance decides: no deadline comes by itself, and the next step is
-    /// made at `now` again. No read may wait, for a read rests on the order of steps (F24). Answers by how much the numbers of
-    /// batches fell.
-    pub fn forget_steps(&mut self, now: Nanos) -> u64 {
-        assert!(self.reads.is_empty(), "reads tell steps apart");
-        (self.now, self.deadline, self.heartbeat_due) = (Nanos(now.0 - 1), Nanos::NEVER, Nanos(0));
-        (self.tell_at, self.random, self.health) = (Nanos::NEVER, 0, super::Health::default());
-        self.votes.sort_unstable();
-        self.peers.iter_mut().for_each(|peer| peer.forget_lateness(now));
-        self.forget_batch_numbers()
-    }
-
-    /// The configuration as a core counts it that is broken in this.
+#[cfg(feature = "mutants")]
+impl super::Consensus {
+    /// Returns the configuration as this core counts it, with the effect of its bug.
     pub(super) fn bent(&self, conf: &ConfState) -> ConfState {
         let mut bent = conf.clone();
-        if self.has_bug(Bug::NewHalfDecides) {
+        if is_on(Bug::NewHalfDecides) {
             bent.outgoing.clear();
         }
-        if self.has_bug(Bug::CountsItself) && !conf.voters.contains(&self.node) && self.role == Role::Leader {
+        if is_on(Bug::CountsItself) && !conf.voters.contains(&self.node) && self.role == crate::effects::Role::Leader {
             bent.voters.push(self.node);
         }
         bent
     }
 
-    /// A change of one voter as a core makes it that is broken in this.
+    /// Returns the configuration that this core enters, with the effect of its bug.
     pub(super) fn unjoined(&self, joint: ConfState) -> ConfState {
         let only = |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
         let moved = only(&joint.voters, &joint.outgoing) + only(&joint.outgoing, &joint.voters);
-        if self.has_bug(Bug::ChangesTooEarly) && moved <= 1 { leave(&joint) } else { joint }
-    }
-
-    /// Whether it is broken in this way.
-    #[inline]
-    pub(super) fn has_bug(&self, bug: Bug) -> bool {
-        self.bug == Some(bug)
-    }
-
-    /// Whether votes are broken, so that the asserts about them leave the finding to the simulator.
-    #[inline]
-    pub(super) fn has_bug_with_votes(&self) -> bool {
-        matches!(self.bug, Some(Bug::ForgetsVote | Bug::ClearsVote))
+        if is_on(Bug::ChangesTooEarly) && moved <= 1 { super::change::leave(&joint) } else { joint }
     }
 }

@@ -1,9 +1,11 @@
-//! Where the answers of etcd-io/raft are (Apache-2.0): data files beside the repository, compared with ours by tests.
+//! The location of the test data from etcd-io/raft (Apache-2.0). Tests compare the results of this crate with it.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-/// The folder of this name among the oracles: below `TENURE_ORACLES` if that is set, which must then exist, else beside the
-/// repository. Where there is none, the test compares nothing and says so.
+/// Returns the folder `name` of the test data. It is below `TENURE_ORACLES` if that variable is set, and the folder
+/// must then exist. Otherwise it is searched beside the repository. If there is none, the test prints a message and
+/// compares nothing.
 #[allow(clippy::disallowed_methods, reason = "a test may ask its environment where its data is")]
 pub(super) fn folder(name: &str) -> Option<PathBuf> {
     if let Some(asked) = std::env::var_os("TENURE_ORACLES") {
@@ -14,7 +16,10 @@ pub(super) fn folder(name: &str) -> Option<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let found = root.ancestors().map(|above| above.join("shared/oracles/etcd-raft").join(name)).find(|it| it.is_dir());
     if found.is_none() {
-        println!("skipped: no ../shared/oracles/etcd-raft beside the repository, and TENURE_ORACLES is not set");
+        let thread = std::thread::current();
+        let why = "TENURE_ORACLES is not set, and there is no folder ../shared/oracles/etcd-raft";
+        // The test harness hides `println!` of tests that pass, but not this.
+        let _ = writeln!(std::io::stderr(), "left out: {}: {why}", thread.name().unwrap_or("a test"));
     }
     found
 }

@@ -1,57 +1,61 @@
-//! What the leader knows of one follower, and how much it may send.
+//! The replication state of one follower, and the limits for messages to it.
 //!
 //! # Invariants
 //!
-//! * `matched < next`, and `matched` only grows.
+//! * `matched < next`. `matched` falls only when the link to the follower breaks, or when the follower denies an entry
+//!   that it has acknowledged.
 //! * At most [`APPENDS_MAX`] appends and [`BYTES_MAX`] bytes are in flight, or a single append of any size.
-//! * While probing, at most one append is in flight.
+//! * During a probe, at most one append is in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::types::{Index, Nanos, NodeId};
 
-/// One follower in the eyes of the leader.
+/// The replication state of one follower, as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
-    /// Who.
+    /// The follower.
     pub(super) node: NodeId,
-    /// Its durable log agrees with ours up to here.
+    /// The follower's durable log equals the leader's up to here.
     pub(super) matched: Index,
+    /// The highest index that it has acknowledged in this epoch, even if it has lost the entries since then.
+    acknowledged: Index,
     /// The next entry to send.
     pub(super) next: Index,
-    /// Whether we know where its log agrees.
+    /// The way in which entries are sent to it.
     pub(super) pace: Pace,
-    /// The latest of our send times that it has echoed in this epoch; zero before the first.
+    /// The latest send time of a message that it has answered in this epoch. Zero if there is none.
     pub(super) acked: Nanos,
-    /// The promise that it stated then, no longer than our own election timeout.
+    /// The promise in that answer, at most the leader's own election timeout.
     pub(super) promise: Duration,
-    /// When it last took something, or began to lack what our own disk has; of no account while it lacks nothing of that.
+    /// The time at which it last acknowledged new entries, or began to lack entries that are on the leader's disk.
+    /// Without meaning while it lacks none.
     pub(super) took: Nanos,
-    /// The commit index that it was last told.
+    /// The commit index that it was last sent.
     pub(super) told: Index,
-    /// Somebody there waits for what is committed.
+    /// A client of the follower waits for commits.
     pub(super) is_eager_for_commits: bool,
-    /// The appends under way, oldest first.
+    /// The appends in flight, oldest first.
     flight: VecDeque<InFlight>,
     bytes: usize,
 }
 
-/// How entries are sent to one follower.
+/// The way in which entries are sent to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Pace {
-    /// One append at a time, until one matches.
+    /// One append at a time, until the leader knows where the logs are equal.
     Probe,
-    /// One append after the other, without waiting.
+    /// Many appends, without waiting for answers.
     Replicate,
-    /// Heartbeats only: what it lacks is forgotten here, and it was told of our snapshot.
+    /// Only heartbeats. The leader no longer has the entries that the follower lacks, and has announced its snapshot.
     Snapshot {
-        /// When it was told.
+        /// The time of that announcement.
         since: Nanos,
     },
 }
 
-/// One append under way.
+/// One append in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct InFlight {
     last: Index,
@@ -60,11 +64,12 @@ struct InFlight {
 }
 
 impl Progress {
-    /// A follower about which nothing is known.
+    /// Creates the state of a follower about which nothing is known.
     pub(super) fn new(node: NodeId, next: Index, now: Nanos) -> Self {
         Self {
             node,
             matched: Index(0),
+            acknowledged: Index(0),
             next,
             pace: Pace::Probe,
             acked: Nanos(0),
@@ -77,7 +82,8 @@ impl Progress {
         }
     }
 
-    /// What was in flight is lost: begins again after what is known to match, or where it was still asking.
+    /// Notes that the appends in flight are lost. Sends again from the first entry that is not known to match. A probe
+    /// continues at its position.
     pub(super) fn lose_flight(&mut self) {
         let next = match self.pace {
             Pace::Probe => self.next,
@@ -86,7 +92,29 @@ impl Progress {
         self.probe_from(next);
     }
 
-    /// Goes back to asking where the logs agree, and forgets what was in flight.
+    /// Notes that the link to the follower broke. The follower may return with an older disk. Of its acknowledgements
+    /// only the committed part still counts, and the rest must be acknowledged again. The next heartbeat names the
+    /// committed part, so a follower that has lost it notices (E10).
+    pub(super) fn lose_link(&mut self, commit: Index) {
+        self.matched = self.acknowledged.min(commit);
+        if self.matched > Index(0) {
+            self.pace = Pace::Replicate; // The probe then starts right after the committed part.
+        }
+        self.lose_flight();
+    }
+
+    /// Returns true if a refusal of the entry at `place` proves that the follower has lost data. That is so if the
+    /// message was sent after the follower had acknowledged the entry.
+    pub(super) fn has_lost(&self, place: Index, sent: Nanos) -> bool {
+        place <= self.matched && sent > self.took
+    }
+
+    /// Notes that the follower has lost data. All entries must be acknowledged again.
+    pub(super) fn forget_matched(&mut self) {
+        self.matched = Index(0);
+    }
+
+    /// Starts a probe at `next`, and forgets the appends in flight.
     pub(super) fn probe_from(&mut self, next: Index) {
         self.pace = Pace::Probe;
         self.next = next.max(self.matched.next());
@@ -94,7 +122,7 @@ impl Progress {
         self.bytes = 0;
     }
 
-    /// It needs the snapshot that ends with `last` and was told so.
+    /// Notes that the follower was told to fetch the snapshot that ends with `last`.
     pub(super) fn begin_snapshot(&mut self, last: Index, now: Nanos) {
         self.pace = Pace::Snapshot { since: now };
         self.next = last.next();
@@ -102,15 +130,19 @@ impl Progress {
         self.bytes = 0;
     }
 
-    /// Notes that the follower holds everything up to `index`, while our log begins after `base`. Whatever image brought it
-    /// to the base or beyond, perhaps an older one than it was told of last: what it lacks now is held here.
+    /// Notes that the follower holds all entries up to `index`. `base` is the base of the leader's log.
     ///
-    /// A probe must be answered itself, or the one that it repeats: that what came before it matches says nothing of whoever does not
-    /// take it.
+    /// A follower that needed a snapshot needs it no longer when it holds the entries up to the base. It may have got
+    /// there with an older snapshot than the last one that was announced.
+    ///
+    /// A probe ends only if the follower has answered it, or the earlier probe that it repeats. The answer to a
+    /// heartbeat is not enough: it proves that the entries before the probe match, but not that the follower takes new
+    /// ones.
     pub(super) fn note_matched(&mut self, index: Index, base: Index, now: Nanos) {
         let (is_verified, is_taken) = (index.next() >= self.next, index >= self.next);
         if index > self.matched {
             (self.matched, self.took) = (index, now);
+            self.acknowledged = self.acknowledged.max(index);
         }
         self.next = self.next.max(self.matched.next());
         while let Some(oldest) = self.flight.front().filter(|oldest| oldest.last <= self.matched) {
@@ -126,7 +158,7 @@ impl Progress {
         }
     }
 
-    /// Notes an append that ends at `last`.
+    /// Notes that an append was sent that ends at `last`.
     pub(super) fn note_sent(&mut self, last: Index, bytes: usize, sent: Nanos) {
         self.flight.push_back(InFlight { last, sent, bytes });
         self.bytes += bytes;
@@ -135,7 +167,7 @@ impl Progress {
         }
     }
 
-    /// Whether one more append of `bytes` may leave.
+    /// Returns true if one more append of `bytes` may be sent.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         match self.pace {
             Pace::Probe => self.flight.is_empty(),
@@ -145,23 +177,23 @@ impl Progress {
         }
     }
 
-    /// Whether nothing is in flight.
+    /// Returns true if no append is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.flight.is_empty()
     }
 
-    /// Whether so little is in flight that a new proposal need not wait for company.
+    /// Returns true if so few appends are in flight that a new proposal should be sent at once.
     pub(super) fn is_eager(&self) -> bool {
         self.pace == Pace::Replicate && self.flight.len() < EAGER_MAX
     }
 
-    /// Forgets since when it lacks something: it keeps up.
+    /// Resets the time since which the follower lacks entries, so that it counts as keeping up.
     #[cfg(feature = "mutants")]
     pub(super) fn forget_lateness(&mut self, now: Nanos) {
         self.took = now;
     }
 
-    /// Forgets when anything was sent or answered, but not whether.
+    /// Removes all times of messages, but keeps the fact that the follower has answered.
     #[cfg(feature = "mutants")]
     pub(super) fn forget_time(&mut self) {
         self.acked = self.acked.min(Nanos(1));
@@ -171,29 +203,31 @@ impl Progress {
         }
     }
 
-    /// Whether it answered something that was sent within this span before `now`.
+    /// Returns true if the follower has answered a message that was sent at most `within` before `now`.
     pub(super) fn was_heard(&self, now: Nanos, within: Duration) -> bool {
         self.acked > Nanos(0) && now <= self.acked + within
     }
 
-    /// The same, and whether its disk lives: heartbeats are answered without it (F19), so it must also have taken something within
-    /// that span, if it lacks anything of what our own disk has up to `durable`.
+    /// Returns true if the follower was heard within this time and also takes new entries. Heartbeats are answered
+    /// without the disk (F19), so an answer alone does not show that the disk works. The result is false if the
+    /// follower has lacked entries up to `durable`, which are on the leader's disk, for that time and has acknowledged
+    /// none.
     pub(super) fn keeps_up(&self, now: Nanos, within: Duration, durable: Index) -> bool {
         self.was_heard(now, within) && (self.matched >= durable || now <= self.took + within)
     }
 
-    /// When the oldest append in flight was sent.
+    /// Returns the time at which the oldest append in flight was sent.
     pub(super) fn oldest(&self) -> Option<Nanos> {
         self.flight.front().map(|oldest| oldest.sent)
     }
 }
 
-/// Appends in flight to one follower (R8).
+/// The largest number of appends in flight to one follower (R8).
 pub(super) const APPENDS_MAX: usize = 64;
-/// Bytes in flight to one follower (R8).
+/// The largest number of bytes in flight to one follower (R8).
 pub(super) const BYTES_MAX: usize = 384 * 1024;
-/// With this many in flight, new proposals are gathered until an answer comes: fewer and larger messages, and a delay of
-/// at most a part of one round trip.
+/// With this many appends in flight, new proposals wait for an answer and are then sent together. That gives fewer and
+/// larger messages, and a delay of less than one round trip.
 const EAGER_MAX: usize = 4;
 
 #[cfg(test)]

@@ -1,34 +1,34 @@
-//! Majorities, also of joint configurations.
+//! Quorum calculations, also for joint configurations.
 //!
 //! # Invariants
 //!
-//! * What is decided holds in every voter set: in `voters`, and in `outgoing` while that is not empty.
+//! * A decision needs a majority in every voter set: in `voters`, and in `outgoing` if that is not empty.
 //! * An empty set of voters decides nothing.
 //!
-//! The values are sorted anew each time, on the stack: clever incremental forms of this were wrong elsewhere
-//! (openraft#1802), and nine values sort in a few nanoseconds.
+//! The values are sorted again each time, on the stack. Incremental algorithms for this were wrong elsewhere
+//! (openraft#1802), and nine values are sorted in a few nanoseconds.
 
 use crate::durable::ConfState;
 use crate::types::NodeId;
 
-/// Where a ballot stands.
+/// The state of an election or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tally {
-    /// A quorum granted.
+    /// A quorum has granted its votes.
     Won,
-    /// A quorum can no longer grant.
+    /// A quorum can no longer be reached.
     Lost,
-    /// Not known yet.
+    /// Not decided yet.
     Pending,
 }
 
-/// The greatest value that a quorum of every voter set has reached.
+/// Returns the greatest value that a quorum of every voter set has reached.
 pub(super) fn reached(conf: &ConfState, value: impl Fn(NodeId) -> u64) -> u64 {
     let incoming = reached_by(&conf.voters, &value);
     if conf.outgoing.is_empty() { incoming } else { incoming.min(reached_by(&conf.outgoing, &value)) }
 }
 
-/// The state of a ballot; `vote` says what a voter answered, if it did.
+/// Returns the state of an election or pre-vote. `vote` returns the answer of a voter, if there is one.
 pub(super) fn tally(conf: &ConfState, vote: impl Fn(NodeId) -> Option<bool>) -> Tally {
     let granted = reached(conf, |node| u64::from(vote(node) == Some(true)));
     let possible = reached(conf, |node| u64::from(vote(node) != Some(false)));
@@ -39,17 +39,17 @@ pub(super) fn tally(conf: &ConfState, vote: impl Fn(NodeId) -> Option<bool>) -> 
     }
 }
 
-/// Whether `node` votes in either half.
+/// Returns true if `node` is a voter, in either half of a joint configuration.
 pub(super) fn votes(conf: &ConfState, node: NodeId) -> bool {
     conf.voters.contains(&node) || conf.outgoing.contains(&node)
 }
 
-/// Whether `node` holds the log under this configuration.
+/// Returns true if `node` holds the log in this configuration, as a voter or learner.
 pub(super) fn holds(conf: &ConfState, node: NodeId) -> bool {
     votes(conf, node) || conf.learners.contains(&node)
 }
 
-/// Everyone who holds the log under this configuration, without duplicates, sorted.
+/// Returns all nodes that hold the log in this configuration, sorted and without duplicates.
 pub(super) fn members(conf: &ConfState) -> Vec<NodeId> {
     let lists = [&conf.voters, &conf.outgoing, &conf.learners];
     let mut all: Vec<NodeId> = lists.into_iter().flatten().copied().collect();
@@ -72,7 +72,7 @@ fn reached_by(set: &[NodeId], value: &impl Fn(NodeId) -> u64) -> u64 {
         *slot = value(*node);
     }
     values.sort_unstable();
-    // Of n ascending values, the one before the middle has a majority at or above it.
+    // Of n ascending values, a majority is equal to or greater than the one before the middle.
     if values.is_empty() { 0 } else { values[(values.len() - 1) / 2] }
 }
 
@@ -88,7 +88,7 @@ mod tests {
         ConfState { voters: list(voters), outgoing: list(outgoing), ..ConfState::default() }
     }
 
-    /// The definition, word for word: try every value, count who is at or above it.
+    /// Implements the definition directly: tries every value and counts the voters that have reached it.
     fn naive(conf: &ConfState, values: &[u64]) -> u64 {
         let has =
             |set: &[NodeId], t: u64| set.iter().filter(|node| values[node.0 as usize] >= t).count() * 2 > set.len();

@@ -1,14 +1,13 @@
-//! Snapshots in the log: when the beginning of it is forgotten, how a follower that needs it gets a snapshot instead, and
-//! what becomes of that follower's own log.
+//! Snapshots and the log: the removal of old entries, and the installation of a snapshot on a follower that needs them.
 //!
-//! The core handles names only: a snapshot is [`SnapMeta`]. The image behind it travels between replicas, chunk by chunk,
-//! beside everything that is said here, and the core is told when it is staged.
+//! The consensus core handles only the description of a snapshot, [`SnapMeta`]. The image of the state travels between
+//! replicas in other messages, chunk by chunk. The caller tells the core when an image is staged.
 //!
 //! # Invariants
 //!
-//! * `base <= snapshot.last <= applied` (F16): nothing is forgotten that no durable snapshot stands for.
-//! * An install is one batch with all that it does to the log (S3), and it is neither counted nor acknowledged before that
-//!   batch is durable. Until then nothing is applied, and this node begins no election.
+//! * `base <= snapshot.last <= applied`: entries are removed only if a durable snapshot covers them (F16).
+//! * The installation of a snapshot and all its changes to the log are one batch (S3). It is neither counted nor
+//!   acknowledged before that batch is durable. Until then this node applies nothing and starts no election.
 //! * A snapshot at or below the commit index changes nothing.
 
 use std::time::Duration;
@@ -18,19 +17,20 @@ use crate::effects::Role;
 use crate::types::{Index, LogId, Nanos, NodeId};
 
 use super::follower::INDEX_MAX;
+use super::mutants::{Bug, is_on};
 use super::progress::Pace;
-use super::{Append, AppendReply, Consensus, Effect, Message, Snapshot, SnapshotReply, Verdict, broken};
+use super::{Append, AppendReply, Consensus, Effect, Message, Snapshot, SnapshotReply, Verdict};
 
-/// An install that is not durable yet.
+/// The installation of a snapshot, until it is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Installing {
-    /// Its batch.
+    /// The number of its batch.
     seq: u64,
     meta: SnapMeta,
 }
 
 impl Installing {
-    /// Counts batches from this one.
+    /// Renumbers the batch after [`Consensus::forget_steps`].
     #[cfg(feature = "mutants")]
     pub(super) fn count_from(&mut self, seq: u64) {
         self.seq -= seq;
@@ -38,35 +38,35 @@ impl Installing {
 }
 
 impl Consensus {
-    /// What a snapshot of the state that is applied now stands for.
+    /// Returns the description of a snapshot of the state as it is applied now.
     #[must_use]
     pub fn snap_meta(&self) -> Option<SnapMeta> {
-        let at = if broken!(self, NamesCommit) { self.commit.index } else { self.applied };
+        let at = if is_on(Bug::NamesCommit) { self.commit.index } else { self.applied };
         let (last, time) = (self.log.id_at(at)?, self.log.time_at(at)?);
         let conf = self.confs.iter().rev().find(|(since, _)| *since <= at).map(|(_, conf)| conf.clone())?;
         Some(SnapMeta { last, time, conf })
     }
 
-    /// The last entry of our durable snapshot.
+    /// Returns the last entry that this node's durable snapshot covers.
     #[must_use]
     pub fn snapshot(&self) -> Option<LogId> {
         self.snapshot.as_ref().map(|meta| meta.last)
     }
 
-    /// Whether a snapshot is installed and not durable yet.
+    /// Returns true if a snapshot is being installed and is not durable yet.
     #[must_use]
     pub fn is_installing(&self) -> bool {
         self.installing.is_some()
     }
 
-    /// A snapshot of our own is durable: forgets the entries that it stands for, but for the last `trailing` of them, which
-    /// spare a follower that is a little behind a whole snapshot (S1).
+    /// Notes that a snapshot of this node is durable. Removes the log entries that it covers, except for the last
+    /// `trailing` ones. With these, a follower that is a little behind does not need a whole snapshot (S1).
     pub(super) fn on_saved(&mut self, meta: SnapMeta, trailing: u64, effects: &mut Vec<Effect>) {
         if self.snapshot().is_some_and(|held| held.index >= meta.last.index) || self.installing.is_some() {
             return;
         }
         assert!(meta.last.index <= self.applied, "a snapshot of what is not applied");
-        let end = if broken!(self, CutsUnsaved) { self.applied } else { meta.last.index };
+        let end = if is_on(Bug::CutsUnsaved) { self.applied } else { meta.last.index };
         let to = Index(end.0.saturating_sub(trailing));
         self.snapshot = Some(meta);
         if to <= self.log.base().index || self.role == Role::Halted {
@@ -75,12 +75,13 @@ impl Consensus {
         let base = self.log.id_at(to).expect("what was applied and not forgotten is held");
         self.batch(effects).compact_to = Some(base);
         self.log.compact(base);
-        // The newest configuration that begins at or before the base is the first one that matters.
+        // The newest configuration that begins at or before the base is still needed. Older ones are not.
         let old = self.confs.iter().rposition(|(since, _)| *since <= to).unwrap_or(0);
         self.confs.drain(..old);
     }
 
-    /// What a follower lacks begins before our log: tells it of our snapshot (S2), once every election timeout (F23).
+    /// Announces the snapshot to a follower that needs entries from before the base (S2). This is repeated once per
+    /// election timeout (F23).
     pub(super) fn announce(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let Some(meta) = self.snapshot.clone() else { return };
         let peer = &mut self.peers[at];
@@ -95,7 +96,8 @@ impl Consensus {
         effects.push(Effect::Send { to, message, after });
     }
 
-    /// A leader has no log for us and names its snapshot.
+    /// Handles the announcement of a leader's snapshot, which this node needs because the leader no longer has the log
+    /// entries.
     pub(super) fn on_snapshot(&mut self, from: NodeId, snapshot: Snapshot, effects: &mut Vec<Effect>) {
         let Snapshot { epoch, meta, sent } = snapshot;
         if epoch < self.hard.epoch {
@@ -110,13 +112,14 @@ impl Consensus {
         if !self.hear(from, epoch, effects) {
             return;
         }
+        self.note_committed(meta.last);
         if meta.last.index > self.commit.index {
             self.fetching = Some((from, epoch, sent));
             return effects.push(Effect::Fetch { from, meta });
         }
         if self.log.epoch_at(meta.last.index).is_some_and(|held| held != meta.last.epoch) {
             return self
-                .fail(format!("{from} has a snapshot of {}, which was committed otherwise", meta.last), effects);
+                .fail(format!("the snapshot of {from} at {} conflicts with the committed log", meta.last), effects);
         }
         let known = self.commit.index.min(self.log.durable());
         self.answer_snapshot(from, known, sent, effects);
@@ -128,7 +131,7 @@ impl Consensus {
         effects.push(Effect::Send { to, message, after: self.log_pending(index) });
     }
 
-    /// The image of a snapshot is staged: installs it, unless what it stands for is committed here by now (S3).
+    /// Installs a snapshot whose image is staged, unless this node has committed its entries in the meantime (S3).
     pub(super) fn on_staged(&mut self, meta: SnapMeta, effects: &mut Vec<Effect>) {
         let is_follower = matches!(self.role, Role::Follower | Role::PreCandidate);
         let is_news = meta.last.index > self.commit.index && meta.last.epoch <= self.hard.epoch;
@@ -136,21 +139,21 @@ impl Consensus {
             return;
         }
         let mut keeps = self.log.id_at(meta.last.index) == Some(meta.last);
-        if broken!(self, KeepsConflicts) {
+        if is_on(Bug::KeepsConflicts) {
             keeps |= self.log.last().index > meta.last.index;
         }
-        keeps &= !broken!(self, DropsSuffix);
+        keeps &= !is_on(Bug::DropsSuffix);
         self.role = Role::Follower;
         self.batch(effects).install = Some(Box::new(meta.clone()));
-        // Nothing counts as durable beyond what is applied until this batch is, and then all of it does at once.
+        // Until this batch is durable, no more than the applied part of the log counts as durable. Then the whole log does.
         let held = self.pending.iter().map(|batch| batch.last).fold(self.log.durable(), Index::max);
         let last = if keeps { held.max(meta.last.index) } else { meta.last.index };
         for batch in &mut self.pending {
             batch.last = batch.last.min(self.applied);
         }
         self.pending.back_mut().expect("the batch was just opened").last = last;
-        self.log.install(meta.last, meta.time, keeps, self.applied);
-        if !broken!(self, ForgetsConfs) {
+        self.log.install(meta.last, meta.time, keeps, self.applied.min(self.log.durable()));
+        if !is_on(Bug::ForgetsConfs) {
             self.confs = vec![(meta.last.index, meta.conf.clone())];
             for entry in self.log.from(meta.last.index) {
                 if let Payload::Config(conf) = &entry.payload {
@@ -167,7 +170,7 @@ impl Consensus {
         self.installing = Some(Installing { seq: self.seq, meta });
     }
 
-    /// An install is durable: the state is that of the snapshot from here on.
+    /// Notes that a snapshot is installed, when its batch is durable. The state is then that of the snapshot.
     pub(super) fn note_installed(&mut self, effects: &mut Vec<Effect>) {
         let Some(Installing { meta, .. }) = self.installing.take_if(|install| install.seq <= self.durable_seq) else {
             return;
@@ -177,14 +180,14 @@ impl Consensus {
         effects.push(Effect::Installed { meta });
     }
 
-    /// How far a follower is that we told of our snapshot.
+    /// Handles the answer of a follower to the announcement of a snapshot.
     pub(super) fn on_snapshot_reply(&mut self, from: NodeId, reply: &SnapshotReply, effects: &mut Vec<Effect>) {
         let SnapshotReply { epoch, index, sent, promise } = *reply;
         let verdict = Verdict::Matched(index);
         self.on_append_reply(from, &AppendReply { epoch, verdict, sent, promise, is_eager: false }, effects);
     }
 
-    /// What `append` asks for lies before our log: only the rest of it is looked at (R1). Says whether there is a rest.
+    /// Removes the part of `append` that lies before this node's log (R1). Returns false if nothing is left.
     pub(super) fn skip_covered(&self, append: &mut Append) -> bool {
         let base = self.log.base().index;
         let end = append.prev.index.0 + append.entries.len() as u64;
@@ -202,7 +205,8 @@ impl Consensus {
     }
 }
 
-/// Whether any honest node could have a snapshot like this: its name came over the network, and so did the image.
+/// Returns true if a correct node can have made such a snapshot. The description and the image both came over the
+/// network.
 fn is_sound(meta: &SnapMeta) -> bool {
     meta.last.index.0 <= INDEX_MAX && !meta.conf.voters.is_empty()
 }

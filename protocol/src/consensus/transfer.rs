@@ -1,38 +1,44 @@
-//! Handing leadership over on purpose: before a node stops, when it is sick, or because an operator asked.
+//! Leadership transfer: the leader hands its role to a voter of its choice.
 //!
-//! Three steps, in this order (T1, F6). The leader gives up its lease for the rest of its epoch and tells the shell that its
-//! master must stop; nothing is proposed any more. When the master has answered that its last output is out, and the heir
-//! holds the whole log, the heir is told to campaign at once. The heir's request for votes says that the old leader wants
-//! it, so no promise binds the voters: that is safe because the lease which rested on those promises is over.
+//! A transfer starts before the leader stops, when its disk, links or event loop are too slow, or when an operator
+//! asks.
+//!
+//! 1. The leader gives up its lease for the rest of the epoch, stops proposing, and tells its master to stop.
+//! 2. It waits until the master has stopped and the target holds the whole log.
+//! 3. It sends `TimeoutNow`, and the target starts an election at once.
+//!
+//! The voters have promised the old leader not to vote, but they grant this request. That is safe because the lease,
+//! which rests on these promises, has already ended.
 //!
 //! # Invariants
 //!
-//! * No lease is shown or used between the first step and the end of the epoch, also when the hand-over is given up.
-//! * Only a voter of the new configuration that holds the whole log is told to campaign.
-//! * One at a time, and the next one only when the master has answered to the one before.
-//! * A hand-over ends after an election timeout at the latest: by a new leader, or by resuming.
+//! * The leader neither uses nor shows a lease after step 1, even if the transfer fails.
+//! * The target is a voter of the latest configuration and holds the whole log.
+//! * One transfer is in progress at a time. The next one starts only when the master has answered the previous one.
+//! * A transfer ends after one election timeout at the latest, with a new leader or with the old one.
 
 use crate::effects::Role;
 use crate::types::{Epoch, Nanos, NodeId};
 
+use super::mutants::{Bug, is_on};
 use super::progress::Progress;
-use super::{Consensus, Drop, Effect, HandOverCause, Message, broken};
+use super::{Consensus, Drop, Effect, HandOverCause, Message};
 
-/// A hand-over under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Transfer {
-    /// The heir.
+    /// The transfer target.
     to: NodeId,
-    /// When it is given up.
+    /// The time at which the transfer is given up.
     pub(super) until: Nanos,
-    /// Whether the master has stopped.
+    /// True if the master has stopped.
     is_surrendered: bool,
-    /// When the heir was told last.
+    /// The time of the last `TimeoutNow` to the target.
     told_at: Option<Nanos>,
 }
 
 impl Consensus {
-    /// Begins to hand over to a voter.
+    /// Starts a leadership transfer to a voter, or refuses it.
     pub(super) fn on_transfer(&mut self, context: u64, to: NodeId, effects: &mut Vec<Effect>) {
         let is_voter = to != self.node && self.conf().is_some_and(|conf| conf.voters.contains(&to));
         let why = match self.role {
@@ -44,21 +50,23 @@ impl Consensus {
         effects.push(Effect::Dropped { context, why });
     }
 
-    /// Whether no hand-over is under way; a late answer of the master to an earlier one must not count for the next.
+    /// Returns true if no leadership transfer is in progress and the master has answered the previous one. Otherwise a
+    /// late answer would be taken for the next transfer.
     pub(super) fn may_hand_over(&self) -> bool {
         self.transfer.is_none() && !self.owes_surrender
     }
 
+    /// Starts a leadership transfer: ends the lease and asks the master to stop.
     pub(super) fn begin_transfer(&mut self, to: NodeId, why: HandOverCause, effects: &mut Vec<Effect>) {
         let until = self.now + self.profile.election_timeout;
         self.transfer = Some(Transfer { to, until, is_surrendered: false, told_at: None });
         self.owes_surrender = true;
-        self.is_lease_off = !broken!(self, TransferKeepsLease);
+        self.is_lease_off = !is_on(Bug::TransferKeepsLease);
         self.tell(effects);
         effects.push(Effect::Surrender { epoch: self.hard.epoch, heir: to, why });
     }
 
-    /// The master of this epoch has given its last output.
+    /// Notes that the master of this epoch has stopped.
     pub(super) fn on_surrendered(&mut self, epoch: Epoch, effects: &mut Vec<Effect>) {
         if epoch != self.hard.epoch {
             return;
@@ -70,13 +78,14 @@ impl Consensus {
         }
     }
 
-    /// Tells the heir to campaign, once per heartbeat interval, if everything is ready for it.
+    /// Tells the transfer target to start an election, once per heartbeat interval, if the master has stopped and the
+    /// target holds the whole log.
     pub(super) fn urge_heir(&mut self, effects: &mut Vec<Effect>) {
         let Some(transfer) = &self.transfer else { return };
         let last = self.log.last().index;
         let holds_all = self.peers.iter().any(|peer| peer.node == transfer.to && peer.matched == last);
         let is_told = transfer.told_at.is_some_and(|at| self.now < at + self.profile.heartbeat);
-        let is_ready = transfer.is_surrendered && (holds_all || broken!(self, TransferSkipsMatch));
+        let is_ready = transfer.is_surrendered && (holds_all || is_on(Bug::TransferSkipsMatch));
         if !is_ready || is_told {
             return;
         }
@@ -86,7 +95,8 @@ impl Consensus {
         self.transfer.as_mut().expect("seen above").told_at = Some(now);
     }
 
-    /// Gives a hand-over up when its time is over. The lease stays off: the heir may still campaign.
+    /// Gives up a transfer that has taken too long. The lease stays off, because the target may still start an
+    /// election.
     pub(super) fn check_transfer(&mut self, effects: &mut Vec<Effect>) {
         if let Some(given_up) = self.transfer.take_if(|transfer| self.now >= transfer.until) {
             self.unwilling = Some((self.hard.epoch, given_up.to));
@@ -94,22 +104,24 @@ impl Consensus {
         }
     }
 
-    /// Our leader wants us to lead: campaigns without asking first (T1).
+    /// Starts an election without a pre-vote, because the leader has chosen this node as the transfer target (T1).
     pub(super) fn on_timeout_now(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) {
         let is_leader = self.role == Role::Follower && self.leader == Some(from) && epoch == self.hard.epoch;
-        if is_leader && self.may_campaign() && self.now < self.stalls_at() && !self.is_leaving {
+        let is_fit = self.is_electable(self.log.last()) && self.now < self.stalls_at() && !self.is_leaving;
+        if is_leader && self.may_campaign() && is_fit {
             self.campaign(true, effects);
         }
     }
 
-    /// The best voter to hand over to: heard within half an election timeout, and of those the one that holds most. Whoever did not
-    /// take over in this epoch when it was asked last is the last choice: it may be about to stop.
+    /// Returns the best target for a leadership transfer: the voter with the longest log among those that answered
+    /// within half an election timeout. A voter that did not take over when it was last asked in this epoch is chosen
+    /// only if there is no other. It may be about to stop.
     #[must_use]
     pub fn heir(&self) -> Option<NodeId> {
         self.heir_among(|_| true)
     }
 
-    /// The same among those that meet a condition.
+    /// Returns the best transfer target among the followers for which `is_fit` returns true.
     pub(super) fn heir_among(&self, is_fit: impl Fn(&Progress) -> bool) -> Option<NodeId> {
         let conf = self.conf().filter(|_| self.role == Role::Leader)?;
         let is_heard = |node: NodeId| self.was_heard(node, self.profile.election_timeout / 2);
@@ -119,7 +131,7 @@ impl Consensus {
         voters.max_by_key(|peer| (is_willing(peer.node), peer.matched, peer.acked)).map(|peer| peer.node)
     }
 
-    /// Whether leadership is being handed over.
+    /// Returns true if a leadership transfer is in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         self.transfer.is_some()

@@ -1,53 +1,56 @@
-//! What founders and the founded say to each other.
+//! The messages for the creation of a cluster.
 
 use serde::{Deserialize, Serialize};
 
 use crate::durable::{Ballot, Genesis};
 use crate::types::{ClusterId, Epoch, NodeId};
 
-/// What founders and the founded say.
+/// A message about the creation of a cluster, or about a cluster that exists.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// "May I found?" Lost: asked again. Repeated: answered again.
+    /// Asks the receiver for the promise that the sender may create the cluster. If lost, the sender asks again. If
+    /// repeated, it is answered again.
     Found {
         /// The cluster's name.
         name: String,
         /// The join list, in order.
         list: Vec<String>,
-        /// The wish for voters.
+        /// The number of voters that the cluster should have.
         voters: u8,
-        /// The founder's bid, durable at the founder.
+        /// The founder's ballot, durable at the founder.
         ballot: Ballot,
     },
-    /// The answer.
+    /// The answer to [`Message::Found`], or the refusal of a [`Message::Genesis`].
     FoundReply {
-        /// The ballot it answers.
+        /// The ballot of the message that this answers.
         ballot: Ballot,
         /// The answer itself.
         answer: FoundAnswer,
     },
-    /// "Accept this, unless you promised more than its ballot." Lost: sent again. Repeated: accepted again, changing nothing.
+    /// Asks the receiver to accept this genesis, unless it has promised a higher ballot. If lost, it is sent again. If
+    /// repeated, nothing changes.
     Genesis(Genesis),
-    /// The same from an elected leader of that genesis: a majority has accepted it, so it binds whatever was promised.
+    /// A genesis from a leader that was elected by it. A majority has accepted this genesis, so the receiver accepts it
+    /// whatever it has promised.
     Established(Genesis),
-    /// "I am in this cluster."
+    /// Confirms that the sender is in this cluster.
     GenesisReply {
-        /// The genesis that the sender is founded on, so that a founder can hand exactly that one on.
+        /// The genesis that the sender has accepted, so that a founder can pass on exactly this one.
         genesis: Genesis,
     },
-    /// "I am at work as master", to nodes that hold no log and hear of it in no other way. Lost: said again every renewal
-    /// period. Repeated: heard again.
+    /// Tells nodes without the log that the sender is the current master. They learn it in no other way. Sent again in
+    /// every renewal period.
     Leads {
         /// The master's epoch.
         epoch: Epoch,
     },
-    /// "An operator removed you from the cluster: stop." In the place of `Leads`. Lost: said again. Repeated: believed, if a
-    /// renewal period lies between.
+    /// Tells a node that an operator has removed it from the cluster, so it must stop. Sent instead of `Leads`. If
+    /// lost, it is sent again. The receiver believes it when it comes again after at least one renewal period.
     Removed,
 }
 
 impl Message {
-    /// The highest round of a ballot that is named here and would be heeded.
+    /// Returns the round of the ballot in this message, or zero if there is none that matters.
     pub(super) fn round(&self) -> u64 {
         let ballot = match self {
             Self::Found { ballot, .. } | Self::FoundReply { answer: FoundAnswer::Promised(ballot), .. } => *ballot,
@@ -61,27 +64,28 @@ impl Message {
     }
 }
 
-/// What an address says to a founder.
+/// The answer of a node to a founder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FoundAnswer {
-    /// In a cluster already: found nothing, hand that genesis on.
+    /// The node is in a cluster already. The founder must create none, and pass on this genesis.
     Member {
         /// The cluster.
         cluster: ClusterId,
-        /// What it was founded on.
+        /// The genesis of that cluster.
         genesis: Genesis,
     },
-    /// Started with another name, list or wish for voters: stop.
+    /// The node was started with another cluster name, join list or number of voters. The founder must stop.
     Mismatch {
-        /// The other name.
+        /// The cluster name of that node.
         name: String,
-        /// The other list.
+        /// The join list of that node.
         list: Vec<String>,
-        /// The other wish.
+        /// The number of voters at that node.
         voters: u8,
     },
-    /// Promised to a higher ballot: try again above it.
+    /// The node has promised a higher ballot. The founder must try again above it.
     Promised(Ballot),
-    /// Free; and no genesis with a smaller ballot is accepted from here on. Sent after that promise is durable.
+    /// The node is in no cluster, and promises to accept no genesis with a smaller ballot. Sent when this promise is
+    /// durable.
     Clean(NodeId),
 }

@@ -1,26 +1,30 @@
-//! How a cluster begins: one founder, a durable promise from every address of the join list, one genesis.
+//! The creation of a cluster. One node, the founder, needs a durable promise from every address of the join list and
+//! then proposes one genesis.
 //!
-//! The node that finds itself behind the first address of the list is the founder. It bids with a ballot that it has made
-//! durable, and founds only after **every** address has promised, durably, to accept no genesis under a smaller ballot. All
-//! initial voters are in that genesis, so that the first entry already needs a majority of them. The founder accepts last: when
-//! its own acceptance makes a majority. Until then it can still be outbid, holds nothing, and bids again.
+//! 1. The node at the first address of the list is the founder. It chooses a ballot and makes it durable.
+//! 2. It asks **every** address for a durable promise to accept no genesis with a smaller ballot.
+//! 3. It proposes a genesis that names all initial voters. So the first log entry already needs a majority of them.
+//! 4. The founder accepts the genesis itself when that makes a majority. Until then another founder can still outbid
+//!    it. It then holds no genesis and tries again with a higher ballot.
 //!
-//! Whoever comes later joins: it takes the genesis from an elected leader, so from a cluster that has begun, and has no vote
-//! by it. A leader offers it to every node that it is linked to.
+//! Nodes that start later join the cluster. They accept the genesis from an elected leader, so from a cluster that
+//! works, and they are no initial voters. A leader offers the genesis to every node that it has a link to.
 //!
 //! # Invariants
 //!
-//! * Two geneses never both reach a majority while fewer than a majority of the initial voters lose their disk or are replaced
-//!   at their address, however long the rest of the list is. (Majority promises instead of all of them lose this with one
-//!   wiped disk; see `docs/protocol.md`.)
+//! * Two geneses never both reach a majority, if fewer than a majority of the initial voters lose their disk or are
+//!   replaced at their address. The length of the rest of the list does not matter. With the promises of a majority
+//!   instead of all addresses, one wiped disk would be enough for two clusters (see `docs/protocol.md`).
 //! * A node accepts at most one genesis in its life.
-//! * A promise is durable before it is told.
-//! * A founder is bound by its own promise too: when it has promised a rival, its own smaller bid founds nothing.
-//! * A founder that meets an accepted genesis hands on exactly that one.
-//! * A genesis that this node proposed is accepted by it only together with a majority. What a founder alone had accepted, nobody
-//!   would know of who asks at its address for another node; and who has accepted a genesis accepts no other, ever.
-//! * No two geneses of one identity: a new bid makes a new one.
-//! * A node without a vote in a genesis takes it only from an elected leader: one that may come to nothing binds nobody else.
+//! * A promise is durable before another node learns of it.
+//! * A founder is bound by its own promise, too. If it has promised a rival, its own smaller ballot creates no cluster.
+//! * A founder that finds an accepted genesis passes on exactly that one.
+//! * A founder accepts its own genesis only when that makes a majority. If only the founder had accepted it, and
+//!   another node took over its address, no other node would learn of that genesis. The old founder could never join
+//!   the new cluster, because a node accepts only one genesis.
+//! * No two geneses have the same cluster identity, because every new ballot makes a new one.
+//! * A node that is no voter of a genesis accepts it only from an elected leader. A genesis without a leader may never
+//!   become a cluster.
 
 mod message;
 mod wait;
@@ -35,70 +39,72 @@ use crate::durable::{Ballot, Durable, Genesis};
 use crate::mutants::{self, Bug};
 use crate::types::{ClusterId, Nanos, NodeId};
 
-/// How this node was told to begin.
+/// The settings with which this node was started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
     /// This node.
     pub node: NodeId,
     /// The cluster's name.
     pub name: String,
-    /// The join list, in order; empty means "found at once, alone".
+    /// The join list, in order. If it is empty, the node creates a cluster at once and alone.
     pub list: Vec<String>,
-    /// How many voters the cluster wants to have: odd, at most as many as the list is long.
+    /// The number of voters that the cluster should have. It is odd and at most the length of the list.
     pub voters: u8,
-    /// What the identity of a cluster that this node founds is made of: random, different in every run.
+    /// A random number, different for every process. The identity of a cluster that this node creates is derived from
+    /// it.
     pub cluster: ClusterId,
-    /// How long to wait before asking again.
+    /// The time between two attempts.
     pub retry: Duration,
 }
 
-/// What follows from a step. `Send` leaves when the promises and acceptances before it are durable.
+/// An effect of a step. A `Send` leaves only when the promises and acceptances before it are durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
     /// Make this promise durable.
     Promise(Ballot),
-    /// Make this acceptance durable, in one transaction with all that it implies.
+    /// Make the acceptance of this genesis durable, in one transaction with everything that follows from it.
     Accept(Genesis),
-    /// Send this once the above is durable.
+    /// Send this message when the effects before it are durable.
     Send(NodeId, Message),
-    /// Campaign at once: a founder need not wait for a time-out.
+    /// Start an election at once. A founder need not wait for a timeout.
     Campaign,
-    /// Tell the operator.
+    /// Write this line to the log, for the operator.
     Note(String),
-    /// Stop with these words: the operator must decide.
+    /// Stop the node with this message, because the operator must decide.
     Fatal(String),
 }
 
-/// The founding of one cluster as one node sees it.
+/// The creation of a cluster, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Founding {
     config: Config,
     promised: Ballot,
     genesis: Option<Genesis>,
-    /// The nodes behind the places of the join list, as links found them.
+    /// The nodes at the positions of the join list, as links have found them.
     resolved: BTreeMap<usize, NodeId>,
-    /// A cluster with our name is known to exist: never found another.
+    /// A cluster with the same name is known to exist, so this node must not create another one.
     exists: bool,
     bid: Option<Bid>,
-    /// What we propose under our ballot, new or met at somebody: who promised us takes it from us alone.
+    /// The genesis that this founder proposes under its ballot: a new one, or one that another node had accepted. It must
+    /// have this ballot, because nodes that have promised the ballot refuse a genesis with a smaller one.
     proposal: Option<Genesis>,
-    /// Somebody refuses the genesis that we hold, for a higher ballot.
+    /// This node was outbid: a node has promised a ballot that is higher than the one of this node.
     is_outbid: bool,
-    /// Nodes that are known to have accepted what we hand on.
+    /// The nodes that are known to have accepted the genesis which this node passes on.
     confirmed: BTreeSet<NodeId>,
-    /// Nodes that can be spoken to.
+    /// The nodes with a link to this one.
     links: BTreeSet<NodeId>,
-    /// Places of the list that an operator gave up.
+    /// The positions of the join list that an operator has excluded.
     without: BTreeSet<usize>,
-    /// When to try again.
+    /// The time of the next attempt.
     deadline: Nanos,
-    /// When a node that waits for another one to found asks it whether their lists are the same.
+    /// The time at which a waiting node asks the founder if their join lists are equal.
     compares_at: Nanos,
-    /// The operator was told of what does not change by itself.
+    /// The operator was told that a cluster exists of which this node is no initial voter.
     told: bool,
 }
 
-/// A founder's try.
+/// One attempt of a founder, with the nodes that have given their promise.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Bid {
     ballot: Ballot,
@@ -106,7 +112,7 @@ struct Bid {
 }
 
 impl Founding {
-    /// Continues from what the node remembers.
+    /// Continues from the durable data of the node.
     #[must_use]
     pub fn new(config: Config, durable: &Durable, now: Nanos) -> Self {
         let confirmed = BTreeSet::from([config.node]);
@@ -129,7 +135,7 @@ impl Founding {
         }
     }
 
-    /// A deadline may have passed. `leads` says whether this node is an elected leader of its genesis.
+    /// Handles deadlines that have passed. `leads` is true if this node is an elected leader of its genesis.
     pub fn tick(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
         if now < self.deadline {
             return;
@@ -141,7 +147,7 @@ impl Founding {
         } else if !self.is_founder() {
             self.compare_lists(now, effects);
         }
-        // What is held and refused somewhere needs a higher ballot, unless a majority has elected us by it.
+        // A genesis that another node has refused needs a higher ballot, unless a majority has elected this node by it.
         let needs_ballot = self.genesis.is_none() || self.is_outbid && !leads;
         if self.is_founder() && self.proposal.is_none() && needs_ballot {
             self.deadline = now + self.config.retry;
@@ -149,47 +155,49 @@ impl Founding {
         }
     }
 
-    /// A node of the join list is known by now.
+    /// Notes which node is at a position of the join list.
     pub fn resolved(&mut self, now: Nanos, place: usize, node: NodeId) {
         if place >= self.config.list.len() || self.resolved.insert(place, node) == Some(node) {
             return;
         }
-        // Another node behind an address: what it had promised, or will never accept now, its successor has not.
+        // There is a new node at this address. It has not given the promises of the old one, and it may accept a
+        // genesis that the old one never accepts.
         self.withdraw();
         self.wake(now);
     }
 
-    /// A link to a peer came up: what was lost with the last one is said again.
+    /// Notes a new link to a node. Messages that were lost with the last link are sent again.
     pub fn link_up(&mut self, now: Nanos, node: NodeId) {
         self.links.insert(node);
         self.wake(now);
     }
 
-    /// The link to a peer broke.
+    /// Notes that the link to a node broke.
     pub fn link_down(&mut self, node: NodeId) {
         self.links.remove(&node);
-        // Whoever joined says so again; a list of all who ever did would grow for ever.
+        // Without this removal the set would grow forever. A node that has joined confirms the genesis again over its next
+        // link.
         if self.genesis.as_ref().is_some_and(|genesis| !genesis.voters.contains(&node)) {
             self.confirmed.remove(&node);
         }
     }
 
-    /// This node was elected: from here on it may offer its genesis to everybody.
+    /// Notes that this node was elected. From now on it may offer its genesis to every node.
     pub fn lead(&mut self, now: Nanos) {
         self.wake(now);
     }
 
-    /// An operator's word: these places of the list will not answer, found without them. What they may have promised or
-    /// accepted is on the operator's head.
+    /// Excludes addresses of the join list that will never answer, because an operator says so. If the nodes there have
+    /// promised or accepted anything, there may be two clusters. The operator takes that risk.
     pub fn found_without(&mut self, now: Nanos, places: &BTreeSet<usize>, effects: &mut Vec<Effect>) {
         if self.genesis.is_some() || self.exists || self.config.list.len() <= places.len() {
-            effects.push(Effect::Note("there is nothing to found here".into()));
+            effects.push(Effect::Note("no cluster to create: one exists already, or no address is left".into()));
             return;
         }
         self.without.clone_from(places);
         if !self.is_founder() {
             effects.push(Effect::Note(format!(
-                "this node founds nothing: of the addresses that are left, {} stands first, and that is not this node",
+                "this node creates no cluster: the first address that is left in the join list, {}, is not this node",
                 self.remaining().next().map_or("none", |place| &self.config.list[place]),
             )));
         }
@@ -197,12 +205,13 @@ impl Founding {
         self.wake(now);
     }
 
-    /// A cluster with our name is known to exist: this node never founds another. It may still bid, to hand that one on.
+    /// Notes that a cluster with the same name exists. This node then never creates another one. It may still ask for
+    /// promises, to pass on the genesis of that cluster.
     pub fn cluster_exists(&mut self) {
         self.exists = true;
     }
 
-    /// A message of another node.
+    /// Handles a message of another node.
     pub fn message(&mut self, now: Nanos, from: NodeId, message: Message, effects: &mut Vec<Effect>) {
         if message.round() > ROUND_MAX {
             return;
@@ -215,18 +224,18 @@ impl Founding {
             Message::Genesis(genesis) => self.on_genesis(from, genesis, false, effects),
             Message::Established(genesis) => self.on_genesis(from, genesis, true, effects),
             Message::GenesisReply { genesis } => self.on_confirmed(now, from, &genesis, effects),
-            // What a cluster does after its beginning is no matter of founding.
+            // These messages belong to a cluster that exists.
             Message::Leads { .. } | Message::Removed => {}
         }
     }
 
-    /// When [`Founding::tick`] has something to do.
+    /// Returns the time at which [`Founding::tick`] must be called.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         self.deadline
     }
 
-    /// The genesis this node has accepted.
+    /// Returns the genesis that this node has accepted.
     #[must_use]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.genesis.as_ref()
@@ -263,13 +272,13 @@ impl Founding {
         match answer {
             FoundAnswer::Clean(node) if is_of_bid && node == from => self.on_clean(now, from, effects),
             FoundAnswer::Promised(higher) if is_of_bid || self.hands_on_under(ballot) => self.on_outbid(now, higher),
-            // A rival has our own promise meanwhile.
+            // This node has promised a higher ballot of a rival in the meantime.
             FoundAnswer::Member { .. } if is_of_bid && ballot < self.promised => self.give_way(now, self.promised.node),
             FoundAnswer::Member { genesis, .. } if is_of_bid => self.on_member(now, from, genesis, effects),
             FoundAnswer::Mismatch { name, list, voters } => {
                 self.on_mismatch(from, ballot, &name, &list, voters, effects);
             }
-            // The answer to an older question.
+            // This answers an older question.
             _ => {}
         }
     }
@@ -281,7 +290,7 @@ impl Founding {
         self.found_if_all_are_clean(now, effects);
     }
 
-    /// Somebody promised more than our bid, or than the ballot of what we hand on. Only a founder can mend that.
+    /// Handles a refusal because of a higher ballot. Only a founder can react, with a ballot above that one.
     fn on_outbid(&mut self, now: Nanos, higher: Ballot) {
         if !self.is_founder() || (mutants::is_on(Bug::StaysOutbid) && self.bid.is_none()) {
             return;
@@ -290,7 +299,8 @@ impl Founding {
         self.give_way(now, higher.node);
     }
 
-    /// Another founder, or this node in an earlier life, has begun already: hand exactly that genesis on.
+    /// Handles an answer that a cluster exists already. It was created by another founder or by an earlier process of
+    /// this node. This node passes on exactly that genesis.
     fn on_member(&mut self, now: Nanos, from: NodeId, genesis: Genesis, effects: &mut Vec<Effect>) {
         match &self.genesis {
             Some(own) if own.cluster == genesis.cluster => return self.on_clean(now, from, effects),
@@ -298,10 +308,10 @@ impl Founding {
             None if mutants::is_on(Bug::FoundsBesideMember) => return self.on_clean(now, from, effects),
             None => {}
         }
-        // Its leader, if it has one, will say so.
+        // The leader of that cluster, if there is one, will send the genesis to this node.
         if !genesis.voters.contains(&self.config.node) && !std::mem::replace(&mut self.told, true) {
             effects.push(Effect::Note(format!(
-                "cluster {:?} ({}) exists already: this node founds nothing and joins it as soon as it has a master",
+                "cluster {:?} ({}) exists already: this node joins it as soon as it has a master",
                 self.config.name, genesis.cluster,
             )));
         }
@@ -318,13 +328,13 @@ impl Founding {
         effects: &mut Vec<Effect>,
     ) {
         let is_asked = self.bid.as_ref().is_some_and(|bid| bid.ballot == ballot) || ballot == Ballot::default();
-        // Where nothing is founded any more, lists may differ.
+        // After the creation of a cluster, the lists may differ.
         if !is_asked || self.genesis.is_some() || self.exists {
             return;
         }
         effects.push(Effect::Fatal(format!(
             "this node was started with cluster {:?}, join list [{}] and {} voters, but node {from} with cluster {name:?}, \
-             join list [{}] and {voters} voters: start all of them with the same",
+             join list [{}] and {voters} voters: start all nodes with the same values",
             self.config.name,
             self.config.list.join(","),
             self.config.voters,
@@ -332,7 +342,8 @@ impl Founding {
         )));
     }
 
-    /// A rival bids at the same time: wait, longer on the one with the smaller identity, then go above it.
+    /// Lets a rival founder go first, and plans a new attempt with a higher ballot. The founder with the smaller
+    /// identity waits twice as long, so that the two do not collide again.
     fn give_way(&mut self, now: Nanos, rival: NodeId) {
         let spread = self.config.retry * (1 + u32::from(self.config.node < rival));
         self.withdraw();
@@ -340,7 +351,8 @@ impl Founding {
         self.deadline = now + spread;
     }
 
-    /// Takes back what is not accepted here: the next bid asks who has accepted it meanwhile.
+    /// Withdraws a ballot and a proposal that this node has not accepted. The next attempt finds out if other nodes
+    /// have accepted the proposal in the meantime.
     fn withdraw(&mut self) {
         (self.bid, self.proposal) = (None, None);
     }
@@ -351,7 +363,8 @@ impl Founding {
             let is_promised = genesis.ballot >= self.promised || mutants::is_on(Bug::AcceptsBelowPromise);
             let is_taken = is_established || is_initial && is_promised;
             if !is_taken && is_initial {
-                // Whoever proposes it must bid again, however long ago the rival that we promised this was there last.
+                // The founder must try again with a higher ballot, even if the rival that this node has promised
+                // disappeared long ago.
                 let answer = FoundAnswer::Promised(self.promised);
                 effects.push(Effect::Send(from, Message::FoundReply { ballot: genesis.ballot, answer }));
             }
@@ -365,8 +378,11 @@ impl Founding {
         }
     }
 
-    /// Whoever takes the genesis only now has not heard the question that came before it: the founder asks once more, instead of after a
-    /// time-out. All who hold the genesis hand it on and hear of others; if each of them campaigned, they would end each other's epochs.
+    /// Notes that another node has accepted the genesis.
+    ///
+    /// That node ignored earlier vote requests, because it had no genesis then. So the founder starts another election
+    /// now instead of after a timeout. Only the founder does so: if every node that holds the genesis did the same,
+    /// they would interrupt each other's elections.
     fn on_confirmed(&mut self, now: Nanos, from: NodeId, genesis: &Genesis, effects: &mut Vec<Effect>) {
         let is_ours = self.handed_on().is_some_and(|own| own.cluster == genesis.cluster);
         if !is_ours || !self.confirmed.insert(from) {
@@ -386,7 +402,7 @@ impl Founding {
         effects.push(Effect::Campaign);
     }
 
-    /// Asks every address that has not promised yet. The first time, the ballot becomes durable before it is told.
+    /// Asks every address that has not given its promise yet. A new ballot becomes durable before it is sent.
     fn bid_again(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         if !self.all_are_known(effects) {
             return;
@@ -400,12 +416,15 @@ impl Founding {
         for node in self.listed().filter(|node| !bid.clean.contains(node)) {
             effects.push(Effect::Send(node, self.question(bid.ballot)));
         }
-        // A list of this node alone needs nobody's answer.
+        // If the list has only this node, no answer is needed.
         self.found_if_all_are_clean(now, effects);
     }
 
-    /// Nobody founds while two nodes each take the other for the first. Whoever has waited for long asks whom it takes for the first,
-    /// under the lowest ballot of all, to which nothing is promised: the answer says whether the list is another one there.
+    /// Compares the join list with that of the node that should create the cluster.
+    ///
+    /// If two nodes each take the other one for the founder, no cluster is created. So a node that has waited for long
+    /// sends a question with the lowest possible ballot, for which no promise is needed. The answer shows if the lists
+    /// differ.
     fn compare_lists(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         if now >= self.compares_at {
             self.compares_at = now + self.config.retry * COMPARE_AFTER;
@@ -433,7 +452,7 @@ impl Founding {
             return;
         }
         if bid.ballot < self.promised {
-            // A rival has our own promise meanwhile: a genesis below it would be refused by ourselves.
+            // This node has promised a higher ballot of a rival in the meantime, so it would refuse its own genesis.
             return self.give_way(now, self.promised.node);
         }
         let genesis = match &self.genesis {
@@ -448,7 +467,7 @@ impl Founding {
         self.propose(now, genesis, None, effects);
     }
 
-    /// Hands a genesis on under the ballot of our bid, and accepts it itself when that decides.
+    /// Proposes a genesis under the current ballot. Accepts it if that makes a majority.
     fn propose(&mut self, now: Nanos, genesis: Genesis, holder: Option<NodeId>, effects: &mut Vec<Effect>) {
         let Some(Bid { ballot, .. }) = self.bid.take() else { return };
         self.proposal = Some(Genesis { ballot, ..genesis });
@@ -472,7 +491,7 @@ impl Founding {
         effects.push(Effect::Campaign);
     }
 
-    /// Sends the genesis to every initial voter that is not known to have it; a leader, to every node.
+    /// Sends the genesis to every initial voter that has not confirmed it. A leader sends it to every node.
     fn hand_on(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
         let Some(genesis) = self.handed_on() else { return };
         let mut missing = false;
@@ -487,7 +506,7 @@ impl Founding {
         self.deadline = if missing { now + self.config.retry } else { Nanos::NEVER };
     }
 
-    /// The genesis that others shall have from this node.
+    /// Returns the genesis that this node passes on.
     fn handed_on(&self) -> Option<&Genesis> {
         self.proposal.as_ref().or(self.genesis.as_ref())
     }
@@ -512,7 +531,7 @@ impl Founding {
         effects.push(Effect::Accept(genesis));
     }
 
-    /// Says whether every place of the list is resolved to a node of its own.
+    /// Returns true if every position of the join list belongs to a known node, and no two of them to the same one.
     fn all_are_known(&mut self, effects: &mut Vec<Effect>) -> bool {
         if self.remaining().any(|place| !self.resolved.contains_key(&place)) {
             return false;
@@ -535,12 +554,12 @@ impl Founding {
         first.is_some_and(|place| self.resolved.get(&place) == Some(&self.config.node))
     }
 
-    /// The places of the list that count.
+    /// Returns the positions of the join list that are not excluded.
     fn remaining(&self) -> impl Iterator<Item = usize> {
         (0..self.config.list.len()).filter(|place| !self.without.contains(place))
     }
 
-    /// The nodes that count, as far as they are known, in the order of the list.
+    /// Returns the known nodes at the positions that are not excluded, in the order of the list.
     fn listed(&self) -> impl Iterator<Item = NodeId> {
         self.resolved.iter().filter(|(place, _)| !self.without.contains(place)).map(|(_, &node)| node)
     }
@@ -555,13 +574,14 @@ impl Founding {
     }
 }
 
-/// No founder lives to bid this often; above the highest ballot of all nobody could bid.
+/// The highest valid round of a ballot. A higher one in a message could leave no ballot above it.
 const ROUND_MAX: u64 = 1 << 62;
 
-/// After how many tries of a founder whoever waits for one compares its list.
+/// The time after which a waiting node compares its join list, in attempts of a founder.
 const COMPARE_AFTER: u32 = 40;
 
-/// The number of voters that a cluster of `listed` addresses wants, if the operator wishes for `asked`: odd, at most seven.
+/// Returns the number of voters for a cluster with `listed` addresses: odd, and at most seven. `asked` is the number
+/// that the operator wants.
 #[must_use]
 pub fn voters_wanted(listed: usize, asked: Option<u8>) -> u8 {
     let most = u8::try_from(listed.clamp(1, 7)).expect("at most seven");

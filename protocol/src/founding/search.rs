@@ -1,17 +1,24 @@
-//! Every order of events in small worlds of founders, to the end: the search behind the claim of `founding`.
+//! An exhaustive search through all orders of events in small clusters that are being created. It checks the claims of
+//! `founding`.
 //!
-//! There are three addresses, a founder bids twice at most, and at any moment another node, which knows nothing, may be started
-//! at any of the addresses; the old one goes on with what it knows. Two things are asked of every world that can be reached. No two
-//! geneses are each held by a majority of their voters. And if from there on nothing went wrong, a cluster would come into being, and
-//! nobody at an address would be left outside of it with a genesis that came to nothing.
+//! There are three addresses, and a founder tries at most twice. At any time, a new node without any data may replace
+//! the node at one of the addresses. The old node continues with what it knows. The search checks two properties of
+//! every state that can be reached:
 //!
-//! A message stays in the network: one that is never taken is lost, one that is taken twice was repeated. What makes this end:
+//! * No two geneses are each held by a majority of their voters.
+//! * If nothing goes wrong from there on, a cluster is created. No node at an address is left outside of it with a
+//!   genesis that failed.
 //!
-//! * A message that changes nobody any more, whatever else happens, is forgotten ([`World::is_spent`]).
-//! * Whoever has something to hand on does so at once: what is under way may still arrive at any time, or never.
-//! * The second and the third address differ in their names only, and of two worlds that differ in these one is looked at.
+//! A message stays in the network. If it is never delivered, it was lost. If it is delivered twice, it was repeated.
+//! Three reductions make the search finite:
 //!
-//! Left out is `Established`: it is said by whoever was elected by a majority, so there is one, and it makes no second.
+//! * A message is removed when it can have no effect any more, whatever else happens ([`World::is_spent`]).
+//! * A node that has a genesis to pass on sends it at once. The message may still arrive at any time, or never.
+//! * The second and the third address differ only in their names. Of two states that differ only in these names, one is
+//!   searched.
+//!
+//! The search leaves out `Established`. Only a leader sends it, and a majority has elected that leader, so it cannot
+//! create a second cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -23,26 +30,27 @@ use super::tests::{RETRY, config, sent};
 use super::*;
 use crate::types::Incarnation;
 
-/// How large a world is.
+/// The limits of a search.
 #[derive(Clone, Debug)]
 struct Bounds {
-    /// Nodes that are replaced at their address.
+    /// The number of nodes that are replaced at their address.
     replacements: u8,
-    /// How often a founder bids.
+    /// The number of attempts of a founder.
     rounds: u64,
-    /// Whether every world is asked how it ends, too. Where more are replaced than the rule bears, nothing is promised of that.
+    /// True if the second property is checked, too. It is not guaranteed if more nodes are replaced than the rule
+    /// allows.
     asks_for_the_end: bool,
-    /// What the machines are broken by.
+    /// The deliberate bug that is switched on.
     #[cfg_attr(not(feature = "mutants"), expect(dead_code, reason = "nothing is broken in a product"))]
     bug: Option<Bug>,
 }
 
-/// What is at the addresses, who was there before, and what is under way.
+/// A state of the search: the nodes at the addresses, the replaced nodes, and the messages in the network.
 #[derive(Clone, Debug)]
 struct World {
-    /// First the nodes at the addresses, in their order, then those that were replaced.
+    /// The nodes at the addresses, in order, and then the replaced nodes.
     nodes: Vec<Founding>,
-    /// Messages, by how they are spelled.
+    /// The messages in the network, by their encoding.
     wires: BTreeMap<Vec<u8>, Arc<Wire>>,
     replacements_left: u8,
 }
@@ -54,7 +62,7 @@ struct Wire {
     message: Message,
 }
 
-/// What may happen next.
+/// A possible next event.
 #[derive(Clone, Debug, PartialEq)]
 enum Action {
     Bids(NodeId),
@@ -98,13 +106,14 @@ impl Bounds {
         Self { replacements, rounds: 2, asks_for_the_end: true, bug: None }
     }
 
-    /// The switch is one of the thread, and the checker has threads of its own.
+    /// Switches the deliberate bug on for this thread, because the checker uses several threads.
     fn break_machines(&self) {
         #[cfg(feature = "mutants")]
         mutants::set(self.bug);
     }
 
-    /// Looks at all worlds, or up to the first one in which a law is broken; says in words what was seen.
+    /// Searches all states, or stops at the first one that violates a property. Returns a summary or the violation as
+    /// text.
     fn explore(&self) -> Result<String, String> {
         let checker = self.clone().checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
         let seen = format!("{} worlds, {} events", checker.unique_state_count(), checker.max_depth());
@@ -126,7 +135,7 @@ impl World {
         world
     }
 
-    /// Everybody at an address knows who is at the others.
+    /// Tells the nodes at the addresses which nodes are at the other addresses.
     fn resolve(&mut self) {
         let living = &mut self.nodes[..PLACES];
         let ids: Vec<NodeId> = living.iter().map(|node| node.config.node).collect();
@@ -163,7 +172,7 @@ impl World {
         }
     }
 
-    /// Something happens to a node, and it hands on what it can.
+    /// Runs one step of a node. The node then sends the genesis that it has to pass on.
     fn run(&mut self, node: NodeId, step: impl FnOnce(&mut Founding, &mut Vec<Effect>)) {
         let place = self.place(node);
         let machine = &mut self.nodes[place];
@@ -183,12 +192,12 @@ impl World {
         self.wires = wires;
     }
 
-    /// Whether a message does nothing when it arrives, now and whenever it does: promises only grow, an accepted genesis stays, and no
-    /// two bids have one ballot.
+    /// Returns true if a message has no effect when it arrives, now or later. That can be decided because promises only
+    /// grow, an accepted genesis stays, and no two attempts have the same ballot.
     fn is_spent(&self, wire: &Wire) -> bool {
         let (from, to) = (self.node(wire.from), self.node(wire.to));
         let awaits = |node: &Founding, ballot| node.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
-        // A founder that has accepted nothing counts those who have.
+        // A founder that has not accepted a genesis counts the nodes that have.
         let counts = |founder: &Founding| founder.is_founder() && founder.genesis.is_none();
         let may_be_outbid = |node: &Founding, ballot| {
             let mut papers = node.genesis.iter().chain(&node.proposal);
@@ -219,7 +228,7 @@ impl World {
         }
     }
 
-    /// Two clusters that each have a majority of their voters.
+    /// Returns true if there are two clusters that each have a majority of their voters.
     fn is_split(&self) -> bool {
         let papers = self.nodes.iter().filter_map(|node| node.genesis.as_ref());
         let chosen = papers.filter(|genesis| self.has_majority(genesis)).map(|genesis| genesis.cluster);
@@ -234,8 +243,8 @@ impl World {
         holders.count() * 2 > genesis.voters.len()
     }
 
-    /// From here on nothing goes wrong, those who were replaced are ended, and what was under way is lost: does a cluster begin, and is
-    /// nobody left who is in another one?
+    /// Checks the second property: continues without faults, without the replaced nodes and without the messages in the
+    /// network. Returns true if a cluster is created and no node is in another one.
     fn ends_well(&self) -> bool {
         let mut nodes = self.nodes[..PLACES].to_vec();
         let mut now = Nanos(0);
@@ -250,7 +259,7 @@ impl World {
             while let Some((from, to, message)) = under_way.pop() {
                 let place = |id| nodes.iter().position(|node| node.config.node == id);
                 let (Some(sender), Some(receiver)) = (place(from), place(to)) else { continue };
-                // A link is refused to whoever is in another cluster.
+                // A node refuses links to nodes of another cluster.
                 let clusters = [sender, receiver].map(|place| cluster(&nodes[place]));
                 if matches!(clusters, [Some(one), Some(other)] if one != other) {
                     continue;
@@ -274,7 +283,7 @@ impl World {
         &self.nodes[self.place(node)]
     }
 
-    /// All that may matter later, spelled out.
+    /// Encodes everything in this state that may have an effect later.
     fn spelled(&self, names: &Names) -> Vec<u8> {
         let mut nodes: Vec<Vec<u8>> = self.nodes.iter().map(|node| names.machine(node)).collect();
         nodes.sort_unstable();
@@ -288,7 +297,7 @@ impl World {
         all
     }
 
-    /// The same for a world in which the second and the third address are exchanged.
+    /// Returns the same bytes for two states that differ only in the names of the second and the third address.
     fn print(&self) -> Vec<u8> {
         self.spelled(&Names::PLAIN).min(self.spelled(&Names::EXCHANGED))
     }
@@ -306,7 +315,7 @@ impl PartialEq for World {
     }
 }
 
-/// How places are called.
+/// The names of the addresses in an encoding.
 struct Names([u8; PLACES]);
 
 impl Names {
@@ -331,7 +340,7 @@ impl Names {
 
     fn genesis(&self, genesis: Option<&Genesis>) -> Vec<u8> {
         let Some(Genesis { cluster, ballot, voters, .. }) = genesis else { return vec![0xff] };
-        // The founder and the round.
+        // The identity consists of the founder and the round.
         let [.., founder, round] = cluster.0.to_be_bytes();
         let names = [self.node(NodeId(founder.into())), round];
         [&names[..], &self.ballot(*ballot), &self.set(voters)].concat()
@@ -343,7 +352,7 @@ impl Names {
         if node.is_founder() {
             all.push((node.is_outbid && node.genesis.is_some()).into());
             all.extend(self.genesis(node.proposal.as_ref()));
-            // Who else has it makes a difference until it is accepted here.
+            // The nodes that have accepted a proposal matter until this node accepts it.
             let confirmed = node.confirmed.iter().filter(|_| node.proposal.is_some() && node.genesis.is_none());
             all.extend(self.set(confirmed));
             all.extend(self.set(node.resolved.values()));
@@ -379,7 +388,7 @@ fn cluster(node: &Founding) -> Option<ClusterId> {
 }
 
 fn fresh(node: u64) -> Founding {
-    // The last byte is for the round.
+    // The last byte is reserved for the round.
     let config = Config { node: NodeId(node), cluster: ClusterId(u128::from(node) << 8), ..config(node, PLACES) };
     Founding::new(config, &Durable::fresh(NodeId(node), Incarnation(1)), Nanos(0))
 }
@@ -395,7 +404,8 @@ fn two_replaced_nodes_may_make_two_clusters_as_documented() {
     println!("{}", found.expect_err("the bound of the claim is sharp"));
 }
 
-/// Walks at random, forgets nothing on the way, and compares with what the search forgets.
+/// Walks through random states without removing messages, and checks that the messages which the search would remove
+/// have no effect.
 #[test]
 fn what_the_search_forgets_does_nothing_now_or_later() {
     let bounds = Bounds { rounds: 3, ..Bounds::new(1) };
@@ -453,13 +463,14 @@ fn every_deliberate_bug_of_the_founding_is_found_by_the_search() {
 
 const PLACES: usize = 3;
 
-/// Identities at one address differ by this.
+/// The difference between the identities of successive nodes at one address.
 const LIVES: u64 = 16;
 
-/// How often everybody looks at the clock in a calm world: more than it takes until a cluster begins.
+/// The number of rounds of a fault-free run. It is more than the creation of a cluster takes.
 const TURNS: usize = 12;
 
+/// The number of random walks.
 const WALKS: usize = 2_000;
 
-/// More than there are events in any of these worlds, repetitions aside.
+/// The largest number of steps in a random walk. It is more than the number of different events in any of these states.
 const STEPS: usize = 60;

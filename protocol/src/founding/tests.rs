@@ -1,4 +1,4 @@
-//! The rules of founding one by one.
+//! Tests of single rules for the creation of a cluster.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -81,7 +81,7 @@ fn a_founder_accepts_last_when_it_makes_a_majority() {
 fn a_founder_that_was_outbid_after_all_had_promised_bids_again() {
     let mut nodes: Vec<Founding> = (1..=3).map(|node| founding(node, 3)).collect();
     settle(&mut nodes, |_, message| !matches!(message, Message::Genesis(_)));
-    // A rival that nobody hears of any more.
+    // The other nodes promise a higher ballot of a rival, which then disappears.
     let rival = Ballot { round: 7, node: NodeId(9) };
     for node in &mut nodes[1..] {
         let Config { name, list, voters, .. } = node.config.clone();
@@ -100,14 +100,14 @@ fn a_founder_that_holds_a_genesis_hands_it_on_to_those_who_promised_more() {
     let mut nodes: Vec<Founding> = (1..=5).map(|node| founding(node, 5)).collect();
     settle(&mut nodes, |to, message| to.0 < 4 || !matches!(message, Message::Genesis(_)));
     let first = nodes[0].genesis().expect("three of five have it").clone();
-    // Two of these lose their disks, and the others have promised a rival more.
+    // Two of these nodes lose their disks, and all except the founder promise a higher ballot of a rival.
     (nodes[1], nodes[2]) = (founding(12, 5), founding(13, 5));
     for node in &mut nodes[1..] {
         let Config { name, list, voters, .. } = node.config.clone();
         let ballot = Ballot { round: 7, node: NodeId(9) };
         node.message(Nanos(4), NodeId(9), Message::Found { name, list, voters, ballot }, &mut Vec::new());
     }
-    // A start forgets what was proposed.
+    // The founder restarts and forgets its proposal.
     let durable = Durable { genesis: Some(first.clone()), ..Durable::fresh(NodeId(1), Incarnation(2)) };
     nodes[0] = Founding::new(config(1, 5), &durable, Nanos(4));
     settle(&mut nodes, |_, _| true);
@@ -137,7 +137,7 @@ fn a_ballot_above_which_nobody_could_bid_is_nobodys() {
             assert_eq!(effects, [], "{message:?}");
         }
     }
-    // Another node behind an address, so that all of them bid again.
+    // As if a node was replaced at its address, so that the founder starts a new attempt.
     nodes[0].withdraw();
     settle(&mut nodes, |_, _| true);
     assert!(nodes.iter().all(|node| node.genesis().is_some()), "{nodes:?}");
@@ -278,7 +278,7 @@ fn a_founder_whose_disk_was_wiped_hands_on_what_it_founded_before_and_waits_to_j
     effects.clear();
     let answer = FoundAnswer::Member { cluster: ClusterId(1), genesis: genesis.clone() };
     founder.message(Nanos(3), NodeId(2), Message::FoundReply { ballot, answer }, &mut effects);
-    // Whoever promised this founder refuses the genesis from everybody with a smaller ballot.
+    // The genesis gets the ballot of this founder. Nodes that have promised that ballot would refuse a smaller one.
     let under_our_ballot = Message::Genesis(Genesis { ballot, ..genesis.clone() });
     assert_eq!(sent(&effects), [1, 3].map(|node| (NodeId(node), under_our_ballot.clone())), "it founds nothing");
     assert_eq!(founder.genesis(), None, "it has no part in it");
@@ -391,7 +391,7 @@ fn whoever_waits_for_a_founder_with_the_same_list_goes_on_waiting() {
     assert_eq!((effects, second.genesis()), (Vec::new(), None));
 }
 
-/// Lets the first of these nodes found, and everybody hear what passes `hears`.
+/// Lets the first node create a cluster, and delivers all messages for which `hears` returns true.
 fn settle(nodes: &mut [Founding], hears: impl Fn(NodeId, &Message) -> bool) {
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.config.node).collect();
     for node in &mut *nodes {
@@ -421,13 +421,14 @@ fn what_counts_are_the_voters_and_not_the_length_of_the_list() {
     let has_first = |node: &Founding| node.genesis().is_some_and(|genesis| genesis.cluster == first);
     assert_eq!(nodes.iter().filter(|node| has_first(node)).count(), 2, "two of three voters have accepted it");
 
-    // Two replaced nodes are few of five and most of the three that vote: nobody is left who knows of the first genesis.
+    // Two replaced nodes are a minority of the list, but a majority of the three voters. No node is left that knows the
+    // first genesis.
     (nodes[0], nodes[1]) = (started(11), started(12));
     settle(&mut nodes, |_, _| true);
     let second = nodes[2].genesis().expect("the third voter has a genesis now");
     assert_eq!(second.voters, [NodeId(3), NodeId(11), NodeId(12)]);
 
-    // One replaced voter is borne, and so are all who do not vote.
+    // One replaced voter is tolerated, and so is the replacement of all nodes that do not vote.
     let mut nodes: Vec<Founding> = (1..=5).map(started).collect();
     settle(&mut nodes, |to, message| to != NodeId(3) || !matches!(message, Message::Genesis(_)));
     let first = nodes[1].genesis().expect("it has a vote").cluster;
@@ -450,7 +451,7 @@ fn whoever_waits_says_for_what() {
     founder.tick(Nanos(3), false, &mut Vec::new());
     assert_eq!(founder.waits_for(), Some(Wait::Answers(vec![host(2), host(3)])), "both were asked");
 
-    // Nobody hears of the genesis that the first one proposes, and then one does whose answer is lost.
+    // First, no node receives the genesis that the founder proposes. Then one node does, but its answer is lost.
     let mut nodes: Vec<Founding> = (1..=3).map(|node| founding(node, 3)).collect();
     settle(&mut nodes, |_, message| !matches!(message, Message::Genesis(_)));
     assert_eq!(nodes[0].waits_for(), Some(Wait::Answers(vec![host(2), host(3)])));
@@ -460,13 +461,13 @@ fn whoever_waits_says_for_what() {
         to == NodeId(2) || !matches!(message, Message::Genesis(_) | Message::GenesisReply { .. })
     });
     assert_eq!(nodes[1].waits_for(), Some(Wait::Majority { founder: Some(host(1)) }));
-    // It loses its disk; that it was in a cluster is known already. Nobody knows which, and nobody founds another.
+    // That node loses its disk. The founder knows that a cluster exists, but not which one, so it creates no other.
     nodes[0].cluster_exists();
     nodes[1] = founding(12, 3);
     settle(&mut nodes, |_, _| true);
     assert_eq!(nodes[0].waits_for(), Some(Wait::Master));
     assert!(nodes.iter().all(|node| node.genesis().is_none()));
-    // A start forgets what gossip said.
+    // The founder restarts and forgets what it learned from gossip.
     let durable = Durable { promised: nodes[0].promised, ..Durable::fresh(NodeId(1), Incarnation(2)) };
     nodes[0] = Founding::new(config(1, 3), &durable, Nanos(4));
     settle(&mut nodes, |_, _| true);
@@ -481,7 +482,8 @@ fn a_genesis_whose_founder_is_gone_waits_for_another_node_at_its_address() {
         to == NodeId(2) || !matches!(message, Message::Genesis(_) | Message::GenesisReply { .. })
     });
     let first = nodes[1].genesis().expect("the second has accepted it").cluster;
-    // The third one promised somebody else more, who is gone too: it refuses what the second hands on.
+    // The third node has promised a higher ballot of a rival that has disappeared. So it refuses the genesis that the
+    // second node passes on.
     let Config { name, list, voters, .. } = config(9, 3);
     let ballot = Ballot { round: 7, node: NodeId(9) };
     nodes[2].message(Nanos(4), NodeId(9), Message::Found { name, list, voters, ballot }, &mut Vec::new());

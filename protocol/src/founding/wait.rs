@@ -1,27 +1,31 @@
-//! What a node without a cluster that works waits for: where nothing goes on by itself, the operator should know why.
+//! The reason why a node is not in a working cluster yet. Some of these states never end by themselves, so the operator
+//! is told.
 
 use serde::{Deserialize, Serialize};
 
 use super::Founding;
 
-/// What a node waits for that is in no cluster, or in one that it has never seen at work.
+/// The event that a node waits for, while it is in no cluster or has never heard from a master.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wait {
-    /// This node founds, and each of these addresses of the join list must answer first.
+    /// This node creates the cluster. These addresses of the join list must answer first.
     Answers(Vec<String>),
-    /// The node at this address founds, as it stands first in the join list.
+    /// The node at this address creates the cluster, because it is the first of the join list.
     Founder(String),
-    /// A cluster with the same name is known to exist: this node founds none, and a master must let it in.
+    /// A cluster with the same name exists already. This node creates none, and waits until a master admits it.
     Master,
-    /// This node has a vote by the genesis that it holds, and no master of that was ever heard here.
+    /// This node is an initial voter of its cluster, but it has never heard from a master. It waits for a majority of
+    /// the voters.
     Majority {
-        /// The first address of the join list, if that is another node's: another one there would hand the genesis on.
+        /// The first address of the join list, if it belongs to another node. If that node is lost, a new node at this
+        /// address passes on the genesis.
         founder: Option<String>,
     },
 }
 
 impl Founding {
-    /// What this node waits for, if it has seen nothing yet of a cluster at work; `None` if it has something to do by itself.
+    /// Returns the event that this node waits for. `None` if it can continue by itself. Call it only while the node has
+    /// not seen a working cluster.
     #[must_use]
     pub fn waits_for(&self) -> Option<Wait> {
         let address = |place: usize| self.config.list[place].clone();
@@ -41,7 +45,7 @@ impl Founding {
         (!silent.is_empty()).then_some(Wait::Answers(silent))
     }
 
-    /// Whether the node behind a place of the list did what this founder asks of it at the moment.
+    /// Returns true if the node at this position of the join list has done what this founder currently asks of it.
     fn has_answered(&self, place: usize) -> bool {
         let Some(node) = self.resolved.get(&place) else { return false };
         match (&self.proposal, &self.bid) {

@@ -1,78 +1,86 @@
-//! The master and its tasks: what is granted to whom, who knows of it, and what is taken back.
+//! The master's handling of task attempts: grants, dispatches, and attempts that are taken back.
 //!
 //! # Invariants
 //!
-//! * An attempt is taken back for one cause at a time, and whatever takes it back is an entry.
-//! * A worker that may still run an attempt whose grant is over is told to stop; one that has reported it is not.
+//! * An attempt is taken back for one reason at a time, and only by an entry in the log.
+//! * A worker that may still run an attempt whose grant has ended is told to stop it. A worker that has reported the
+//!   result is not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::board::{Stage, Told};
-use super::crew::Report;
+use super::live_tasks::{DispatchState, is_suspect, trial};
 use super::machine::Master;
 use super::message::{Grant, ToWorker};
+use super::worker_state::Report;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Assigned, Delivery, Host, LiveTask, ReleaseCause};
-use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, TaskId};
+use crate::state::{Assigned, Begun, Delivery, Host, LiveTask, ReleaseCause, Setbacks};
+use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
+use crate::worker::LAST_WORDS;
 
 impl Master {
-    /// A run seems to be dead: its at-least-once attempts go again at once (D5), and those client sessions in its process end
-    /// that wanted no proof (F12).
-    pub(super) fn on_evidence(&mut self, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
-        let session = self.crew.get(&node).and_then(|member| member.session.as_ref());
+    /// Handles evidence that a process is dead. Its at-least-once attempts are taken back at once and granted again
+    /// (D5). The client sessions in this process end, unless they require proof (F12).
+    pub(super) fn on_evidence(&mut self, now: Nanos, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
+        let session = self.workers.get(&node).and_then(|worker| worker.session.as_ref());
         let run = session.map(|session| session.incarnation);
         if run.is_some_and(|run| run > incarnation) {
             return;
         }
-        // Also where its own session is over, as after a goodbye.
+        // The node's own session may have ended already, for example after a goodbye.
         self.releasing.insert(Host { node, incarnation }, ());
-        let Some(member) = self.crew.get_mut(&node).filter(|member| member.session.is_some()) else { return };
-        member.is_dead = true;
-        member.greeted = None;
-        // Whoever said goodbye did not die: the end of its session, which is on its way, takes back what it was granted.
-        let has_left = member.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_some());
+        let Some(worker) = self.workers.get_mut(&node).filter(|worker| worker.session.is_some()) else { return };
+        worker.is_dead = true;
+        worker.greeted = None;
+        // A worker that has said goodbye did not die. The end of its session is in flight and takes back its grants.
+        let has_left = worker.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_some());
         let held = if has_left { Vec::new() } else { self.grants_of(node) };
         if !held.is_empty() {
-            effects.note(format!("{node} seems to be dead: {} attempts", held.len()));
+            effects.note(format!("{node} seems to be dead: {} attempts were granted to it", held.len()));
         }
         for (fence, task) in held {
-            self.take_back_from_the_dead(task, fence);
+            self.take_back_from_the_dead(now, task, fence);
         }
     }
 
+    /// Handles the proof that the process of a session has ended. All its attempts are taken back at once; at-most-once
+    /// attempts end as lost.
+    pub(super) fn on_proof(&mut self, now: Nanos, session: SessionId, effects: &mut Effects) {
+        let Some(&node) = self.sessions.get(&session) else { return };
+        let run = self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|own| own.incarnation);
+        let Some(run) = run else { return };
+        // First take back the attempts that are granted again. This counts the death, which the end of the session
+        // below does not.
+        self.on_evidence(now, node, run, effects);
+        self.endings.insert(session, Begun { through: Fence(u64::MAX), fences: Vec::new() });
+    }
+
     pub(super) fn on_hand_back(&mut self, node: NodeId, task: TaskId, fence: Fence, never_started: bool) {
-        if let Some(member) = self.crew.get_mut(&node)
-            && member.grants.get(&fence) == Some(&task)
+        if let Some(worker) = self.workers.get_mut(&node)
+            && worker.grants.get(&fence) == Some(&task)
         {
             let cause = if never_started { ReleaseCause::HandedBack } else { ReleaseCause::NotHeld };
-            member.is_full = never_started;
+            worker.is_full = never_started;
             self.releases.insert((task, fence), cause);
         }
     }
 
-    pub(super) fn on_submitted(&mut self, now: Nanos, task: LiveTask) {
-        self.board.insert(task, self.clock.time(now));
-        self.has_news = true;
-    }
-
-    pub(super) fn on_assigned(&mut self, attempt: Attempt, grant: Assigned, effects: &mut Effects) {
-        let task = attempt.task;
+    pub(super) fn on_assigned(&mut self, granted: LiveTask, effects: &mut Effects) {
+        let task = granted.id;
         self.unreserve(task);
-        let Some(item) = self.board.item(task) else { return };
-        let timeout = item.task.spec.timeout;
-        self.hold(task, &grant, timeout);
-        self.board.grant(task, grant);
-        if self.crew.get(&grant.node).is_some_and(|member| member.is_dead || !member.is_linked) {
+        let Some(grant) = granted.assigned else { return };
+        self.hold(task, &grant, granted.spec.timeout);
+        self.live_tasks.grant(granted, grant);
+        if self.workers.get(&grant.node).is_some_and(|worker| worker.is_dead || !worker.is_linked) {
             self.take_back_unheard(task, grant.fence);
         } else {
             self.dispatch(task, effects);
         }
     }
 
-    /// A decision met other facts. What the reservation was for is decided again, not at once, so that a disagreement with
-    /// the log costs little.
+    /// Handles a decision that did not match the facts in the log. A reserved task is placed again, but not at once, so
+    /// that a disagreement with the log costs little.
     pub(super) fn on_void(&mut self, now: Nanos, task: Option<TaskId>) {
         let Some(task) = task else { return };
         for key in self.releases.keys((task, Fence(0)), (task, Fence(u64::MAX))) {
@@ -80,30 +88,33 @@ impl Master {
         }
         if self.unreserve(task) {
             let time = self.clock.time(now);
-            self.board.queue(task, time + self.profile.heartbeat, time);
+            self.live_tasks.put_back(task, time + self.profile.heartbeat, time);
             self.has_news = true;
         }
     }
 
-    /// Compares what a worker holds with what it should hold (F11). What is missing is dispatched again: the dispatch was lost, or
-    /// the worker recognises the fence and hands it back. In a hello `seen` is missing: then that waits for the welcome.
+    /// Compares the attempts that a worker holds with its grants (F11). A missing attempt is dispatched again. Either
+    /// the dispatch was lost, or the worker recognises the fence and hands the attempt back. After a hello, which has
+    /// no `seen`, the dispatch waits for the welcome.
     pub(super) fn reconcile(&mut self, report: &Report, seen: Option<Fence>, effects: &mut Effects) {
         let node = report.node;
         let held: BTreeMap<Fence, Attempt> = report.held.iter().map(|held| (held.fence, held.attempt)).collect();
         let grants = self.grants_of(node);
         for &(fence, task) in &grants {
-            let Some((_, _, told)) = self.board.granted(task) else { continue };
+            let Some((_, _, dispatch)) = self.live_tasks.granted(task) else { continue };
             if held.contains_key(&fence) {
-                self.board.tell(task, Told::OnThisLink);
+                self.live_tasks.set_dispatch(task, DispatchState::OnThisLink);
                 continue;
             }
             let is_seen = seen.is_some_and(|seen| fence <= seen);
-            match told {
+            match dispatch {
                 _ if is_on(Bug::NeverReconciles) => {}
-                Told::Never | Told::Earlier | Told::Judged => {}
-                _ if seen.is_none() => self.board.tell(task, Told::Earlier),
-                Told::OnThisLink if !is_seen => self.board.tell(task, Told::Missing),
-                Told::OnThisLink | Told::Missing | Told::Again => self.dispatch_again(task, effects),
+                DispatchState::Never | DispatchState::Earlier | DispatchState::Judged => {}
+                _ if seen.is_none() => self.live_tasks.set_dispatch(task, DispatchState::Earlier),
+                DispatchState::OnThisLink if !is_seen => self.live_tasks.set_dispatch(task, DispatchState::Missing),
+                DispatchState::OnThisLink | DispatchState::Missing | DispatchState::Again => {
+                    self.dispatch_again(task, effects)
+                }
             }
         }
         for (fence, attempt) in held {
@@ -114,31 +125,31 @@ impl Master {
         }
     }
 
-    /// Attempts that have lasted too long and did not report are taken back.
+    /// Takes back attempts that have exceeded their timeout and were not reported.
     pub(super) fn note_late(&mut self, now: Nanos) {
         let time = self.clock.time(now);
         while let Some(&(due, task, fence)) = self.due.first()
             && due <= time
         {
             self.due.pop_first();
-            let is_granted = self.board.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence);
+            let is_granted = self.live_tasks.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence);
             if !is_granted || self.finishes.get(&(task, fence)).is_some() {
                 continue;
             }
             self.releases.insert((task, fence), ReleaseCause::TimedOut);
             if self.releases.get(&(task, fence)).is_none() {
-                // Too much is under way: it is late a moment longer.
+                // Too many decisions are pending. Try again after a heartbeat interval.
                 self.due.insert((time + self.profile.heartbeat, task, fence));
             }
         }
     }
 
-    /// Dispatches a granted attempt if its worker can hear of it now; otherwise when it is welcome.
+    /// Dispatches a granted attempt if its worker is welcome. Otherwise, the attempt is dispatched after the welcome.
     pub(super) fn dispatch(&mut self, task: TaskId, effects: &mut Effects) {
-        let Some((record, grant, told)) = self.board.granted(task) else { return };
-        let can_hear = self.crew.get(&grant.node).is_some_and(|member| member.can_hear_of(grant.session));
+        let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
+        let can_hear = self.workers.get(&grant.node).is_some_and(|worker| worker.can_hear_of(grant.session));
         let is_over = self.releases.get(&(task, grant.fence)).is_some();
-        if !can_hear || is_over || !matches!(told, Told::Never | Told::Earlier) {
+        if !can_hear || is_over || !matches!(dispatch, DispatchState::Never | DispatchState::Earlier) {
             return;
         }
         let spec = &record.spec;
@@ -155,103 +166,145 @@ impl Master {
                 once_key: spec.once_key.clone(),
             },
         };
-        self.board.tell(task, Told::OnThisLink);
+        self.live_tasks.set_dispatch(task, DispatchState::OnThisLink);
         effects.send(grant.node, message);
     }
 
-    /// A dispatch did not leave. Should nobody say that there is room again, the worker's next report shows that it lacks it.
+    /// Records that a dispatch was not sent. If the link never reports that it has room again, the worker's next report
+    /// shows that the attempt is missing.
     pub(super) fn on_unsent(&mut self, node: NodeId, task: TaskId, fence: Fence) {
-        let Some((_, grant, told)) = self.board.granted(task) else { return };
+        let Some((_, grant, dispatch)) = self.live_tasks.granted(task) else { return };
         if (grant.node, grant.fence) == (node, fence)
-            && matches!(told, Told::OnThisLink | Told::Again)
-            && let Some(member) = self.crew.get_mut(&node).filter(|member| member.is_linked)
+            && matches!(dispatch, DispatchState::OnThisLink | DispatchState::Again)
+            && let Some(worker) = self.workers.get_mut(&node).filter(|worker| worker.is_linked)
         {
-            member.unsent.insert(fence);
-            self.board.tell(task, Told::Missing);
+            worker.unsent.insert(fence);
+            self.live_tasks.set_dispatch(task, DispatchState::Missing);
         }
     }
 
-    /// A link has room again: what found none is dispatched, oldest grant first, until there is certainly none left; then this comes
-    /// again.
+    /// Dispatches the attempts that found no room on a link, oldest grant first, until the link is certainly full. When
+    /// it has room again, this continues.
     pub(super) fn on_writable(&mut self, node: NodeId, effects: &mut Effects) {
         let mut bytes = 0;
         while bytes <= DISPATCHED_MAX
-            && let Some(member) = self.crew.get_mut(&node)
-            && let Some(fence) = member.unsent.pop_first()
+            && let Some(worker) = self.workers.get_mut(&node)
+            && let Some(fence) = worker.unsent.pop_first()
         {
-            let Some(&task) = member.grants.get(&fence) else { continue };
-            if let Some((record, _, Told::Missing)) = self.board.granted(task) {
+            let Some(&task) = worker.grants.get(&fence) else { continue };
+            if let Some((record, _, DispatchState::Missing)) = self.live_tasks.granted(task) {
                 bytes += record.spec.payload.len();
-                self.board.tell(task, Told::Earlier);
+                self.live_tasks.set_dispatch(task, DispatchState::Earlier);
                 self.dispatch(task, effects);
             }
         }
     }
 
     fn dispatch_again(&mut self, task: TaskId, effects: &mut Effects) {
-        self.board.tell(task, Told::Earlier);
+        self.live_tasks.set_dispatch(task, DispatchState::Earlier);
         self.dispatch(task, effects);
-        self.board.tell(task, Told::Again);
+        self.live_tasks.set_dispatch(task, DispatchState::Again);
     }
 
-    /// The grant of a task is over: its slot is free, and a worker that may still run it is told to stop.
+    /// Ends the grant of a task. Its slot becomes free, and a worker that may still run the attempt is told to stop.
     pub(super) fn end_grant(&mut self, task: TaskId, effects: &mut Effects) {
         self.unreserve(task);
-        let Some((record, grant, told)) = self.board.granted(task) else { return };
+        let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
         self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
-        if let Some(member) = self.crew.get_mut(&grant.node) {
-            member.grants.remove(&grant.fence);
+        if let Some(worker) = self.workers.get_mut(&grant.node) {
+            worker.grants.remove(&grant.fence);
         }
         let cause = self.releases.remove(&(task, grant.fence));
         let is_given_up = matches!(cause, Some(ReleaseCause::HandedBack | ReleaseCause::NotHeld));
-        if !is_given_up && !matches!(told, Told::Never | Told::Judged) {
+        if !is_given_up && !matches!(dispatch, DispatchState::Never | DispatchState::Judged) {
             let attempt = Attempt { task, number: grant.number };
             self.say(grant.node, ToWorker::Cancel { epoch: self.epoch, attempt, fence: grant.fence }, effects);
         }
     }
 
-    /// Notes a grant in the books of its worker.
+    /// Records the grant of a worker, and the time at which the attempt has run for too long.
     pub(super) fn hold(&mut self, task: TaskId, grant: &Assigned, timeout: Duration) {
-        self.crew.entry(grant.node).or_default().grants.insert(grant.fence, task);
+        self.workers.entry(grant.node).or_default().grants.insert(grant.fence, task);
         if !timeout.is_zero() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
         }
     }
 
-    /// What is granted to a node, in the order of the fences.
+    /// Returns the grants of a node, in the order of their fences.
     pub(super) fn grants_of(&self, node: NodeId) -> Vec<(Fence, TaskId)> {
-        let grants = self.crew.get(&node).map(|member| &member.grants);
+        let grants = self.workers.get(&node).map(|worker| &worker.grants);
         grants.into_iter().flatten().map(|(&fence, &task)| (fence, task)).collect()
     }
 
-    /// Takes back what its worker certainly never heard of: whatever may run once, too, since it has not begun.
+    /// Takes back an attempt of which its worker certainly has not heard. This includes at-most-once tasks, because the
+    /// attempt has not started.
     pub(super) fn take_back_unheard(&mut self, task: TaskId, fence: Fence) {
-        if let Some((_, _, Told::Never)) = self.board.granted(task) {
+        if let Some((_, _, DispatchState::Never)) = self.live_tasks.granted(task) {
             self.releases.insert((task, fence), ReleaseCause::HandedBack);
         }
     }
 
-    fn take_back_from_the_dead(&mut self, task: TaskId, fence: Fence) {
-        let Some((record, _, told)) = self.board.granted(task) else { return };
-        if told == Told::Never {
-            // What it never heard of, it did not die of.
+    fn take_back_from_the_dead(&mut self, now: Nanos, task: TaskId, fence: Fence) {
+        let Some((record, _, dispatch)) = self.live_tasks.granted(task) else { return };
+        if dispatch == DispatchState::Never {
+            // The worker had not heard of the task, so the task did not cause its death.
             self.take_back_unheard(task, fence);
         } else if record.spec.delivery == Delivery::AtLeastOnce || is_on(Bug::EvidenceMovesAll) {
-            self.releases.insert((task, fence), ReleaseCause::Evidence);
+            let cause = if self.is_spared(now, task) { ReleaseCause::NotHeld } else { ReleaseCause::Evidence };
+            self.releases.insert((task, fence), cause);
         }
     }
 
-    /// When a grant has lasted too long: the worker's own clock stops it first, a heartbeat earlier.
-    fn due_time(&self, grant: &Assigned, timeout: Duration) -> ClusterTime {
-        grant.since + timeout + self.profile.heartbeat
+    /// Takes back the spared attempts of a worker that has died. This happens before its session ends in the same
+    /// entry, which counts against all other tasks that ran there.
+    pub(super) fn spare(&mut self, now: Nanos, node: NodeId) {
+        for (fence, task) in self.grants_of(node) {
+            if self.is_spared(now, task) {
+                self.releases.insert((task, fence), ReleaseCause::NotHeld);
+            }
+        }
     }
 
-    /// Gives up the reservation of a task; says whether there was one.
+    /// Returns true if the death of its worker does not count against a task: one more would be its end, and something else may be the cause.
+    ///
+    /// The cause is most likely the one attempt that had not run for long, so a task is only blamed if it was that. After [`SPARED_MAX`] times
+    /// it is not spared again, because it may be the cause all the same.
+    fn is_spared(&self, now: Nanos, task: TaskId) -> bool {
+        let Some((record, grant, _)) = self.live_tasks.granted(task) else { return false };
+        let may_be_last = |setbacks: &&Setbacks| is_suspect(setbacks) && setbacks.spared < SPARED_MAX;
+        if record.spec.delivery != Delivery::AtLeastOnce || record.setbacks.as_deref().filter(may_be_last).is_none() {
+            return false;
+        }
+        let time = self.clock.time(now);
+        // A task that has not lost several workers is hardly the cause after a short time already.
+        let is_on_trial = |task: &TaskId| {
+            let granted = self.live_tasks.granted(*task).filter(|(_, _, dispatch)| *dispatch != DispatchState::Never);
+            granted.is_some_and(|(record, grant, _)| {
+                let suspect = record.setbacks.as_deref().filter(|setbacks| is_suspect(setbacks));
+                grant.since + trial(suspect) > time
+            })
+        };
+        let on_trial =
+            self.workers.get(&grant.node).map(|worker| worker.grants.values().filter(|task| is_on_trial(task)));
+        !on_trial.into_iter().flatten().eq([&task])
+    }
+
+    /// Returns the time at which an attempt has run for too long. The worker's own clock stops it first, and the worker
+    /// reports the result one heartbeat interval earlier.
+    fn due_time(&self, grant: &Assigned, timeout: Duration) -> ClusterTime {
+        grant.since + timeout + LAST_WORDS + self.profile.heartbeat
+    }
+
+    /// Cancels the reservation of a task. Returns true if there was one.
     fn unreserve(&mut self, task: TaskId) -> bool {
-        let Some(Stage::Reserved(node)) = self.board.item(task).map(|item| item.stage) else { return false };
-        self.crew.get_mut(&node).is_some_and(|member| member.reserved.remove(&task))
+        let Some(node) = self.live_tasks.reserved_for(task) else { return false };
+        self.workers.get_mut(&node).is_some_and(|worker| worker.reserved.remove(&task).is_some())
     }
 }
 
-/// How many bytes of input are dispatched to one worker at a time when its link has room again: more than a link takes.
+/// The number of times that a suspect may be lost with its worker before that counts against it in any case.
+const SPARED_MAX: u32 = 3;
+
+/// The number of bytes of input that are dispatched to one worker at a time when its link has room again. It is more
+/// than a link takes.
 const DISPATCHED_MAX: usize = 512 * 1024;

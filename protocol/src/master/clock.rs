@@ -1,16 +1,17 @@
-//! Cluster time as the master knows it between two entries.
+//! Cluster time, as the master estimates it between two entries.
 //!
 //! # Invariants
 //!
-//! * It never runs ahead of the time that the leader would stamp on an entry now: an entry was stamped before we heard of
-//!   it, and both run on the same clock. What is due by this clock is due for the entry that a decision lands in.
-//! * It never goes back.
+//! * The estimate is never ahead of the time that the leader would put on an entry at this moment. An entry was stamped
+//!   before the master hears of it, and both use the same clock. So what is due by this clock is also due in the entry
+//!   with the decision.
+//! * The estimate never goes back.
 
 use std::time::Duration;
 
 use crate::types::{ClusterTime, Nanos};
 
-/// Cluster time at one point of the local clock, and so at every later one.
+/// The cluster time at one point of the local clock, from which all later times follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Clock {
     time: ClusterTime,
@@ -18,24 +19,24 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// It was `time` (or later) at `now`.
+    /// Creates a clock from the fact that cluster time was at least `time` at `now`.
     pub(super) fn new(now: Nanos, time: ClusterTime) -> Self {
         Self { time, at: now }
     }
 
-    /// An entry stamped `time` was heard of at `now`.
+    /// Records that the master heard at `now` of an entry with this timestamp.
     pub(super) fn observe(&mut self, now: Nanos, time: ClusterTime) {
         if time > self.time(now) {
             *self = Self::new(now, time);
         }
     }
 
-    /// Cluster time at `now`, at least.
+    /// Returns a lower bound of the cluster time at `now`.
     pub(super) fn time(&self, now: Nanos) -> ClusterTime {
         self.time + now.since(self.at)
     }
 
-    /// When by the local clock it will be `time`.
+    /// Returns the local time at which this clock shows `time`.
     pub(super) fn local(&self, time: ClusterTime) -> Nanos {
         if time == ClusterTime::NEVER {
             return Nanos::NEVER;

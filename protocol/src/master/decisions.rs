@@ -1,34 +1,35 @@
-//! Decisions of one sort that the log has not answered yet.
+//! Decisions of one kind that the log has not answered yet.
 //!
 //! # Invariants
 //!
-//! * At most one decision per key is under way, and at most [`UNDER_WAY_MAX`] in all, which have [`BYTES_MAX`] bytes at most.
-//! * A decision is handed out once, unless it is said to be dropped: then once more. As long as nothing else forbids to wait, what is
-//!   handed out and not answered has at most [`HANDED_OUT_MAX`] bytes, or is one.
+//! * At most one decision per key is pending, and at most [`UNDER_WAY_MAX`] in all, with [`BYTES_MAX`] bytes at most.
+//! * A decision is handed out once, and once more each time that its proposal is dropped. Unless the caller takes all
+//!   of them, the decisions that are handed out and not answered have at most [`HANDED_OUT_MAX`] bytes, or are a single
+//!   one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::replica::WAITING_MAX;
 
-/// What was decided by key, and which of it still has to be proposed.
+/// Pending decisions by key, and the keys of those that must still be proposed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Decisions<K, V> {
-    /// With the size of each, in bytes.
+    /// All pending decisions, each with its size in bytes.
     under_way: BTreeMap<K, (V, usize)>,
     fresh: BTreeSet<K>,
-    /// How many bytes are under way.
+    /// The size of all pending decisions, in bytes.
     bytes: usize,
-    /// How many of them are not fresh.
+    /// The size of those that were handed out, in bytes.
     handed_out: usize,
 }
 
 impl<K: Copy + Ord, V> Decisions<K, V> {
-    /// Decides `value` about `key`, unless something is decided about it already or too much is under way.
+    /// Adds a decision about `key`, unless there is one already or too much is pending. Returns true if it was added.
     pub(super) fn insert(&mut self, key: K, value: V) -> bool {
         self.insert_sized(key, value, 0)
     }
 
-    /// The same for something that takes so many bytes in the log.
+    /// Does the same for a decision that takes this many bytes in the log.
     pub(super) fn insert_sized(&mut self, key: K, value: V, bytes: usize) -> bool {
         let has_room = self.under_way.len() < UNDER_WAY_MAX && (self.bytes == 0 || self.bytes + bytes <= BYTES_MAX);
         let is_new = has_room && !self.under_way.contains_key(&key);
@@ -40,7 +41,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         is_new
     }
 
-    /// The log has answered, or the question is gone.
+    /// Removes a decision, because the log has answered or the decision is no longer needed.
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
         let was_fresh = self.fresh.remove(key);
         let (value, bytes) = self.under_way.remove(key)?;
@@ -51,18 +52,18 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         Some(value)
     }
 
-    /// Everything is to be proposed again.
+    /// Marks all decisions to be proposed again.
     pub(super) fn forget_proposals(&mut self) {
         self.fresh = self.under_way.keys().copied().collect();
         self.handed_out = 0;
     }
 
-    /// Hands out what has not been proposed since it was decided or dropped, as far as there is room.
+    /// Hands out the decisions that must be proposed, as far as there is room.
     pub(super) fn take_fresh(&mut self) -> impl Iterator<Item = (K, &V)> {
         self.take_fresh_within(HANDED_OUT_MAX)
     }
 
-    /// The same, however many bytes it has.
+    /// Hands out all decisions that must be proposed, whatever their size.
     pub(super) fn take_all_fresh(&mut self) -> impl Iterator<Item = (K, &V)> {
         self.take_fresh_within(usize::MAX)
     }
@@ -77,22 +78,22 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         taken.into_iter().filter_map(|key| self.under_way.get(&key).map(|(value, _)| (key, value)))
     }
 
-    /// What was decided about `key`.
+    /// Returns the decision about `key`.
     pub(super) fn get(&self, key: &K) -> Option<&V> {
         self.under_way.get(key).map(|(value, _)| value)
     }
 
-    /// The keys from `first` to `last`, both included.
+    /// Returns the keys from `first` to `last`, both included.
     pub(super) fn keys(&self, first: K, last: K) -> Vec<K> {
         self.under_way.range(first..=last).map(|(&key, _)| key).collect()
     }
 
-    /// Says whether something has to be proposed, and may be.
+    /// Returns true if a decision must be proposed and there is room for it.
     pub(super) fn has_fresh(&self) -> bool {
         self.next_fresh(HANDED_OUT_MAX).is_some()
     }
 
-    /// The next one to hand out, and its size.
+    /// Returns the key and the size of the next decision to hand out.
     fn next_fresh(&self, limit: usize) -> Option<(K, usize)> {
         let &key = self.fresh.first()?;
         let bytes = self.under_way.get(&key).map_or(0, |(_, bytes)| *bytes);
@@ -106,14 +107,16 @@ impl<K, V> Default for Decisions<K, V> {
     }
 }
 
-/// How many decisions of one sort may be under way. Whatever caused another one comes again.
+/// The maximum number of pending decisions of one kind. The cause of a decision that finds no room occurs again.
 pub(super) const UNDER_WAY_MAX: usize = 1024;
 
-/// How many bytes of one sort may be under way, unless it is a single one. All of them, and what else the master decides, find room where
-/// they wait for their entry: what stands behind one that does not would wait, too.
+/// The maximum size of the pending decisions of one kind in bytes, unless there is a single one. All of them, and the
+/// master's other decisions, find room in the replica's batch. A decision without room there would also hold up those
+/// after it.
 pub(super) const BYTES_MAX: usize = WAITING_MAX / 2;
 
-/// How many bytes of one sort may be on their way through the log: far less than waits there before anything is dropped.
+/// The maximum size of decisions of one kind that are in flight through the log, in bytes. It is far below the limit at
+/// which proposals are dropped.
 pub(super) const HANDED_OUT_MAX: usize = 2 * 1024 * 1024;
 
 #[cfg(test)]

@@ -1,81 +1,98 @@
-//! The master at work in one epoch.
+//! The state machine of the master in one epoch.
 //!
-//! Every handler only takes note; [`Master::decide`] runs at the end of every step and turns what was noted into one
-//! proposal. What is noted about nodes stands in `sessions`, what is noted about tasks in `attempts`.
+//! Every handler only records facts. [`Master::decide`] runs at the end of every step and turns them into one proposal.
+//! The module `sessions` records facts about nodes, and `attempts` records facts about tasks.
 //!
 //! # Invariants
 //!
-//! * Nothing is proposed twice while its first proposal may still be on its way, unless that was dropped.
-//! * After a dropped proposal nothing is proposed for a heartbeat: a log that is full is not pushed. What is dropped meanwhile makes
-//!   that no longer, else a log that stays full would silence the master.
+//! * A decision is not proposed again while its proposal may be in flight, unless that proposal was dropped.
+//! * After a dropped proposal, the master proposes nothing for one heartbeat interval, because the log may be full.
+//!   Further drops do not prolong this time. Otherwise, a log that stays full would silence the master.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::board::Board;
-use super::board::Told;
 use super::clock::Clock;
-use super::crew::{Member, Opening, Report};
 use super::decisions::{Decisions, UNDER_WAY_MAX};
-use super::message::{Coming, ToWorker};
-use super::placement;
+use super::faults::Faults;
+use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
+use super::message::{IncomingTask, ToWorker};
+use super::placement::{self, Ground};
+use super::turns::Turns;
+use super::worker_state::{Opening, Report, WorkerState};
 use crate::effects::{Effects, Local};
 use crate::profile::Profile;
 use crate::replica;
 use crate::state::limits::COMMAND_BYTES;
-use crate::state::{Begun, ClusterChange, Command, Host, MasterCommand, MasterView, Outcome, ReleaseCause, Ticket};
+use crate::state::{
+    Begun, ClusterChange, Command, Failing, Host, MasterCommand, MasterView, Outcome, ReleaseCause, Ticket,
+    WaitingTasks,
+};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::wire::MAX_COMMAND;
 use crate::worker::ToMaster;
 
-/// See the module.
+/// The master of one epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Master {
     pub(super) node: NodeId,
     pub(super) profile: Profile,
     pub(super) epoch: Epoch,
     pub(super) clock: Clock,
-    pub(super) board: Board,
-    pub(super) crew: BTreeMap<NodeId, Member>,
+    pub(super) live_tasks: LiveTasks,
+    pub(super) workers: BTreeMap<NodeId, WorkerState>,
+    pub(super) faults: Faults,
     pub(super) sessions: BTreeMap<SessionId, NodeId>,
-    /// Sessions to open.
+    /// Sessions to open or to change.
     pub(super) openings: Decisions<NodeId, Opening>,
     /// Attempts to take back.
     pub(super) releases: Decisions<(TaskId, Fence), ReleaseCause>,
-    /// Results to be judged, and whom to tell.
+    /// Results to be judged, and the nodes that reported them.
     pub(super) finishes: Decisions<(TaskId, Fence), (NodeId, Outcome)>,
-    /// Sessions of those who said goodbye, and what they had begun.
+    /// Sessions of workers that have left, and the attempts that may have started under them.
     pub(super) endings: Decisions<SessionId, Begun>,
-    /// Runs that seem to be dead, whose client sessions may not have heard of it.
+    /// Processes that seem to be dead. Their client sessions may have to end.
     pub(super) releasing: Decisions<Host, ()>,
-    /// Grants on their way to tasks that have no id yet, and to whom.
+    /// Grants in flight for tasks that have no id yet, and the chosen nodes.
     pub(super) tickets: BTreeMap<Ticket, NodeId>,
-    /// When attempts have run for too long.
+    /// The times at which attempts have run for too long.
     pub(super) due: BTreeSet<(ClusterTime, TaskId, Fence)>,
     pub(super) next_expiry: ClusterTime,
-    /// No `Expire` before this: one is on its way.
+    /// No `Expire` is proposed before this time, because one is in flight.
     pub(super) expire_after: Nanos,
-    /// When gathered renewals go into one entry.
+    /// The time at which collected renewals are proposed together.
     pub(super) renew_at: Option<Nanos>,
-    /// When "I am the master" is said again to those who have not answered.
+    /// The time at which the master announces itself again to nodes that have not answered.
     pub(super) here_at: Nanos,
-    /// Nothing is proposed before this.
+    /// Nothing is proposed before this time.
     pub(super) hold_until: Nanos,
-    /// Whether a task or a slot has become free since tasks were placed last.
+    /// The turns of tenants and of old tasks.
+    turns: Turns,
+    /// True if a task or a slot has become free since the last placement.
     pub(super) has_news: bool,
+    /// True if the last placements were as many as may be under way. More may follow when one of them is applied.
+    had_no_room: bool,
+    /// True if the log may have to record that a node has begun or ceased to fail. `note_faults_at` is the earliest
+    /// time for that.
+    pub(super) has_faults_to_note: bool,
+    pub(super) note_faults_at: Nanos,
+    /// The time of the next placement without new facts, because some tasks wait for a worker that is trusted or free
+    /// later.
+    pub(super) review_at: Nanos,
 }
 
 impl Master {
-    /// Begins an epoch with a copy of the state, and says so to this node's own worker.
+    /// Begins an epoch with a copy of the state, and announces the master to this node's own worker.
     pub(super) fn new(node: NodeId, profile: Profile, now: Nanos, view: MasterView, effects: &mut Effects) -> Self {
         let mut master = Self {
             node,
             profile,
             epoch: view.epoch,
             clock: Clock::new(now, view.time),
-            board: Board::default(),
-            crew: BTreeMap::new(),
+            live_tasks: LiveTasks::default(),
+            workers: BTreeMap::new(),
+            faults: Faults::default(),
             sessions: BTreeMap::new(),
             openings: Decisions::default(),
             releases: Decisions::default(),
@@ -89,24 +106,36 @@ impl Master {
             renew_at: None,
             here_at: now + profile.renewal,
             hold_until: now,
+            turns: Turns::default(),
             has_news: true,
+            had_no_room: false,
+            has_faults_to_note: true,
+            note_faults_at: now,
+            review_at: Nanos::NEVER,
         };
-        let (tasks, nodes) = (view.tasks.len(), view.nodes.len());
+        let (tasks, nodes) = (view.tasks.len() + view.returned.len() + view.waiting.len(), view.nodes.len());
+        master.live_tasks.renew_fresh(view.waiting);
+        master.live_tasks.take_over(view.returned);
         for session in view.nodes {
+            if let Some(failing) =
+                Failing::of(&session.offer).filter(|failing| session.offer.kinds.contains(&failing.kind))
+            {
+                master.faults.inherit((session.node, session.incarnation), failing, view.time);
+            }
             master.open(session);
         }
         for task in view.tasks {
             if let Some(grant) = task.assigned {
                 master.hold(task.id, &grant, task.spec.timeout);
             }
-            master.board.insert(task, view.time);
+            master.live_tasks.insert(task, view.time);
         }
         effects.note(format!("master in epoch {}: {tasks} tasks, {nodes} nodes", master.epoch));
         master.on_link_up(node, effects);
         master
     }
 
-    /// What a worker said.
+    /// Handles a message from a worker.
     pub(super) fn on_message(
         &mut self,
         now: Nanos,
@@ -125,7 +154,7 @@ impl Master {
             ToMaster::Hello { .. } | ToMaster::Renew { .. } => {}
             ToMaster::Finish { task, fence, outcome } => {
                 let bytes = outcome.size();
-                // A worker of ours says nothing larger.
+                // No worker of this program sends more.
                 if bytes <= MAX_RESULT {
                     self.finishes.insert_sized((task, fence), (node, outcome), bytes);
                 }
@@ -135,39 +164,43 @@ impl Master {
         }
     }
 
-    /// What entries have changed.
+    /// Handles the changes by applied entries.
     pub(super) fn on_applied(
         &mut self,
         now: Nanos,
         time: ClusterTime,
+        waiting: WaitingTasks,
         changes: Vec<ClusterChange>,
         effects: &mut Effects,
     ) {
         self.clock.observe(now, time);
+        self.has_news |= self.live_tasks.renew_fresh(waiting);
         for change in changes {
             self.on_change(now, change, effects);
         }
     }
 
-    /// Grants what is about to be recorded, as far as there is room: the entry waits for the answer, whatever it is.
-    pub(super) fn on_submitting(&mut self, now: Nanos, mut coming: Vec<Coming>, effects: &mut Effects) {
+    /// Grants tasks that are about to be recorded, as far as workers have room. The entry waits for the answer, even if
+    /// there are no grants.
+    pub(super) fn on_submitting(&mut self, now: Nanos, mut incoming: Vec<IncomingTask>, effects: &mut Effects) {
         let mut commands = Vec::new();
-        // A request that came twice is in the entry twice and counts once.
-        coming.retain(|task| !self.tickets.contains_key(&task.ticket));
-        coming.sort_by_key(|task| Reverse(task.priority));
-        coming.truncate(UNDER_WAY_MAX.saturating_sub(self.tickets.len()));
+        // A repeated request is in the entry twice and counts once.
+        incoming.retain(|task| !self.tickets.contains_key(&task.ticket));
+        incoming.sort_by_key(|task| Reverse(task.priority));
+        incoming.truncate(UNDER_WAY_MAX.saturating_sub(self.tickets.len()));
         if now >= self.hold_until {
             let time = self.clock.time(now);
-            for (ticket, node, session) in placement::place_coming(&self.board, &self.crew, self.node, time, coming) {
+            for (ticket, kind, node, session) in placement::place_incoming(self.ground(time), incoming) {
+                self.faults.on_placed(&kind, node, time);
                 self.tickets.insert(ticket, node);
-                self.crew.entry(node).or_default().expected += 1;
+                self.workers.entry(node).or_default().expected += 1;
                 commands.push(Command::Master(MasterCommand::AssignSubmitted { ticket, session }));
             }
         }
         effects.local.push(Local::Replica(replica::Input::Placed { epoch: self.epoch, commands }));
     }
 
-    /// Proposals were not taken: everything under way is decided again, a little later.
+    /// Handles dropped proposals: all pending decisions are proposed again, a little later.
     pub(super) fn on_dropped(&mut self, now: Nanos) {
         if now >= self.hold_until {
             self.hold_until = now + self.profile.heartbeat;
@@ -180,29 +213,32 @@ impl Master {
         self.expire_after = now;
         self.tickets.clear();
         let time = self.clock.time(now);
-        for member in self.crew.values_mut() {
-            member.expected = 0;
-            for task in std::mem::take(&mut member.reserved) {
-                self.board.queue(task, time, time);
+        for worker in self.workers.values_mut() {
+            worker.expected = 0;
+            for task in std::mem::take(&mut worker.reserved).into_keys() {
+                self.live_tasks.put_back(task, time, time);
             }
-            // A renewal that is asked for meanwhile is the better one.
-            member.asked = member.asked.or(member.proposed.take());
-            member.proposed = None;
+            // A renewal that was requested in the meantime is more recent.
+            worker.asked = worker.asked.or(worker.proposed.take());
+            worker.proposed = None;
         }
-        self.renew_at = self.crew.values().any(|member| member.asked.is_some()).then_some(now);
+        self.renew_at = self.workers.values().any(|worker| worker.asked.is_some()).then_some(now);
         self.has_news = true;
     }
 
-    /// Turns what was noted into one proposal, and says what is due to be said.
+    /// Turns the recorded facts into one proposal, and sends the messages that are due.
     pub(super) fn decide(&mut self, now: Nanos, effects: &mut Effects) {
         self.say_here(now, effects);
+        self.has_news |= self.live_tasks.read(self.clock.time(now));
         if now < self.hold_until {
             return;
         }
         let mut commands = Vec::new();
-        // Renewals come first: what was heard of in time does not expire in the same entry.
+        // Renewals come first, so that a session that was renewed in time does not expire in the same entry.
         self.propose_renewals(now, &mut commands);
         self.note_late(now);
+        self.spare_expired(now);
+        self.note_failing(now, effects);
         self.propose_noted(now, &mut commands);
         self.propose_expiry(now, &mut commands);
         self.propose_placements(now, &mut commands);
@@ -211,49 +247,79 @@ impl Master {
         }
     }
 
-    /// When [`Master::decide`] has something to do that time alone brings.
+    /// Returns the time at which [`Master::decide`] has something to do without further inputs.
     pub(super) fn next_deadline(&self) -> Nanos {
         let late = self.due.first().map_or(ClusterTime::NEVER, |&(time, ..)| time);
         let expiry = self.clock.local(self.next_expiry + TICK).max(self.expire_after);
-        let next = self.clock.local(self.board.next_wake()).min(self.clock.local(late)).min(expiry);
-        let next = next.min(self.renew_at.unwrap_or(Nanos::NEVER));
+        let next = self.clock.local(self.live_tasks.next_wake()).min(self.clock.local(late)).min(expiry);
+        let next = next.min(self.renew_at.unwrap_or(Nanos::NEVER)).min(self.review_at);
         let next = if self.has_fresh() { Nanos(0) } else { next };
+        let next = if self.has_faults_to_note { next.min(self.note_faults_at) } else { next };
         next.max(self.hold_until).min(self.here_at)
     }
 
-    /// The epoch of this leadership.
+    /// Returns the epoch of this leadership.
     pub(super) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
     fn on_change(&mut self, now: Nanos, change: ClusterChange, effects: &mut Effects) {
         match change {
-            ClusterChange::Submitted(task) => self.on_submitted(now, *task),
-            ClusterChange::Assigned { attempt, grant } => self.on_assigned(attempt, grant, effects),
-            ClusterChange::Pending { attempt, not_before, .. } => {
+            ClusterChange::Submitted(_) | ClusterChange::Due(_) => self.has_news = true,
+            ClusterChange::Assigned(task) => {
+                self.on_assigned(*task, effects);
+                self.has_news |= self.had_no_room;
+            }
+            ClusterChange::Pending { attempt, not_before, setbacks, .. } => {
                 self.end_grant(attempt.task, effects);
-                self.board.queue(attempt.task, not_before, self.clock.time(now));
+                self.live_tasks.note_setbacks(attempt.task, setbacks);
+                self.live_tasks.queue(attempt.task, not_before, self.clock.time(now));
+                self.has_news = true;
+            }
+            ClusterChange::HeldBack(task) => {
+                // A grant may be in flight, and the log will refuse it.
+                self.end_grant(task, effects);
+                self.live_tasks.remove(task);
+                self.has_news = true;
+            }
+            ClusterChange::Readmitted(mut task) => {
+                let time = self.clock.time(now);
+                // A suspect waits for a worker where nothing else begins, however long it has waited for its permits.
+                if task.setbacks.as_deref().is_some_and(is_suspect) {
+                    task.not_before = time;
+                }
+                self.live_tasks.insert(*task, time);
                 self.has_news = true;
             }
             ClusterChange::Ended { task, .. } => {
                 self.end_grant(task, effects);
-                self.board.remove(task);
+                self.live_tasks.remove(task);
+                self.has_news = true;
+            }
+            ClusterChange::Undone(task) => {
+                // A new master may not have read the task yet, and would then find its old record.
+                self.live_tasks.remove(task.id);
+                self.live_tasks.insert(*task, self.clock.time(now));
                 self.has_news = true;
             }
             ClusterChange::Judged { task, fence, recorded } => {
-                if self.board.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence) {
-                    self.board.tell(task, Told::Judged);
+                let finish = self.finishes.remove(&(task, fence));
+                if self.live_tasks.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence) {
+                    self.live_tasks.set_dispatch(task, DispatchState::Judged);
+                    if let Some((node, outcome)) = &finish {
+                        self.learn(now, task, *node, outcome);
+                    }
                 }
-                if let Some((node, _)) = self.finishes.remove(&(task, fence)) {
+                if let Some((node, _)) = finish {
                     self.say(node, ToWorker::FinishAck { epoch: self.epoch, task, fence, recorded }, effects);
                 }
             }
             ClusterChange::Void { task } => self.on_void(now, task),
             ClusterChange::Redeemed { ticket } => {
                 if let Some(node) = self.tickets.remove(&ticket)
-                    && let Some(member) = self.crew.get_mut(&node)
+                    && let Some(worker) = self.workers.get_mut(&node)
                 {
-                    member.expected -= 1;
+                    worker.expected -= 1;
                     self.has_news = true;
                     self.forget_if_nothing(node);
                 }
@@ -280,8 +346,8 @@ impl Master {
 
     fn propose_noted(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         let ttl = self.profile.session;
-        // Results come first: nothing in the same entry takes away the right under which they came, and so all of them do where anything
-        // might.
+        // Results come first, before commands in the same entry that end the grants of these attempts. If there may be
+        // such commands, all results must be in this entry.
         let finish = |((task, fence), (_, outcome)): (_, &(NodeId, Outcome))| {
             Command::Master(MasterCommand::Finish { task, fence, outcome: outcome.clone() })
         };
@@ -308,7 +374,7 @@ impl Master {
         }));
     }
 
-    /// Whether the next proposal ends rights under which results may have come.
+    /// Returns true if the next proposal may end grants for which results have come.
     fn takes_rights_away(&self, now: Nanos) -> bool {
         self.releases.has_fresh()
             || self.endings.has_fresh()
@@ -317,10 +383,25 @@ impl Master {
             || (self.is_expiry_due(now) && self.ends_a_session(now))
     }
 
-    /// Whether a worker's session is over by now.
+    /// Takes back the spared attempts of workers whose sessions have ended by now, before these sessions expire in the
+    /// log.
+    fn spare_expired(&mut self, now: Nanos) {
+        if !self.is_expiry_due(now) {
+            return;
+        }
+        let time = self.clock.time(now);
+        let is_over = |worker: &WorkerState| {
+            worker.proposed.is_none() && worker.session.as_ref().is_some_and(|session| session.deadline < time)
+        };
+        let over: Vec<NodeId> =
+            self.workers.iter().filter(|(_, worker)| is_over(worker)).map(|(&node, _)| node).collect();
+        over.into_iter().for_each(|node| self.spare(now, node));
+    }
+
+    /// Returns true if a worker's session has ended by now.
     fn ends_a_session(&self, now: Nanos) -> bool {
         let time = self.clock.time(now);
-        self.crew.values().filter_map(|member| member.session.as_ref()).any(|session| session.deadline < time)
+        self.workers.values().filter_map(|worker| worker.session.as_ref()).any(|session| session.deadline < time)
     }
 
     fn propose_expiry(&mut self, now: Nanos, commands: &mut Vec<Command>) {
@@ -336,18 +417,44 @@ impl Master {
 
     fn propose_placements(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         let time = self.clock.time(now);
-        self.has_news |= self.board.wake(time);
+        self.has_news |= self.live_tasks.wake(time) | (now >= self.review_at);
         if !std::mem::take(&mut self.has_news) {
             return;
         }
-        let reserved: usize = self.crew.values().map(|member| member.reserved.len()).sum();
+        let reserved: usize = self.workers.values().map(|worker| worker.reserved.len()).sum();
         let limit = UNDER_WAY_MAX.saturating_sub(reserved);
-        for placement in placement::place(&self.board, &self.crew, self.node, time, limit) {
-            let Some(item) = self.board.item(placement.task) else { continue };
-            let attempt = Attempt { task: placement.task, number: item.task.attempts.saturating_add(1) };
-            self.board.reserve(placement.task, placement.node);
-            self.crew.entry(placement.node).or_default().reserved.insert(placement.task);
+        let mut turns = std::mem::take(&mut self.turns);
+        let placements = placement::place(self.ground(time), &mut turns, limit);
+        self.turns = turns;
+        self.had_no_room = placements.len() == limit;
+        for placement in placements {
+            let attempts = self.live_tasks.item(placement.task).map_or(0, |item| item.task.attempts);
+            self.faults.on_placed(&placement.kind, placement.node, time);
+            let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
+            self.live_tasks.reserve(placement.task, placement.node);
+            self.workers.entry(placement.node).or_default().reserved.insert(placement.task, placement.kind);
             commands.push(Command::Master(MasterCommand::Assign { attempt, session: placement.session }));
+        }
+        let changes_by_itself = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
+        self.review_at = if changes_by_itself && self.live_tasks.has_any_ready() { now + REVIEW } else { Nanos::NEVER };
+    }
+
+    fn ground(&self, time: ClusterTime) -> Ground<'_> {
+        Ground { live_tasks: &self.live_tasks, workers: &self.workers, faults: &self.faults, own: self.node, now: time }
+    }
+
+    /// Records how well a node runs this kind of task, from the outcome of an attempt.
+    fn learn(&mut self, now: Nanos, task: TaskId, node: NodeId, outcome: &Outcome) {
+        let Some(item) = self.live_tasks.item(task) else { return };
+        let kind = &item.task.spec.kind;
+        let before = item.task.setbacks.as_ref().map_or(&[][..], |setbacks| &setbacks.failed_on);
+        match outcome {
+            Outcome::Done { .. } => self.faults.on_done(kind, (node, task), before),
+            Outcome::Failed { message, .. } => {
+                let session = self.workers.get(&node).and_then(|worker| worker.session.as_ref());
+                let Some(run) = session.map(|session| session.incarnation) else { return };
+                self.faults.on_failed(kind, (node, run, task), before, message, self.clock.time(now));
+            }
         }
     }
 
@@ -356,8 +463,8 @@ impl Master {
             return;
         }
         self.here_at = now + self.profile.renewal;
-        for (&node, member) in &self.crew {
-            if member.is_linked && member.greeted.is_none() {
+        for (&node, worker) in &self.workers {
+            if worker.is_linked && worker.greeted.is_none() {
                 effects.send(node, ToWorker::Here { epoch: self.epoch });
             }
         }
@@ -365,6 +472,7 @@ impl Master {
 
     fn has_fresh(&self) -> bool {
         self.has_news
+            || self.live_tasks.has_unread()
             || self.openings.has_fresh()
             || self.releases.has_fresh()
             || self.finishes.has_fresh()
@@ -373,8 +481,11 @@ impl Master {
     }
 }
 
-/// How large an outcome may be for the log to carry it, in bytes.
+/// The maximum size of an outcome that the log can carry, in bytes.
 const MAX_RESULT: usize = MAX_COMMAND - COMMAND_BYTES;
 
-/// The granularity of cluster time: what ends at a time has ended when the clock shows a later one.
+/// The time after which tasks are placed again, if they wait for a worker for a reason that ends by itself.
+const REVIEW: Duration = Duration::from_secs(1);
+
+/// The granularity of cluster time. A session that ends at a time has ended when the clock shows a later one.
 const TICK: Duration = Duration::from_millis(1);

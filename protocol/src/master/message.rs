@@ -1,9 +1,9 @@
-//! What the master is told, and what it says to workers.
+//! Inputs of the master, and its messages to workers.
 //!
 //! # Invariants
 //!
 //! * Every message to a worker carries the epoch in which it was decided.
-//! * Every message may be lost or come twice: its doc sentence says what happens then.
+//! * Every message may be lost or repeated. Its comment says what happens then.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,77 +11,80 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::{ClusterChange, Delivery, MasterView, Refused, Ticket};
+use crate::state::{ClusterChange, Delivery, MasterView, Refused, Ticket, WaitingTasks};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::ToMaster;
 
-/// What the master is told.
+/// Inputs of the master.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
-    /// This node leads and has applied the first entry of the epoch: be the master, beginning with this copy.
+    /// This node leads and has applied the first entry of the epoch. The master begins with this copy of the state.
     Begin(Box<MasterView>),
-    /// What the entries applied since the copy changed, in order.
+    /// The changes by entries that were applied since that copy, in order.
     Applied {
         /// The epoch of the leadership to which this belongs.
         epoch: Epoch,
         /// Cluster time of the last entry.
         time: ClusterTime,
+        /// The tasks that wait for their first attempt after that entry.
+        waiting: WaitingTasks,
         /// The changes.
         changes: Vec<ClusterChange>,
     },
-    /// Tasks whose submission is about to become an entry, which waits for the answer, [`crate::replica::Input::Placed`]: whoever
-    /// can be granted at once is granted in the same entry (D8).
+    /// Tasks whose submission is about to become an entry. The entry waits for the answer,
+    /// [`crate::replica::Input::Placed`]. Tasks that can be granted at once are granted in the same entry (D8).
     Submitting {
         /// The epoch of the leadership to which this belongs.
         epoch: Epoch,
         /// The tasks, in the order of their submission.
-        tasks: Vec<Coming>,
+        tasks: Vec<IncomingTask>,
     },
-    /// Proposals were not taken (too much under way, or the epoch is over): decide again.
+    /// Proposals were dropped, because too much is in flight or the epoch has ended. The master decides again.
     Dropped {
-        /// Of these decisions.
+        /// The epoch of these decisions.
         epoch: Epoch,
     },
-    /// Leadership ended: drop everything.
+    /// Leadership has ended, and the master is dropped.
     End {
-        /// Of this epoch.
+        /// The epoch of that leadership.
         epoch: Epoch,
     },
-    /// Leadership is being handed over: drop everything, then tell the replica that nothing more comes (F6).
+    /// Leadership is being transferred. The master is dropped, and then the replica is told that nothing more comes
+    /// from it (F6).
     Surrender {
-        /// Of this epoch.
+        /// The epoch of that leadership.
         epoch: Epoch,
     },
-    /// A worker said something.
+    /// A message from a worker.
     Message {
         /// The authenticated sender.
         from: NodeId,
-        /// Its run, from the envelope.
+        /// The incarnation of its process, from the envelope.
         incarnation: Incarnation,
-        /// What it said.
+        /// The message.
         message: ToMaster,
     },
     /// A link to a node came up.
     LinkUp {
         /// The peer.
         node: NodeId,
-        /// Its run.
+        /// The incarnation of its process.
         incarnation: Incarnation,
     },
     /// The link to a node broke.
     LinkDown {
         /// The peer.
         node: NodeId,
-        /// Its run.
+        /// The incarnation of its process.
         incarnation: Incarnation,
     },
-    /// The link to a node had no room for a dispatch: it was not sent.
+    /// A dispatch was not sent, because the link to the node had no room.
     Unsent {
-        /// To whom.
+        /// The node of the worker.
         node: NodeId,
         /// The task.
         task: TaskId,
-        /// Under which grant.
+        /// The fence of the grant.
         fence: Fence,
     },
     /// A link that had no room has some again.
@@ -89,96 +92,107 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
-    /// The node seems to be dead: see [`crate::consensus::Input::Evidence`].
+    /// A node seems to be dead; see [`crate::consensus::Input::Evidence`].
     Evidence {
         /// The node.
         node: NodeId,
-        /// Its run.
+        /// The incarnation of its process.
         incarnation: Incarnation,
+    },
+    /// The process that owns a node's session has ended, as the kernel of its machine has reported (F12).
+    Proof {
+        /// The session.
+        session: SessionId,
     },
     /// A deadline may have passed.
     Tick,
 }
 
-/// A task that is about to be recorded.
+/// A submitted task that is not recorded in the log yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Coming {
-    /// Its name until it has an id.
+pub struct IncomingTask {
+    /// Identifies the task until it has an id.
     pub ticket: Ticket,
-    /// Which handler runs it.
+    /// The task kind, which names the handler.
     pub kind: String,
-    /// Labels that the worker must have.
+    /// Labels that the worker must have, and the tenant: see [`TaskSpec::needs`](crate::state::TaskSpec).
     pub needs: BTreeMap<String, String>,
-    /// Higher is granted first.
+    /// The priority; higher is granted first.
     pub priority: i32,
+    /// The number of failed attempts that are followed by another one.
+    pub retries: u32,
 }
 
-/// What the master says to a worker. Every message carries the epoch; a worker that has seen a higher one refuses it.
+/// Messages from the master to a worker. A worker ignores a message with an epoch below the highest one that it has
+/// seen.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ToWorker {
-    /// "I am the master." Sent on every new link and at the beginning of an epoch. Lost: repeated with the next heartbeat of
-    /// sessions. Repeated: answered again.
+    /// Announces the master. Sent on every new link and at the beginning of an epoch. Lost: sent again every renewal
+    /// period until the worker answers. Repeated: answered again.
     Here {
         /// The epoch.
         epoch: Epoch,
     },
-    /// "Your session is open", or "it is renewed". Lost: the worker asks again. Repeated: the later end counts.
+    /// Confirms that the worker's session is open or renewed. Lost: the worker asks again. Repeated: the later end
+    /// counts.
     Welcome {
         /// The epoch.
         epoch: Epoch,
-        /// The run that it is for: a new one may listen on its link already.
+        /// The incarnation that asked. A newer process may already listen on this link.
         incarnation: Incarnation,
         /// The worker's session.
         session: SessionId,
-        /// For how long it lives without a renewal, counted from `sent`.
+        /// The time to live without a renewal, counted from `sent`.
         ttl: Duration,
-        /// When the worker sent the request that this answers, by the worker's clock.
+        /// The time at which the worker sent the answered request, by the worker's clock.
         sent: Nanos,
     },
-    /// "You have no session any more: say hello." Lost: sent again after the next renewal.
+    /// Tells the worker that it has no session and must send `Hello`. Lost: sent again after the next renewal.
     Unknown {
         /// The epoch.
         epoch: Epoch,
     },
-    /// "The cluster does not take you." Lost: said again when the worker's hello is tried again. Repeated: no change.
+    /// Tells the worker that the cluster refuses it. Lost: sent again after the next `Hello`. Repeated: no change.
     Refused {
         /// The epoch.
         epoch: Epoch,
-        /// Why.
+        /// The reason.
         why: Refused,
     },
-    /// "Run this." Sent after the grant is committed. Lost: found by the comparison of what is held (F11). Repeated:
-    /// recognised by the fence.
+    /// Orders the worker to run an attempt. Sent after the grant is committed. Lost: found by comparing the held
+    /// attempts (F11). Repeated: recognised by the fence.
     Dispatch {
         /// The epoch.
         epoch: Epoch,
-        /// What to run.
+        /// The attempt to run.
         grant: Grant,
     },
-    /// "Stop this." Lost: sent again while the worker says that it holds it. Repeated: nothing to stop.
+    /// Orders the worker to stop an attempt. Lost: sent again while the worker reports that it holds the attempt.
+    /// Repeated: there is nothing to stop.
     Cancel {
         /// The epoch.
         epoch: Epoch,
-        /// Which attempt.
+        /// The attempt.
         attempt: Attempt,
-        /// Its grant.
+        /// The fence of its grant.
         fence: Fence,
     },
-    /// "The log has judged this result: forget it." Lost: the worker sends the result again. Repeated: forgotten already.
+    /// Confirms that the log has judged a result, so that the worker can forget it. Lost: the worker sends the result
+    /// again. Repeated: it is forgotten already.
     FinishAck {
         /// The epoch.
         epoch: Epoch,
         /// The task.
         task: TaskId,
-        /// The grant.
+        /// The fence of the grant.
         fence: Fence,
-        /// Whether this result is the one that counts.
+        /// True if the log has recorded this result.
         recorded: bool,
     },
 }
 
 impl ToWorker {
-    /// The epoch in which it was said.
+    /// Returns the epoch in which the message was sent.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         match *self {
@@ -193,22 +207,22 @@ impl ToWorker {
     }
 }
 
-/// The right to run one attempt, and what it needs.
+/// The right to run one attempt, with the data of the task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// Which run of which task.
+    /// The task and the number of the attempt.
     pub attempt: Attempt,
     /// The fence of the right.
     pub fence: Fence,
     /// The worker's session under which it was granted.
     pub session: SessionId,
-    /// Which handler.
+    /// The task kind, which names the handler.
     pub kind: String,
-    /// Its input.
+    /// The input of the task.
     pub payload: Bytes,
-    /// How often the task may run.
+    /// The delivery guarantee: how often the task may run.
     pub delivery: Delivery,
-    /// How long the attempt may run; zero means without end.
+    /// The timeout of the attempt; zero means none.
     pub timeout: Duration,
     /// The task's once key, equal in all attempts.
     pub once_key: Option<String>,

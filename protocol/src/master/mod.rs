@@ -1,31 +1,37 @@
-//! The master: which attempt goes to which worker, and what is lost and goes again.
+//! The master: it grants task attempts to workers, and takes back the attempts that are lost.
 //!
-//! A master exists only while its node leads: it begins with a copy of the state when the first entry of the epoch is
-//! applied, follows what later entries change, and is dropped when leadership ends (F7). It decides nothing by itself: every
-//! decision is proposed to the log, carries its preconditions, and counts when it comes back applied. So it needs no clock
-//! and no lease, and an old decision does no harm wherever it lands.
+//! 1. The master exists only while its node leads. It begins with a copy of the state when the first entry of the epoch
+//!    is applied.
+//! 2. It proposes every decision to the log, with all preconditions. The decision counts when its entry is applied.
+//! 3. It follows the changes by later entries, and is dropped when leadership ends (F7).
+//!
+//! The log checks every decision. So the master needs no clock and no lease for safety, and an old decision does no
+//! harm.
 //!
 //! # Invariants
 //!
-//! * Nothing is dispatched before its grant has come back applied.
+//! * An attempt is dispatched only after its grant was applied.
 //! * Inputs of another epoch change nothing.
-//! * A broken link moves no right; evidence of death moves at-least-once attempts at once; at-most-once attempts end only
-//!   with the session, or where they certainly never started (D5, F8).
-//! * What is under way is bounded; what does not fit is decided again later.
+//! * A broken link takes no attempt from a worker that may have heard of it. Evidence of death takes back at-least-once
+//!   attempts at once. At-most-once attempts end only with the session, or if they certainly never started (D5, F8).
+//! * The number of pending decisions is bounded. Further ones are made again later.
 
 mod attempts;
-mod board;
 mod clock;
-mod crew;
 mod decisions;
+mod faults;
+mod live_tasks;
 mod machine;
 mod message;
+mod order;
 mod placement;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod turns;
+mod worker_state;
 
-pub use message::{Coming, Grant, Input, ToWorker};
+pub use message::{Grant, IncomingTask, Input, ToWorker};
 
 use std::collections::BTreeMap;
 
@@ -37,27 +43,27 @@ use crate::replica;
 use crate::state::MasterView;
 use crate::types::{Epoch, Incarnation, Nanos, NodeId};
 
-/// The place where a master is while this node leads, and what it must know at once when it begins: who is linked, and who
-/// seems to be dead.
+/// The master while this node leads, and the facts that a new master needs at once: the links, and the nodes that seem
+/// to be dead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mastership {
     node: NodeId,
     profile: Profile,
-    /// Links to other nodes. This node hears itself without one.
+    /// Links to other nodes. This node needs no link to itself.
     links: BTreeMap<NodeId, Incarnation>,
-    /// Runs that seem to be dead; a new link clears the name.
+    /// Incarnations that seem to be dead. A new link removes the node from this list.
     dead: BTreeMap<NodeId, Incarnation>,
     master: Option<Master>,
 }
 
 impl Mastership {
-    /// No master yet.
+    /// Starts without a master.
     #[must_use]
     pub fn new(node: NodeId, profile: Profile) -> Self {
         Self { node, profile, links: BTreeMap::new(), dead: BTreeMap::new(), master: None }
     }
 
-    /// Handles one input. Whatever must follow from it is added to `effects`.
+    /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         match input {
             Input::Begin(view) => self.on_begin(now, *view, effects),
@@ -68,7 +74,12 @@ impl Mastership {
             }
             Input::LinkUp { node, incarnation } => self.on_link_up(node, incarnation, effects),
             Input::LinkDown { node, incarnation } => self.on_link_down(node, incarnation),
-            Input::Evidence { node, incarnation } => self.on_evidence(node, incarnation, effects),
+            Input::Evidence { node, incarnation } => self.on_evidence(now, node, incarnation, effects),
+            Input::Proof { session } => {
+                if let Some(master) = &mut self.master {
+                    master.on_proof(now, session, effects);
+                }
+            }
             Input::Unsent { node, task, fence } => {
                 if let Some(master) = &mut self.master {
                     master.on_unsent(node, task, fence);
@@ -86,9 +97,9 @@ impl Mastership {
                     master.on_message(now, from, incarnation, message, effects);
                 }
             }
-            Input::Applied { epoch, time, changes } => {
+            Input::Applied { epoch, time, waiting, changes } => {
                 if let Some(master) = self.of(epoch) {
-                    master.on_applied(now, time, changes, effects);
+                    master.on_applied(now, time, waiting, changes, effects);
                 }
             }
             Input::Submitting { epoch, tasks } => {
@@ -108,13 +119,13 @@ impl Mastership {
         }
     }
 
-    /// When [`Input::Tick`] has something to do.
+    /// Returns the time at which [`Input::Tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         self.master.as_ref().map_or(Nanos::NEVER, Master::next_deadline)
     }
 
-    /// The epoch in which this node is at work as master.
+    /// Returns the epoch in which this node works as master.
     #[must_use]
     pub fn epoch(&self) -> Option<Epoch> {
         self.master.as_ref().map(Master::epoch)
@@ -129,7 +140,7 @@ impl Mastership {
             master.on_link_up(node, effects);
         }
         for (&node, &incarnation) in &self.dead {
-            master.on_evidence(node, incarnation, effects);
+            master.on_evidence(now, node, incarnation, effects);
         }
         self.master = Some(master);
     }
@@ -137,7 +148,7 @@ impl Mastership {
     fn on_end(&mut self, epoch: Epoch, effects: &mut Effects) {
         if self.of(epoch).is_some() {
             self.master = None;
-            effects.note(format!("master no more: epoch {epoch} is over"));
+            effects.note(format!("this node is no longer master: epoch {epoch} has ended"));
         }
     }
 
@@ -162,8 +173,8 @@ impl Mastership {
         }
     }
 
-    fn on_evidence(&mut self, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
-        // A link that is up, or a newer run, is the better witness.
+    fn on_evidence(&mut self, now: Nanos, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
+        // A link to this process or to a newer one is better evidence.
         if node == self.node || self.links.get(&node).is_some_and(|&linked| linked >= incarnation) {
             return;
         }
@@ -172,7 +183,7 @@ impl Mastership {
         }
         self.dead.insert(node, incarnation);
         if let Some(master) = &mut self.master {
-            master.on_evidence(node, incarnation, effects);
+            master.on_evidence(now, node, incarnation, effects);
         }
     }
 
@@ -185,5 +196,5 @@ impl Mastership {
     }
 }
 
-/// How many dead runs are remembered. Forgetting one costs time only: its session expires.
+/// The number of dead incarnations that are remembered. Forgetting one costs only time, because its session expires.
 const DEAD_MAX: usize = 1024;

@@ -1,64 +1,69 @@
-//! The master and its nodes: who is linked, who is here, whose session lives.
+//! The master's handling of nodes: their links, their workers' sessions, and what is recorded about them.
 //!
 //! # Invariants
 //!
-//! * A worker is welcome when the opening or renewal that it asked for is applied, and the answer names its question: an
-//!   entry that is older than the question does not answer it.
-//! * Nothing is dispatched to a worker that is not welcome on the link of today.
+//! * A worker is welcome when the opening or renewal that it requested is applied. An entry that is older than the
+//!   request does not answer it.
+//! * Nothing is dispatched to a worker that is not welcome on the present link.
 
-use super::board::Told;
-use super::crew::{Asked, Opening, Report};
+use super::live_tasks::DispatchState;
 use super::machine::Master;
 use super::message::ToWorker;
+use super::worker_state::{Asked, Opening, Report};
 use crate::effects::Effects;
 use crate::state::limits::check_offer;
-use crate::state::{Begun, Command, NodeSession, Offer};
+use crate::state::{Begun, Command, Failing, NodeSession, Offer};
 use crate::types::{ClusterTime, Fence, Nanos, NodeId, SessionId};
 
 impl Master {
-    /// A node can be spoken to on a new link.
+    /// Handles a new link to a node, and announces the master to it.
     pub(super) fn on_link_up(&mut self, node: NodeId, effects: &mut Effects) {
         self.relink(node, true);
         effects.send(node, ToWorker::Here { epoch: self.epoch });
     }
 
-    /// A link broke. No right moves; what the worker certainly never heard of goes elsewhere. Whatever it asked for it asks again on
-    /// the next link, if there is one.
+    /// Handles a broken link. The worker keeps its attempts, except those of which it certainly has not heard. On the
+    /// next link, it repeats its requests.
     pub(super) fn on_link_down(&mut self, node: NodeId) {
         self.openings.remove(&node);
         self.relink(node, false);
     }
 
-    /// A worker is here. It is told of its attempts when it is welcome: a worker that lost its session by its own clock could
-    /// only hand them back before.
+    /// Handles the hello of a worker. Its attempts are dispatched after the welcome. If its session has ended by its
+    /// own clock, it could only hand them back before.
     pub(super) fn on_hello(&mut self, now: Nanos, report: &Report, offer: Offer, effects: &mut Effects) {
         let &Report { node, incarnation, sent, .. } = report;
         if let Err(why) = check_offer(&offer) {
             return self.say(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
         }
         let at = self.clock.time(now);
-        let member = self.crew.entry(node).or_default();
-        if member.session.as_ref().is_some_and(|session| session.incarnation > incarnation) {
+        let known =
+            self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|session| session.incarnation);
+        if known.is_some_and(|known| known > incarnation) {
             return;
         }
-        member.greeted = Some(incarnation);
-        member.is_welcome = false;
-        member.is_dead = false;
-        member.is_full = false;
+        if known.is_some_and(|known| known < incarnation) {
+            self.spare(now, node);
+        }
+        let worker = self.workers.entry(node).or_default();
+        worker.greeted = Some(incarnation);
+        worker.is_welcome = false;
+        worker.is_dead = false;
+        worker.is_full = false;
         self.has_news = true;
-        let session = member.session_of(incarnation);
-        let is_known = session.is_some_and(|session| session.offer == offer);
+        let session = worker.session_of(incarnation);
+        let is_known = session.is_some_and(|session| without_mark(&session.offer) == offer);
         if session.is_some() {
-            member.asked = Some(Asked { sent, at });
+            worker.asked = Some(Asked { sent, at });
             self.renew_at = Some(now);
         }
         if !is_known {
-            self.decide_opening(node, Opening { incarnation, offer, sent, at });
+            self.decide_opening(node, Opening { incarnation, offer, sent: Some(sent), at });
         }
         self.reconcile(report, None, effects);
     }
 
-    /// A worker still lives.
+    /// Handles a worker's request to renew its session.
     pub(super) fn on_renew(
         &mut self,
         now: Nanos,
@@ -69,20 +74,20 @@ impl Master {
     ) {
         let &Report { node, incarnation, sent, .. } = report;
         let at = self.clock.time(now);
-        let member = self.crew.entry(node).or_default();
-        if member.session_of(incarnation).is_none_or(|own| own.session != session) {
+        let worker = self.workers.entry(node).or_default();
+        if worker.session_of(incarnation).is_none_or(|own| own.session != session) {
             effects.send(node, ToWorker::Unknown { epoch: self.epoch });
             return;
         }
-        member.asked = Some(Asked { sent, at });
+        worker.asked = Some(Asked { sent, at });
         self.renew_at.get_or_insert(now + self.profile.heartbeat);
-        if member.greeted == Some(incarnation) {
-            self.has_news |= std::mem::take(&mut member.is_full);
+        if worker.greeted == Some(incarnation) {
+            self.has_news |= std::mem::take(&mut worker.is_full);
             self.reconcile(report, Some(seen), effects);
         }
     }
 
-    /// A worker goes.
+    /// Handles the leave message of a worker.
     pub(super) fn on_goodbye(&mut self, node: NodeId, session: SessionId, begun: Begun) {
         if self.sessions.get(&session) == Some(&node) {
             let begun = begun.bounded();
@@ -95,30 +100,35 @@ impl Master {
         let (node, incarnation) = (session.node, session.incarnation);
         let (id, ttl, deadline, offer) = (session.session, session.ttl, session.deadline, session.offer.clone());
         if !self.sessions.contains_key(&id) {
-            effects.note(format!("{node} ({}) is here with {} slots", offer.label, offer.slots));
+            let name = if offer.label.is_empty() { String::new() } else { format!(" ({})", offer.label) };
+            effects.note(format!("{node}{name} has opened a session with {} slots", offer.slots));
         }
+        self.faults.restarted(node, incarnation);
         self.open(session);
         self.has_news = true;
+        self.has_faults_to_note = true;
         let Some(&Opening { incarnation: wanted, sent, at, .. }) = self.openings.get(&node) else { return };
         let is_this = wanted == incarnation && self.openings.get(&node).is_some_and(|opening| opening.offer == offer);
         if wanted < incarnation || is_this {
             self.openings.remove(&node);
         }
         // Opening and changing a session renews it.
-        if is_this && deadline >= at + ttl {
+        if let Some(sent) = sent
+            && is_this
+            && deadline >= at + ttl
+        {
             self.welcome(node, ToWorker::Welcome { epoch: self.epoch, incarnation, session: id, ttl, sent }, effects);
         }
     }
 
-    /// A renewal counts when it is applied. The one that was asked for after this entry was stamped is answered by a later
-    /// entry.
+    /// Handles an applied renewal. If the worker asked after this entry was stamped, a later entry answers it.
     pub(super) fn on_renewed(&mut self, session: SessionId, deadline: ClusterTime, effects: &mut Effects) {
         let Some(&node) = self.sessions.get(&session) else { return };
-        let Some(member) = self.crew.get_mut(&node) else { return };
-        let Some(own) = member.session.as_mut() else { return };
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        let Some(own) = worker.session.as_mut() else { return };
         own.deadline = deadline;
         let (ttl, incarnation) = (own.ttl, own.incarnation);
-        if let Some(asked) = member.proposed.take_if(|asked| deadline >= asked.at + ttl) {
+        if let Some(asked) = worker.proposed.take_if(|asked| deadline >= asked.at + ttl) {
             let sent = asked.sent;
             self.welcome(node, ToWorker::Welcome { epoch: self.epoch, incarnation, session, ttl, sent }, effects);
         }
@@ -127,12 +137,12 @@ impl Master {
     pub(super) fn on_node_ended(&mut self, session: SessionId) {
         self.endings.remove(&session);
         let Some(node) = self.sessions.remove(&session) else { return };
-        if let Some(member) = self.crew.get_mut(&node)
-            && member.session.as_ref().is_some_and(|own| own.session == session)
+        if let Some(worker) = self.workers.get_mut(&node)
+            && worker.session.as_ref().is_some_and(|own| own.session == session)
         {
-            member.session = None;
-            member.asked = None;
-            member.proposed = None;
+            worker.session = None;
+            worker.asked = None;
+            worker.proposed = None;
         }
         self.forget_if_nothing(node);
     }
@@ -143,13 +153,13 @@ impl Master {
         }
         self.renew_at = None;
         let mut sessions = Vec::new();
-        for member in self.crew.values_mut() {
-            let Some(session) = &member.session else { continue };
-            // While one is on its way, the next one waits for its answer, so that no answer is taken for the other's.
-            if member.proposed.is_none() {
-                member.proposed = member.asked.take();
-                sessions.extend(member.proposed.map(|_| session.session));
-            } else if member.asked.is_some() {
+        for worker in self.workers.values_mut() {
+            let Some(session) = &worker.session else { continue };
+            // While a renewal is in flight, the next one waits, so that no answer is taken for that of the other.
+            if worker.proposed.is_none() {
+                worker.proposed = worker.asked.take();
+                sessions.extend(worker.proposed.map(|_| session.session));
+            } else if worker.asked.is_some() {
                 self.renew_at = Some(now + self.profile.heartbeat);
             }
         }
@@ -160,20 +170,65 @@ impl Master {
 
     pub(super) fn open(&mut self, session: NodeSession) {
         self.sessions.insert(session.session, session.node);
-        let member = self.crew.entry(session.node).or_default();
-        if let Some(old) = member.session.replace(session)
-            && member.session.as_ref().is_some_and(|new| new.session != old.session)
+        let worker = self.workers.entry(session.node).or_default();
+        if let Some(old) = worker.session.replace(session)
+            && worker.session.as_ref().is_some_and(|new| new.session != old.session)
         {
             self.sessions.remove(&old.session);
-            member.asked = None;
-            member.proposed = None;
+            worker.asked = None;
+            worker.proposed = None;
         }
     }
 
-    /// Says something to a node that can be spoken to. What is lost otherwise comes again after its next hello.
+    /// Sends a message to a node, if messages can reach it. A message that is lost otherwise comes again after the next
+    /// hello.
     pub(super) fn say(&self, node: NodeId, message: ToWorker, effects: &mut Effects) {
-        if self.crew.get(&node).is_some_and(|member| member.is_linked) {
+        if self.workers.get(&node).is_some_and(|worker| worker.is_linked) {
             effects.send(node, message);
+        }
+    }
+
+    /// Records in the log which nodes fail at a kind of task that succeeds elsewhere, and which nodes no longer do.
+    pub(super) fn note_failing(&mut self, now: Nanos, effects: &mut Effects) {
+        self.has_faults_to_note |= self.faults.take_news();
+        if !self.has_faults_to_note || now < self.note_faults_at {
+            return;
+        }
+        self.has_faults_to_note = false;
+        self.note_faults_at = now + self.profile.renewal;
+        let failing = self.faults.failing();
+        let mut changed = Vec::new();
+        for (&node, worker) in &self.workers {
+            let Some(session) = &worker.session else { continue };
+            let (before, after) = (Failing::of(&session.offer), failing.get(&node));
+            if before.as_ref().map(|before| before.since) == after.map(|(_, fault)| fault.since) {
+                continue;
+            }
+            let mut offer = without_mark(&session.offer);
+            let name = format!("{node} ({})", offer.label);
+            let line = match (after, before) {
+                (Some((kind, fault)), _) => {
+                    let mark = Failing { kind: (*kind).to_owned(), since: fault.since, why: fault.why.clone() };
+                    offer.labels.insert(Failing::LABEL.to_owned(), mark.to_label());
+                    let seconds = self.clock.time(now).since(fault.since).as_secs();
+                    format!(
+                        "tasks of kind `{kind}` have failed on {name} for {seconds} s and succeed elsewhere, so the node gets only one from time to time; the last failure: {}",
+                        fault.why
+                    )
+                }
+                (None, Some(before)) => {
+                    format!("{name} gets tasks of kind `{}` without restriction again", before.kind)
+                }
+                (None, None) => continue,
+            };
+            if check_offer(&offer).is_ok() && self.openings.get(&node).is_none() {
+                let at = self.clock.time(now);
+                changed.push((node, Opening { incarnation: session.incarnation, offer, sent: None, at }, line));
+            }
+        }
+        for (node, opening, line) in changed {
+            effects.note(line);
+            self.decide_opening(node, opening);
         }
     }
 
@@ -190,11 +245,12 @@ impl Master {
         self.openings.insert_sized(node, opening, bytes);
     }
 
-    /// Says that the session lives, and then what was granted under it and not said on this link.
+    /// Tells a worker that its session is valid. Then dispatches the grants under this session that were not sent on
+    /// this link.
     fn welcome(&mut self, node: NodeId, welcome: ToWorker, effects: &mut Effects) {
         self.say(node, welcome, effects);
-        let Some(member) = self.crew.get_mut(&node) else { return };
-        if std::mem::replace(&mut member.is_welcome, true) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        if std::mem::replace(&mut worker.is_welcome, true) {
             return;
         }
         for (_, task) in self.grants_of(node) {
@@ -203,11 +259,13 @@ impl Master {
     }
 
     fn relink(&mut self, node: NodeId, is_linked: bool) {
-        self.crew.entry(node).or_default().relink(is_linked);
+        self.workers.entry(node).or_default().relink(is_linked);
         for (fence, task) in self.grants_of(node) {
-            match self.board.granted(task) {
-                Some((_, _, Told::OnThisLink | Told::Missing | Told::Again)) => self.board.tell(task, Told::Earlier),
-                Some((_, _, Told::Never)) if !is_linked => self.take_back_unheard(task, fence),
+            match self.live_tasks.granted(task) {
+                Some((_, _, DispatchState::OnThisLink | DispatchState::Missing | DispatchState::Again)) => {
+                    self.live_tasks.set_dispatch(task, DispatchState::Earlier)
+                }
+                Some((_, _, DispatchState::Never)) if !is_linked => self.take_back_unheard(task, fence),
                 _ => {}
             }
         }
@@ -215,12 +273,19 @@ impl Master {
     }
 
     pub(super) fn forget_if_nothing(&mut self, node: NodeId) {
-        if let Some(member) = self.crew.get(&node)
-            && !member.is_linked
-            && member.session.is_none()
-            && member.load() == 0
+        if let Some(worker) = self.workers.get(&node)
+            && !worker.is_linked
+            && worker.session.is_none()
+            && worker.load() == 0
         {
-            self.crew.remove(&node);
+            self.workers.remove(&node);
         }
     }
+}
+
+/// Returns the offer of a worker without the master's mark for failing nodes.
+fn without_mark(offer: &Offer) -> Offer {
+    let mut offer = offer.clone();
+    offer.labels.remove(Failing::LABEL);
+    offer
 }

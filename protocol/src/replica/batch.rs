@@ -1,4 +1,4 @@
-//! Commands on their way into one entry.
+//! Commands that are gathered for the next log entry.
 
 use std::collections::VecDeque;
 
@@ -8,81 +8,83 @@ use crate::client::Origin;
 use crate::state::limits::COMMAND_BYTES;
 use crate::state::{Command, MasterCommand};
 use crate::types::NodeId;
+use crate::version::Version;
 use crate::wire::{self, WireError};
 
-/// Who waits for an answer.
+/// A request that waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Waiter {
-    /// The request.
+    /// The origin of the request.
     pub(super) origin: Origin,
-    /// Who gets the answer: the client itself or the node that forwards.
+    /// The receiver of the answer: the client itself, or the node that forwarded the request.
     pub(super) from: NodeId,
 }
 
-/// A waiter and the place of its command in the entry.
+/// A waiting request and the place of its command in the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Placed {
-    /// Counted from zero.
+    /// The place, counted from zero.
     pub(super) place: usize,
-    /// Who waits.
+    /// The waiting request.
     pub(super) waiter: Waiter,
 }
 
 /// Commands that wait for their entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Batch {
-    /// What keeps rights and nodes alive, and what the master decided. It goes first, also while no more of the rest is taken.
+    /// Commands that keep sessions and nodes alive, and decisions of the master. They go first, also while the log
+    /// takes no others.
     urgent: Lane,
-    /// What clients ask for, and the grants that belong to it.
+    /// Operations of clients, and grants for tasks that they submit.
     asked: Lane,
 }
 
-/// Some of them, in order.
+/// Commands of one priority, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Lane {
     waiting: VecDeque<(Command, usize, Option<Waiter>)>,
     bytes: usize,
 }
 
-/// What becomes of one entry.
+/// The content of one entry.
 #[derive(Debug)]
 pub(super) struct Taken {
-    /// The commands.
+    /// The encoded commands.
     pub(super) payload: Bytes,
-    /// What is to be remembered of them.
+    /// The facts to remember until the entry is applied.
     pub(super) proposed: Proposed,
 }
 
-/// What is known of an entry on its way into the log.
+/// Facts about an entry that was handed to consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Proposed {
-    /// Who waits for which place of it.
+    /// The waiting requests, with the places of their commands.
     pub(super) waiters: Vec<Placed>,
-    /// Whether anything in it was decided by the master.
+    /// True if the entry contains a decision of the master.
     pub(super) has_decisions: bool,
 }
 
-/// Why a command was not taken.
+/// Reason why a command was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Full {
-    /// Too much waits already.
+    /// Too many commands are waiting already.
     Batch,
-    /// This one alone is too large.
+    /// The command alone is too large.
     Command {
-        /// About how large it is.
+        /// Its approximate size in bytes.
         len: u64,
     },
 }
 
 impl Batch {
-    /// Adds a command, and whoever waits for its answer.
-    pub(super) fn push(&mut self, command: Command, waiter: Option<Waiter>) -> Result<(), Full> {
+    /// Adds a command, and the request that waits for its answer. The cluster version limits its size.
+    pub(super) fn push(&mut self, command: Command, waiter: Option<Waiter>, version: Version) -> Result<(), Full> {
         let size = size_of(&command);
-        if size > wire::MAX_COMMAND {
+        if size > version.max_command() {
             return Err(Full::Command { len: size as u64 });
         }
         let lane = if is_urgent(&command) { &mut self.urgent } else { &mut self.asked };
-        // A grant belongs to what waits already, and there are few of them.
+        // A grant belongs to a submission that waits already, and grants are few, so no limit applies.
         if lane.bytes + size > WAITING_MAX && !matches!(command, Command::Master(MasterCommand::AssignSubmitted { .. }))
         {
             return Err(Full::Batch);
@@ -92,15 +94,15 @@ impl Batch {
         Ok(())
     }
 
-    /// Says whether an entry should be made now: when nothing of ours is on its way to the disk, or when enough has gathered. While
-    /// the log has no room, only what is urgent counts.
+    /// Returns true if an entry should be made: if the store is not busy with an earlier entry, or if enough bytes are
+    /// gathered. While the log has no room, only urgent commands count.
     pub(super) fn is_ready(&self, is_store_busy: bool, has_room: bool) -> bool {
         let (commands, bytes) =
             self.lanes(has_room).fold((0, 0), |sum, lane| (sum.0 + lane.waiting.len(), sum.1 + lane.bytes));
         commands > 0 && (!is_store_busy || bytes >= ENTRY_SIZE)
     }
 
-    /// Takes as many commands as belong into one entry; while the log has no room, only of what is urgent.
+    /// Takes the commands for one entry. While the log has no room, it takes only urgent ones.
     pub(super) fn take(&mut self, has_room: bool) -> Taken {
         let mut commands = Vec::new();
         let mut proposed = Proposed { waiters: Vec::new(), has_decisions: false };
@@ -114,12 +116,12 @@ impl Batch {
             }
         }
         let mut payload = wire::encode(&commands, wire::MAX_MESSAGE).expect("the size was checked when it was taken");
-        // The log holds it for a while.
+        // The log keeps the payload for a while, so the unused capacity is released.
         payload.shrink_to_fit();
         Taken { payload: Bytes::from(payload), proposed }
     }
 
-    /// Forgets everything and hands back who waited.
+    /// Removes all commands and returns the requests that waited for them.
     pub(super) fn clear(&mut self) -> Vec<Waiter> {
         let Self { urgent, asked } = std::mem::take(self);
         urgent.waiting.into_iter().chain(asked.waiting).filter_map(|(_, _, waiter)| waiter).collect()
@@ -131,7 +133,7 @@ impl Batch {
 }
 
 impl Lane {
-    /// The next one, if it is the first of an entry or has room beside so many bytes.
+    /// Takes the next command, if it is the first of an entry or fits beside the bytes that were taken.
     fn pop_within(&mut self, limit: usize, taken: usize) -> Option<(Command, usize, Option<Waiter>)> {
         let next = self.waiting.pop_front_if(|(_, size, _)| taken == 0 || taken + *size <= limit)?;
         self.bytes -= next.1;
@@ -139,28 +141,32 @@ impl Lane {
     }
 }
 
-/// Whether a command goes in front of what clients ask for. Under a load that the log cannot take, sessions are renewed and work
-/// goes on all the same: whoever asks for too much is told so, and nobody else pays for it.
+/// Returns true if a command goes before the operations of clients. So sessions are renewed and tasks run even under a
+/// load that the log cannot take. Only the clients that ask for too much are refused.
 fn is_urgent(command: &Command) -> bool {
     match command {
         Command::Renew { .. } | Command::Heard { .. } | Command::Expire { .. } => true,
-        // It means a task that is recorded in front of it.
+        // It refers to a task that an earlier command must record first.
         Command::Master(MasterCommand::AssignSubmitted { .. }) => false,
-        Command::Master(_) => true,
-        Command::Register { .. } | Command::Client { .. } => false,
+        Command::Master(_) | Command::Raise { .. } => true,
+        Command::Register { .. } | Command::RegisterWorker { .. } | Command::Client { .. } => false,
     }
 }
 
-/// The commands of an entry.
+/// Decodes the commands of an entry.
 pub(super) fn decode(payload: &[u8]) -> Result<Vec<Command>, WireError> {
     wire::decode(payload, wire::MAX_MESSAGE)
 }
 
-/// An upper bound of a command's encoding, in bytes.
+/// Returns an upper bound of the encoded size of a command, in bytes.
 fn size_of(command: &Command) -> usize {
     COMMAND_BYTES
         + match command {
-            Command::Register { .. } | Command::Heard { .. } | Command::Expire { .. } => 0,
+            Command::Register { .. }
+            | Command::RegisterWorker { .. }
+            | Command::Heard { .. }
+            | Command::Expire { .. }
+            | Command::Raise { .. } => 0,
             Command::Renew { sessions } => sessions.len() * 10,
             Command::Client { operation, .. } => operation.size(),
             Command::Master(decision) => size_of_decision(decision),
@@ -179,11 +185,11 @@ fn size_of_decision(decision: &MasterCommand) -> usize {
     }
 }
 
-/// How large an entry of several commands may become, in bytes: an Append carries one whole (F14).
+/// The maximum size of an entry with several commands, in bytes. An `Append` carries at least one whole entry (F14).
 const ENTRY_SIZE: usize = 192 * 1024;
 
-/// How much of one sort may wait for an entry, in bytes; more is `Busy`.
-pub(crate) const WAITING_MAX: usize = 8 * 1024 * 1024;
+/// The maximum size of the waiting commands of one priority, in bytes. Further requests are refused as `Busy`.
+pub const WAITING_MAX: usize = 8 * 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
@@ -210,10 +216,10 @@ mod tests {
     #[test]
     fn a_command_goes_alone_while_the_store_is_idle_and_gathers_while_it_is_busy() {
         let mut batch = Batch::default();
-        batch.push(put(10), Some(waiter(1))).unwrap();
+        batch.push(put(10), Some(waiter(1)), Version::NEWEST).unwrap();
         assert!(batch.is_ready(false, true));
         assert!(!batch.is_ready(true, true));
-        batch.push(put(ENTRY_SIZE), None).unwrap();
+        batch.push(put(ENTRY_SIZE), None, Version::NEWEST).unwrap();
         assert!(batch.is_ready(true, true), "enough has gathered");
     }
 
@@ -221,7 +227,7 @@ mod tests {
     fn an_entry_is_cut_at_its_size_but_holds_one_command_of_any() {
         let mut batch = Batch::default();
         for number in 0..4 {
-            batch.push(put(ENTRY_SIZE - 1000), Some(waiter(number))).unwrap();
+            batch.push(put(ENTRY_SIZE - 1000), Some(waiter(number)), Version::NEWEST).unwrap();
         }
         let Taken { payload, proposed } = batch.take(true);
         assert_eq!(decode(&payload).unwrap().len(), 1);
@@ -236,15 +242,15 @@ mod tests {
         let ticket = Ticket { client: SessionId(1), seq: Seq(1), place: 0 };
         let grant = Command::Master(MasterCommand::AssignSubmitted { ticket, session: SessionId(2) });
         let mut batch = Batch::default();
-        while batch.push(put(1024 * 1024), Some(waiter(1))).is_ok() {}
+        while batch.push(put(1024 * 1024), Some(waiter(1)), Version::NEWEST).is_ok() {}
         assert!(!batch.is_ready(false, false), "it waits for room");
-        batch.push(grant, None).unwrap();
-        batch.push(renew(), Some(waiter(2))).unwrap();
+        batch.push(grant, None, Version::NEWEST).unwrap();
+        batch.push(renew(), Some(waiter(2)), Version::NEWEST).unwrap();
         assert!(batch.is_ready(false, false));
         let Taken { payload, proposed } = batch.take(false);
         assert_eq!(decode(&payload).unwrap(), [renew()]);
         assert_eq!(proposed, Proposed { waiters: vec![Placed { place: 0, waiter: waiter(2) }], has_decisions: false });
-        batch.push(renew(), None).unwrap();
+        batch.push(renew(), None, Version::NEWEST).unwrap();
         let Taken { payload, proposed } = batch.take(true);
         assert_eq!(decode(&payload).unwrap(), [renew()], "a large one goes alone");
         assert!(proposed.has_decisions);
@@ -253,9 +259,9 @@ mod tests {
     #[test]
     fn what_is_too_large_is_refused_before_it_waits() {
         let mut batch = Batch::default();
-        assert!(matches!(batch.push(put(wire::MAX_COMMAND), None), Err(Full::Command { .. })));
-        while batch.push(put(1024 * 1024), None).is_ok() {}
-        assert_eq!(batch.push(put(1024 * 1024), None), Err(Full::Batch));
+        assert!(matches!(batch.push(put(wire::MAX_COMMAND), None, Version::NEWEST), Err(Full::Command { .. })));
+        while batch.push(put(1024 * 1024), None, Version::NEWEST).is_ok() {}
+        assert_eq!(batch.push(put(1024 * 1024), None, Version::NEWEST), Err(Full::Batch));
     }
 
     #[test]
@@ -304,6 +310,7 @@ mod tests {
             client(Operation::Counter(add)),
             Command::Renew { sessions: vec![SessionId(u64::MAX); 100] },
             Command::Heard { session: SessionId(u64::MAX), first_incomplete: Seq(u64::MAX) },
+            Command::RegisterWorker { ttl: std::time::Duration::MAX, worker: crate::types::NodeId(u64::MAX) },
             Command::Master(MasterCommand::EndNode {
                 session: SessionId(u64::MAX),
                 begun: Begun { through: Fence(u64::MAX), fences: vec![Fence(u64::MAX); 100] },

@@ -1,16 +1,19 @@
-//! What a replica does with images: it has its own state saved, sends chunks of it, and takes the state of another.
+//! Images in the replica: it saves its own state, sends chunks of it, and installs the state of another node.
 //!
 //! # Invariants
 //!
-//! * State and applied index change together: the state of an image is in place in the step that makes it durable.
-//! * Whoever waits for something in the part of the log that an image jumps over is told that nobody knows.
+//! * The state and the applied index change together. The state of an image is installed in the step that makes it
+//!   durable.
+//! * If an image skips a part of the log, clients that wait for an entry in this part are told that the outcome is
+//!   unknown.
 
 use bytes::Bytes;
 
 use super::Replica;
 use super::batch::Placed;
-use super::history::History;
-use super::waiting::Place;
+use super::blocking_queries::BlockingQuery;
+use super::change_history::ChangeHistory;
+use super::upgrade;
 use crate::client::Denied;
 use crate::durable::{Entry, SnapMeta};
 use crate::effects::{Effects, Event};
@@ -21,9 +24,9 @@ use crate::{consensus, image};
 impl Replica {
     pub(super) fn on_image(&mut self, now: Nanos, from: NodeId, message: image::Message, effects: &mut Effects) {
         if let image::Message::Want { last, place } = message {
-            return self.serving.wanted(from, last, place, effects);
+            return self.snapshot_sender.wanted(from, last, place, effects);
         }
-        if let Err(why) = self.exchange.chunk(now, from, message, effects) {
+        if let Err(why) = self.local_snapshots.chunk(now, from, message, effects) {
             effects.note(why);
         }
     }
@@ -31,28 +34,31 @@ impl Replica {
     pub(super) fn on_image_done(&mut self, now: Nanos, done: image::Done, effects: &mut Effects) {
         match done {
             image::Done::Saved { last } => {
-                if let Some(meta) = self.exchange.saved(last) {
+                if let Some(meta) = self.local_snapshots.saved(last) {
                     self.on_saved(now, meta, effects);
                 }
             }
-            image::Done::Read { to, last, place, found } => self.serving.read(now, to, (last, place), found, effects),
+            image::Done::Read { to, last, place, found } => {
+                self.snapshot_sender.read(now, to, (last, place), found, effects)
+            }
             image::Done::Staged { turn, .. } => {
-                if let Err(why) = self.exchange.staged(now, turn, effects) {
+                if let Err(why) = self.local_snapshots.staged(now, turn, effects) {
                     effects.note(why);
                 }
             }
         }
     }
 
-    /// Our snapshot is durable: the log can be forgotten up to where it trails this one, and those that are still fetched.
+    /// Shortens the log after a snapshot has become durable. The log keeps the entries that trail this snapshot, and
+    /// all after the images that other nodes still fetch.
     fn on_saved(&mut self, now: Nanos, meta: SnapMeta, effects: &mut Effects) {
-        let fetched = self.serving.replaced(now, self.consensus.snapshot(), effects);
+        let fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
         let behind = fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
         let trailing = self.trailing(meta.last.index) + behind;
         self.core(now, consensus::Input::Saved { meta, trailing }, effects);
     }
 
-    /// How many entries up to this one stay in the log: so many as there may be, and fewer where they are long.
+    /// Returns how many entries up to this one stay in the log. Long entries reduce the number.
     fn trailing(&self, last: Index) -> u64 {
         let first = Index(last.0.saturating_sub(self.compaction.trailing) + 1);
         let mut bytes = 0;
@@ -63,54 +69,63 @@ impl Replica {
         self.consensus.entries(first..=last).iter().rev().take_while(fits).count() as u64
     }
 
-    /// Installs what is received, as soon as our own snapshot, if one is being written, is out of its way.
+    /// Installs a received image as soon as no snapshot of this node is being written.
     pub(super) fn install(&mut self, now: Nanos, effects: &mut Effects) {
-        let Some(meta) = self.exchange.ready().filter(|_| !self.consensus.is_installing()).cloned() else { return };
+        let Some(meta) = self.local_snapshots.ready().filter(|_| !self.consensus.is_installing()).cloned() else {
+            return;
+        };
         self.core(now, consensus::Input::Staged { meta }, effects);
         if self.consensus.is_installing() {
-            self.exchange.installing();
+            self.local_snapshots.installing();
         } else {
-            self.exchange.forget_up_to(self.consensus.commit());
+            self.local_snapshots.forget_up_to(self.consensus.commit());
         }
     }
 
     /// Writes a snapshot when enough has been applied since the last one.
     pub(super) fn save(&mut self, now: Nanos, effects: &mut Effects) {
         let compaction = self.compaction.for_image(self.state.image_bytes());
-        let compaction = if self.serving.is_busy(now) { compaction.while_served() } else { compaction };
-        if !self.exchange.should_save(compaction) || self.consensus.is_installing() || self.is_broken {
+        let compaction = if self.snapshot_sender.is_busy(now) { compaction.while_served() } else { compaction };
+        if !self.local_snapshots.should_save(compaction) || self.consensus.is_installing() || self.is_broken {
             return;
         }
         if let Some(meta) = self.consensus.snap_meta() {
-            self.exchange.save(meta, &self.state, effects);
+            self.local_snapshots.save(meta, &self.state, effects);
         }
     }
 
-    /// The state is another one from here on: whoever waits for something in the part of the log that is jumped over cannot
-    /// know what became of it.
+    /// Replaces the state with that of an image. Clients that wait for an entry in the skipped part of the log are told
+    /// that the outcome is unknown.
     pub(super) fn installed(&mut self, meta: &SnapMeta, effects: &mut Effects) {
-        let Some(state) = self.exchange.install(meta) else {
+        let Some(state) = self.local_snapshots.install(meta) else {
             self.is_broken = true;
-            effects.publish.push(Event::Fatal(format!("the state of {} is installed and not at hand", meta.last)));
+            effects
+                .publish
+                .push(Event::Fatal(format!("the state of the installed snapshot at {} is missing", meta.last)));
             return;
         };
+        if state.version() > self.speaks {
+            return self.stop(upgrade::too_old(state.version(), self.speaks), effects);
+        }
         self.state = state;
-        self.serving.installed();
-        self.history = History::from(self.state.revision());
-        effects.note(format!("the state of {} was taken from a snapshot", meta.last));
+        self.snapshot_sender.installed();
+        self.change_history = ChangeHistory::from(self.state.revision());
+        self.event_history.skip_to(meta.last.index.next());
+        self.monitor.skip_to(self.state.revision(), effects);
+        effects.note(format!("installed a snapshot of the state at {}", meta.last));
         let later = self.placed.split_off(&meta.last.index.next());
         for (_, (_, waiters)) in std::mem::replace(&mut self.placed, later) {
             for Placed { waiter, .. } in waiters {
                 self.respond(waiter, Err(Denied::Unknown), effects);
             }
         }
-        for Place { waiter, query, .. } in self.waiting.take_all() {
+        for BlockingQuery { waiter, query, .. } in self.blocking_queries.take_all() {
             self.answer(waiter, &query, effects);
         }
     }
 }
 
-/// The state of a snapshot.
+/// Restores the state from the chunks of a snapshot.
 pub(super) fn restored(chunks: &[Bytes]) -> Result<State, ImageError> {
     let mut restore = Restore::default();
     chunks.iter().try_for_each(|chunk| restore.take(chunk))?;

@@ -1,4 +1,4 @@
-//! What a replica is told, and what it tells of itself.
+//! Inputs of a replica, and the status that it reports.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,190 +8,204 @@ use serde::{Deserialize, Serialize};
 use crate::client::{Request, Response};
 use crate::state::Command;
 use crate::types::{Epoch, Incarnation, NodeId};
+use crate::version::Version;
 use crate::{consensus, founding, image};
 
-/// What the replica is told.
+/// Inputs of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
     /// A deadline may have passed.
     Tick,
-    /// From another replica.
+    /// A consensus message from another replica.
     Consensus {
         /// The authenticated sender.
         from: NodeId,
-        /// What it said.
+        /// The message.
         message: consensus::Message,
     },
-    /// From another replica, about how the cluster begins.
+    /// A message from another replica about the founding of the cluster or about its master.
     Founding {
         /// The authenticated sender.
         from: NodeId,
-        /// What it said.
+        /// The message.
         message: founding::Message,
     },
-    /// From another replica, about an image of the state.
+    /// A message from another replica about an image of the state.
     Image {
         /// The authenticated sender.
         from: NodeId,
-        /// What it said.
+        /// The message.
         message: image::Message,
     },
-    /// The store did its work on an image.
+    /// The store has finished work on an image.
     ImageDone(image::Done),
-    /// The node behind a place of the join list is known (it may be this one).
+    /// The node at an address of the join list is known. It may be this node.
     Resolved {
-        /// Which address, counted from zero.
+        /// The place of the address in the join list, counted from zero.
         place: usize,
-        /// Who is there.
+        /// The node at this address.
         node: NodeId,
     },
-    /// An operator's word: found without these places of the join list, counted from zero (F1).
+    /// An operator's order to found the cluster without these addresses of the join list (F1).
     FoundWithout {
-        /// The places.
+        /// The places of the addresses in the join list, counted from zero.
         places: BTreeSet<usize>,
     },
-    /// Gossip or a link knows of a cluster with our name: never found another one.
+    /// Gossip or a link has shown a cluster with the same name. This node must never found another one.
     ClusterExists,
-    /// A client's request, directly or forwarded.
+    /// A client's request, direct or forwarded.
     Request {
-        /// The authenticated sender: the client itself, or the node that forwards; this node for its own client.
+        /// The authenticated sender: the client itself, or the node that forwards. For its own client, it is this node.
         from: NodeId,
-        /// What it asks.
+        /// The request.
         request: Request,
     },
-    /// A response on its way to a client for whom this node asked the leader.
+    /// The answer to a request that this node has forwarded to the leader.
     Response(Response),
     /// Decisions of the master, in order.
     Propose {
-        /// The epoch in which they were decided (F7).
+        /// The epoch in which they were made (F7).
         epoch: Epoch,
         /// The decisions.
         commands: Vec<Command>,
     },
-    /// Change who votes and who listens, as decided in this epoch. What becomes of it shows in [`Status::voters`].
+    /// Changes the voters and learners, as decided in this epoch. [`Status::voters`] shows the result.
     Configure {
         /// The epoch in which this was decided (F7).
         epoch: Epoch,
-        /// Who is to vote and to listen.
+        /// The new voters and learners.
         target: consensus::Target,
     },
-    /// Hand leadership over, so that another node becomes master.
+    /// Transfers leadership, so that another node becomes the master.
     Transfer {
-        /// The heir; the best one if nobody is named.
+        /// The transfer target. With `None`, the best one is chosen.
         to: Option<NodeId>,
     },
-    /// This node is about to stop: from here on it leads only if nobody else does for long, and is no heir. Mastership that it has, it
-    /// keeps until it is told to hand it over.
+    /// This node is about to stop. From here on, it starts an election only if the cluster has had no leader for long,
+    /// and it is no transfer target. It keeps a leadership that it has until it is told to transfer it.
     Leave,
-    /// The master of this epoch has stopped, as it was asked to.
+    /// The master of this epoch has stopped, as requested.
     Surrendered {
         /// Its epoch.
         epoch: Epoch,
     },
-    /// The master's answer to [`crate::master::Input::Submitting`]: decisions that belong behind the submissions that it was
-    /// asked about.
+    /// The master's answer to [`crate::master::Input::Submitting`]: grants for the submitted tasks. They follow the
+    /// submissions in the log.
     Placed {
         /// The epoch in which they were decided (F7).
         epoch: Epoch,
-        /// The decisions, none where nobody has room.
+        /// The grants. There are none if no worker has room.
         commands: Vec<Command>,
     },
     /// All batches up to this one are durable.
     Persisted {
-        /// The batch.
+        /// The number of the batch.
         seq: u64,
     },
-    /// The store failed: final.
+    /// The store has failed for good.
     StorageFailed {
-        /// Its words.
+        /// The error message of the store.
         why: String,
     },
-    /// See [`consensus::Input::Evidence`].
+    /// A node seems to be dead; see [`consensus::Input::Evidence`].
     Evidence {
-        /// Who seems to be dead.
+        /// The node.
         node: NodeId,
-        /// The run of it.
+        /// The incarnation that seems to be dead.
         incarnation: Incarnation,
     },
     /// A link to this peer came up.
     LinkUp {
         /// The peer.
         node: NodeId,
+        /// The incarnation of the peer.
+        incarnation: Incarnation,
     },
     /// The link to this peer broke.
     LinkDown {
         /// The peer.
         node: NodeId,
     },
-    /// Gossip knows of a member, or that it is gone.
+    /// Gossip reports a member, alive or gone.
     Member {
         /// The member.
         node: NodeId,
-        /// Where it listens.
+        /// The address of the member.
         address: SocketAddr,
-        /// Whether it is here.
+        /// A hash of the member's name. It is equal for two members with the same name.
+        name: u64,
+        /// True if the member is alive.
         is_alive: bool,
-        /// Whether it remembers nothing over a restart.
+        /// True if the member is ephemeral: it loses its data when it restarts.
         is_forgetful: bool,
     },
-    /// Gossip suspects this node.
+    /// Gossip suspects that a node has failed.
     Suspected {
-        /// The suspect.
+        /// The suspected node.
         node: NodeId,
     },
 }
 
-/// What a node knows of the cluster, read atomically.
+/// The state of the cluster as one node knows it, read at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Status {
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: crate::types::ClusterId,
     /// The role of this node.
     pub role: crate::effects::Role,
     /// The epoch.
     pub epoch: Epoch,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
-    /// Whether that leader is at work as master, as far as this node can know: on the leader itself, that its no-op is
-    /// applied and check-quorum holds; elsewhere, that it was heard within the election timeout.
+    /// True if that leader works as master, as far as this node can know. The leader itself checks that its no-op is
+    /// applied and that a quorum answers. The other nodes check that they heard from it within the election timeout.
+    /// For nodes without a place in the log, this time is two renewal periods longer.
     pub master_fresh: bool,
-    /// On the leader: how long the lease is still valid, zero if it is not.
+    /// On the leader: the remaining time of the lease in milliseconds, or zero without a valid lease.
     pub lease_ms: u64,
     /// The commit index.
     pub commit: u64,
-    /// How much is applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// The state's hash at `applied`.
+    /// The hash of the state at `applied`.
     pub state_hash: u64,
     /// The revision at `applied`.
     pub revision: u64,
-    /// What this node is to the log.
+    /// The part of this node in the log: voter, learner or neither.
     pub part: crate::effects::Part,
-    /// The voters, as far as this node knows: one without a place in the log does not.
+    /// The voters, as far as this node knows. A node without a place in the log does not know them.
     pub voters: Vec<NodeId>,
-    /// Those who hold the log without a vote.
+    /// The learners, which hold the log without a vote.
     pub learners: Vec<NodeId>,
-    /// On the leader: which voters answered within the election timeout.
+    /// On the leader: the voters that answered within the election timeout.
     pub heard: Vec<NodeId>,
-    /// The last entry that is forgotten: what this node holds of the log begins after it.
+    /// The last entry that was removed from this node's log. The log begins after it.
     pub log_base: u64,
     /// The last entry in this node's own snapshot, zero if it has none.
     pub snapshot: u64,
-    /// The image that this node fetches, if it lacks what the others have forgotten.
+    /// The image that this node receives, if the other nodes have removed log entries that it lacks.
     pub fetching: Option<Fetching>,
-    /// What this node waits for, until it has heard a master or holds a log.
+    /// The event that this node waits for, until it has heard a master or holds a log.
     pub waits_for: Option<founding::Wait>,
+    /// True if this node is a voter and, since its process began, has once held everything that the leader had
+    /// committed.
+    pub is_seated: bool,
+    /// A committed entry of which this node has heard and which its log lacks. Until it has this entry, the node votes
+    /// only for logs that can hold it (E10).
+    pub lacks: Option<u64>,
+    /// The version of the cluster, as far as this node has applied the log.
+    pub version: Version,
 }
 
-/// How far an image has come.
+/// The progress of an image that this node receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fetching {
-    /// Who sends it.
+    /// The node that sends it.
     pub from: NodeId,
     /// The last entry in it.
     pub last: u64,
-    /// How many chunks are staged.
+    /// The number of chunks that are staged.
     pub staged: u32,
-    /// How many there are; zero before the first one has said so.
+    /// The number of all chunks, or zero before the first one has arrived.
     pub count: u32,
 }

@@ -1,17 +1,18 @@
-//! The way into the log and out of it: commands become entries, and committed entries change the state.
+//! The replica's use of the log: commands become entries, and committed entries change the state.
 //!
 //! # Invariants
 //!
 //! * A decision of the master enters the log only in the epoch in which it was made (F7).
-//! * An entry of another epoch at the place of ours means that ours is certainly not in the log (F30).
+//! * If the entry at the index of a proposed one has another epoch, the proposed one is certainly not in the log (F30).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::Replica;
 use super::batch::{self, Placed, Taken};
+use super::blocking_queries::Subject;
 use super::requests::Question;
-use super::waiting::Subject;
+use super::upgrade;
 use crate::client::Denied;
 use crate::consensus;
 use crate::durable::{Entry, Payload};
@@ -21,20 +22,21 @@ use crate::state::{ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
 
 impl Replica {
-    /// Hands the gathered commands to consensus, unless the store is still busy with an entry of ours and there is room to
-    /// gather more, too much waits for its commit, or the master is being asked about tasks among them.
+    /// Hands the gathered commands to consensus. It waits in three cases: no disk has the last entry yet and there is
+    /// room to gather more, too much waits for its commit or for this node's disk, or the master is being asked about
+    /// submitted tasks.
     pub(super) fn propose_batch(&mut self, now: Nanos, effects: &mut Effects) {
         loop {
             let has_room = self.consensus.has_room();
-            if !self.batch.is_ready(self.consensus.last().index > self.consensus.durable(), has_room) {
+            if !self.batch.is_ready(self.consensus.last().index > self.consensus.durable_anywhere(), has_room) {
                 return;
             }
-            // Without room no submission goes into this entry.
+            // An entry that is made without room contains no submissions.
             if has_room {
-                if let (Some(epoch), Some(tasks)) = (self.mastering, self.coming.ask(now)) {
+                if let (Some(epoch), Some(tasks)) = (self.mastering, self.early_grants.ask(now)) {
                     effects.local.push(Local::Master(master::Input::Submitting { epoch, tasks }));
                 }
-                if self.coming.is_waiting() {
+                if self.early_grants.is_waiting() {
                     return;
                 }
             }
@@ -51,15 +53,16 @@ impl Replica {
             effects.local.push(Local::Master(master::Input::Dropped { epoch }));
             return;
         }
-        // The order of what the master decides means something: where one finds no room, none goes that stands behind it.
-        if commands.into_iter().any(|command| self.batch.push(command, None).is_err()) {
+        let version = self.state.version();
+        // The order of the master's decisions matters. If one finds no room, those after it are dropped, too.
+        if commands.into_iter().any(|command| self.batch.push(command, None, version).is_err()) {
             effects.local.push(Local::Master(master::Input::Dropped { epoch }));
         }
     }
 
     pub(super) fn on_dropped(&mut self, context: u64, why: consensus::Drop, effects: &mut Effects) {
         if let consensus::Drop::Change(refusal) = why {
-            effects.note(format!("the voters stay as they are: {refusal}"));
+            effects.note(format!("the voters were not changed: {refusal}"));
         }
         let denied = match why {
             consensus::Drop::NotLeader | consensus::Drop::Epoch | consensus::Drop::Behind => Denied::NotMaster,
@@ -81,29 +84,39 @@ impl Replica {
         }
     }
 
-    /// Applies committed entries, answers whoever waited for them, and tells the master.
+    /// Applies committed entries, answers the requests that waited for them, and tells the master.
     pub(super) fn apply(&mut self, range: RangeInclusive<Index>, effects: &mut Effects) {
         let mut changes = Vec::new();
         let (first, last) = (range.start().0, range.end().0);
         for index in first..=last {
             // Cloning an entry copies no payload: it is a counted reference.
             let entry = self.consensus.entries(Index(index)..=Index(index))[0].clone();
-            self.exchange.note_applied(entry.payload.command_bytes());
+            self.local_snapshots.note_applied(entry.payload.command_bytes());
+            self.event_history.reach(Index(index));
             match &entry.payload {
-                Payload::Noop => self.state.begin_epoch(entry.time, &mut changes),
+                Payload::Noop => {
+                    self.state.begin_epoch(entry.time, &mut changes);
+                    self.note_master(&entry);
+                }
                 Payload::Config(conf) => {
+                    let before = self.state.roster().voters.clone();
                     self.state.configure(entry.time, conf, &mut changes);
-                    self.staff.stir();
+                    self.note_voters(&entry, &before);
+                    self.known_nodes.stir();
                 }
                 Payload::Commands(bytes) => match batch::decode(bytes.as_ref()) {
-                    Ok(commands) => self.apply_commands(&entry, &commands, &mut changes, effects),
-                    Err(error) => {
-                        // What follows would be applied to a state with a hole: nothing may be answered from it.
-                        self.is_broken = true;
-                        effects.publish.push(Event::Fatal(format!("entry {} cannot be read: {error}", entry.id)));
-                        return;
+                    Ok(commands) => {
+                        match commands.iter().map(Command::since).max().filter(|since| *since > self.speaks) {
+                            None => self.apply_commands(&entry, &commands, &mut changes, effects),
+                            Some(version) => return self.stop(upgrade::too_old(version, self.speaks), effects),
+                        }
                     }
+                    Err(error) => return self.stop(format!("entry {} cannot be read: {error}", entry.id), effects),
                 },
+            }
+            self.monitor.follow(&entry, &changes, effects);
+            if self.mastering.is_some() {
+                self.task_times.follow(entry.time, &changes, &self.state);
             }
             if entry.payload == Payload::Noop && entry.id.epoch == self.consensus.epoch() && self.consensus.is_at_work()
             {
@@ -113,7 +126,14 @@ impl Replica {
             self.answer_watching(&mut changes, effects);
             self.answer_changed(&changes, effects);
             self.tell_master(&mut changes, &entry, effects);
+            self.event_history.reach(Index(index).next());
         }
+    }
+
+    /// Ends this replica. Later entries would be applied to an incomplete state, and no answer may come from that.
+    pub(super) fn stop(&mut self, why: String, effects: &mut Effects) {
+        self.is_broken = true;
+        effects.publish.push(Event::Fatal(why));
     }
 
     pub(super) fn apply_commands(
@@ -127,23 +147,25 @@ impl Replica {
         let is_ours = waiters.as_ref().is_some_and(|(epoch, _)| *epoch == entry.id.epoch);
         let mut waiters = waiters.map(|(_, waiters)| waiters).unwrap_or_default().into_iter().peekable();
         for (place, command) in commands.iter().enumerate() {
+            let (known, before) = (changes.len(), (self.state.revision(), self.state.version()));
             let answer = self.state.apply(entry.time, command, changes);
+            self.note_command(entry, command, &answer, &changes[known..], before);
             if matches!(command, Command::Client { operation: Operation::Roster(_), .. }) {
-                self.staff.stir();
+                self.known_nodes.stir();
             }
             while let Some(Placed { waiter, .. }) = waiters.next_if(|waiting| is_ours && waiting.place == place) {
                 self.respond(waiter, Ok(answer.clone()), effects);
             }
         }
-        // Another leader's entry stands where ours should: ours is certainly not in the log.
+        // An entry of another leader has this index, so the proposed one is certainly not in the log.
         for Placed { waiter, .. } in waiters {
             self.respond(waiter, Err(Denied::NotMaster), effects);
         }
     }
 
-    /// Asks the questions again whose answer may have come.
+    /// Repeats the waiting queries whose answers may have changed.
     fn answer_changed(&mut self, changes: &[ClusterChange], effects: &mut Effects) {
-        if self.waiting.is_empty() {
+        if self.blocking_queries.is_empty() {
             return;
         }
         for change in changes {
@@ -170,7 +192,8 @@ impl Replica {
     pub(super) fn tell_master(&self, changes: &mut Vec<ClusterChange>, entry: &Entry, effects: &mut Effects) {
         let changes = std::mem::take(changes);
         if let Some(epoch) = self.mastering {
-            effects.local.push(Local::Master(master::Input::Applied { epoch, time: entry.time, changes }));
+            let (time, waiting) = (entry.time, self.state.waiting_tasks());
+            effects.local.push(Local::Master(master::Input::Applied { epoch, time, waiting, changes }));
         }
     }
 }

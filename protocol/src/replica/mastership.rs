@@ -1,9 +1,10 @@
-//! Mastership on this node: how it begins in an epoch, and how it is handed over.
+//! Start and stop of the master on this node, and leadership transfer.
 //!
 //! # Invariants
 //!
-//! * The master is built from the state as it is applied, once per epoch; a hand-over that is given up builds it again.
-//! * A hand-over goes on only after the master has stopped (F6).
+//! * The master is built from the applied state, once per epoch. If a leadership transfer is given up, it is built
+//!   again.
+//! * A leadership transfer continues only after the master has stopped (F6).
 
 use super::Replica;
 use super::batch::Waiter;
@@ -15,16 +16,18 @@ use crate::{consensus, master};
 use super::Input;
 
 impl Replica {
-    /// Builds the master of this epoch from the state as it is.
+    /// Starts the master of this epoch with a copy of the applied state.
     pub(super) fn begin_mastering(&mut self, effects: &mut Effects) {
         let epoch = self.consensus.epoch();
         self.mastering = Some(epoch);
         let view = self.state.master_view(epoch);
+        self.task_times.begin(&view.tasks);
         effects.local.push(Local::Master(master::Input::Begin(Box::new(view))));
         self.say_leads(None, effects);
     }
 
-    /// An operator's order. One that was meant for an earlier leadership is carried out already.
+    /// Handles an operator's request to transfer leadership. If it names another epoch, that leadership has already
+    /// ended, and there is nothing to do.
     pub(super) fn on_hand_over(
         &mut self,
         now: Nanos,
@@ -37,7 +40,7 @@ impl Replica {
         let refusal = match to.or_else(|| self.consensus.heir()) {
             _ if epoch != self.consensus.epoch() || to == Some(self.node) => None,
             None => Some("no other voter answers".to_owned()),
-            Some(heir) if !is_voter(heir) => Some(format!("{heir} is no voter: promote it first")),
+            Some(heir) if !is_voter(heir) => Some(format!("{heir} is not a voter: promote it first")),
             Some(heir) => {
                 self.respond(waiter, Ok(Answer::Ok), effects);
                 return self.on_transfer(now, Some(heir), effects);
@@ -49,13 +52,14 @@ impl Replica {
 
     pub(super) fn on_transfer(&mut self, now: Nanos, to: Option<NodeId>, effects: &mut Effects) {
         let Some(to) = to.or_else(|| self.consensus.heir()) else {
-            return effects.note("mastership stays here: no other voter was heard");
+            return effects.note("no leadership transfer: no other voter has answered recently");
         };
         let context = self.context();
         self.core(now, consensus::Input::Transfer { context, to }, effects);
     }
 
-    /// Stops the master, which says when nothing more comes from it; where there is none yet, nothing can come.
+    /// Stops the master, which then confirms that it has stopped. If there is no master yet, the replica confirms it
+    /// itself.
     pub(super) fn surrender(&mut self, epoch: Epoch, effects: &mut Effects) {
         let input = match self.mastering.take() {
             Some(_) => Local::Master(master::Input::Surrender { epoch }),
@@ -64,7 +68,7 @@ impl Replica {
         effects.local.push(input);
     }
 
-    /// The hand-over was given up: the master of this epoch is built again, from a copy of what is applied by now.
+    /// Starts the master of this epoch again after a leadership transfer was given up.
     pub(super) fn resume(&mut self, effects: &mut Effects) {
         if self.consensus.is_at_work() {
             self.begin_mastering(effects);

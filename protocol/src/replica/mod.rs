@@ -1,37 +1,57 @@
-//! The replica: consensus, founding, and the state that the log means, applied in the same step.
+//! The replica: it combines consensus, founding and the replicated state of one node.
 //!
-//! Requests of clients and decisions of the master become commands; commands are gathered into one entry while the store is
-//! busy with the one before, so that a slow disk makes larger batches and not a longer queue. An answer leaves when its entry
-//! is applied.
+//! 1. Requests of clients and decisions of the master become commands.
+//! 2. Commands are gathered into one entry until a disk has the previous one. So slow disks lead to larger entries, not
+//!    to a longer queue.
+//! 3. A committed entry changes the state. Then the clients that wait for it are answered.
 //!
 //! # Invariants
 //!
-//! * An answer to a write says what the log decided: it leaves only after the entry at its place was applied with its epoch.
-//!   Another epoch there means "certainly not done", the end of leadership before that means "maybe" (F30).
+//! * The answer to a write says what the log decided. It is sent only after the entry at its index was applied with the
+//!   epoch in which it was proposed. An entry of another epoch there means "certainly not done". If leadership ends
+//!   before that, the answer is "maybe done" (F30).
 //! * A decision of the master enters the log only in the epoch in which it was made (F7).
-//! * State and applied index change together: nobody sees one without the other.
+//! * The state and the applied index change in the same step, so no reader sees one without the other.
 
 mod batch;
-mod coming;
-mod exchange;
-mod growth;
-mod history;
+mod blocking_queries;
+mod catch_up;
+mod change_history;
+mod dropped_changes;
+mod early_grants;
+mod event_history;
+mod events;
+mod figures;
+mod frozen_states;
 mod images;
 mod input;
+mod known_nodes;
+mod local_snapshots;
 mod log;
 mod mastership;
+mod monitor;
 mod policy;
+mod reconcile;
+mod recovery;
 mod requests;
-mod serving;
-mod staff;
-mod waiting;
+mod restoration;
+mod roll_call;
+mod snapshot_sender;
+mod task_times;
+mod upgrade;
 mod watches;
 
-pub(crate) use self::batch::WAITING_MAX;
-pub use growth::REPLACE_AFTER;
+pub use self::batch::WAITING_MAX;
+pub use figures::Figures;
 pub use input::{Fetching, Input, Status};
+pub use monitor::{HISTORIES_MAX, Rule, Violation};
+pub use reconcile::REPLACE_AFTER;
+pub use recovery::{Remembered, Successor, Unrecoverable};
+pub use restoration::SavedState;
+pub use task_times::{Durations, TaskTimes};
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::Origin;
@@ -42,20 +62,27 @@ use crate::founding::{self, Founding};
 use crate::master;
 use crate::mutants::{Bug, is_on};
 use crate::profile::Profile;
-use crate::state::{Answer, State};
+use crate::state::{Answer, State, WorkerList};
 use crate::types::{ClusterId, Epoch, Index, Nanos, NodeId};
+use crate::version::Version;
 
-use batch::{Batch, Placed, Proposed, Waiter};
-use coming::Coming;
-use exchange::Exchange;
-use growth::Herald;
-use history::History;
+use batch::{Batch, Placed, Proposed};
+use blocking_queries::BlockingQueries;
+use catch_up::CatchUp;
+use change_history::ChangeHistory;
+use early_grants::EarlyGrants;
+use event_history::EventHistory;
+use frozen_states::FrozenStates;
+use known_nodes::{GossipMember, KnownNodes};
+use local_snapshots::LocalSnapshots;
+use monitor::Monitor;
+use reconcile::KnownMaster;
 use requests::{Forwarded, Question};
-use serving::Serving;
-use staff::{Acquaintance, Staff};
-use waiting::Waiting;
+use roll_call::RollCall;
+use snapshot_sender::SnapshotSender;
+use upgrade::Raising;
 
-/// How a replica was told to begin.
+/// Settings of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
     /// This node.
@@ -66,55 +93,59 @@ pub struct Config {
     pub name: String,
     /// The join list, in order.
     pub join: Vec<String>,
-    /// The wish for voters.
+    /// The wanted number of voters. With `None`, it follows from the length of the join list.
     pub voters: Option<u8>,
-    /// Seeds the random time-outs: different in every run.
+    /// The seed of the random timeouts. It differs in every process.
     pub seed: u64,
-    /// The identity to give a cluster that this node founds: random, different in every run.
+    /// The id of the cluster, if this node founds one. It is random and differs in every process.
     pub cluster: ClusterId,
-    /// How long a voter may be silent before the leader has it replaced.
+    /// The time after which the leader replaces a voter that does not answer or keep up.
     pub replace_after: Duration,
-    /// Whether this node remembers nothing over a restart.
+    /// True if this node is ephemeral: it loses its data when it restarts.
     pub is_forgetful: bool,
-    /// When a snapshot is written and how much of the log it leaves.
+    /// The thresholds for snapshots.
     pub compaction: Compaction,
+    /// The newest cluster version that this node speaks: [`Version::NEWEST`], except in tests.
+    pub speaks: Version,
 }
 
-/// When a snapshot is written: whichever comes first. Log and disk stay bounded under endless load. While a snapshot is more than
-/// [`REWRITTEN`](Compaction::REWRITTEN) times as large as `bytes`, both thresholds grow with it, so that a large state is not written
-/// again and again; and while another
-/// node fetches a snapshot of ours, they are eight times as high, and at least the standard ones. The log then waits for that
-/// node, at most until the second snapshot after the one that it fetches.
+/// Thresholds for snapshots. A snapshot is written when one of them is reached, so the log and the disk stay bounded
+/// under constant load. Both thresholds are higher in two cases:
+///
+/// * If a snapshot is more than [`REWRITTEN`](Compaction::REWRITTEN) times as large as `bytes`, they grow with it. So a
+///   large state is not written again and again.
+/// * While another node fetches a snapshot of this node, they are eight times as high, and at least the standard ones.
+///   The log then waits for that node, at most until the second snapshot after the one that it fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Compaction {
-    /// After this many entries.
+    /// The number of entries since the last snapshot.
     pub entries: u64,
-    /// After this many bytes of commands.
+    /// The number of bytes of commands since the last snapshot.
     pub bytes: u64,
-    /// This many entries stay in the log behind a snapshot, but no more than half of `bytes`: a follower that lacks no more needs
-    /// no image.
+    /// The number of entries before a snapshot that stay in the log, limited to half of `bytes`. A follower that lacks
+    /// no more than these needs no snapshot.
     pub trailing: u64,
 }
 
 impl Compaction {
-    /// How many bytes of images may be written for one of the log. The log is held in memory, decoded, an image is not: the more
-    /// is written, the smaller is a node under load.
+    /// The number of bytes of snapshots that may be written for each byte of the log. The log is held in memory,
+    /// decoded, but a snapshot is not. So more writing means less memory under load.
     pub const REWRITTEN: u64 = 4;
 
-    /// The same with a snapshot after so many entries, of which at most half stay in the log behind it.
+    /// Returns the standard thresholds with a snapshot after this many entries. At most half of them stay in the log.
     #[must_use]
     pub fn every(entries: u64) -> Self {
         let standard = Self::default();
         Self { entries, trailing: standard.trailing.min(entries / 2), ..standard }
     }
 
-    /// The thresholds where a snapshot takes so many bytes.
+    /// Returns the thresholds for a snapshot of this many bytes.
     fn for_image(self, bytes: u64) -> Self {
         let times = (bytes / self.bytes.saturating_mul(Self::REWRITTEN).max(1)).max(1);
         Self { entries: self.entries.saturating_mul(times), bytes: self.bytes.saturating_mul(times), ..self }
     }
 
-    /// The thresholds while somebody fetches the snapshot that there is: a newer one can wait a while.
+    /// Returns the thresholds while another node fetches the present snapshot, because a newer one can wait.
     fn while_served(self) -> Self {
         let standard = Self::default();
         let entries = self.entries.saturating_mul(8).max(standard.entries);
@@ -129,7 +160,7 @@ impl Default for Compaction {
     }
 }
 
-/// See the module.
+/// The replica of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
     node: NodeId,
@@ -139,60 +170,77 @@ pub struct Replica {
     state: State,
     /// Commands that wait for their entry.
     batch: Batch,
-    /// Tasks among them that the master may grant in the same entry.
-    coming: Coming,
-    /// Batches handed to consensus in this step, by context, until it says where they stand.
+    /// Submitted tasks among them that the master may grant in the same entry.
+    early_grants: EarlyGrants,
+    /// Entries that were handed to consensus, by context, until it names their index.
     proposed: BTreeMap<u64, Proposed>,
-    /// Who waits for the entry at this place, and the epoch it must have.
+    /// The clients that wait for the entry at an index, and the epoch that this entry must have.
     placed: BTreeMap<Index, (Epoch, Vec<Placed>)>,
     /// Reads that consensus has not confirmed yet.
     reads: BTreeMap<u64, Question>,
-    /// Questions whose answer is still to come.
-    waiting: Waiting,
-    /// What happened to keys lately.
-    history: History,
-    /// Requests sent on to the leader.
+    /// Queries that wait for a change.
+    blocking_queries: BlockingQueries,
+    /// Recent changes of keys, for watches.
+    change_history: ChangeHistory,
+    /// Recent events of the cluster, for clients that read them.
+    event_history: EventHistory,
+    /// Requests that were forwarded to the leader.
     forwarded: BTreeMap<Origin, Forwarded>,
     next_context: u64,
     /// The epoch in which this node's master works.
     mastering: Option<Epoch>,
     /// The last leader that was published.
     leader: Option<NodeId>,
-    /// The master that told a node without a place in the log that it leads.
-    herald: Option<Herald>,
-    /// Since when masters say that this node is removed, and nothing else, and when one said so last.
+    /// The master that leads, as it has told this node, which has no place in the log.
+    known_master: Option<KnownMaster>,
+    /// The first and the last time at which a master said that this node is removed. Cleared by any sign of the
+    /// opposite.
     removed_since: Option<(Nanos, Nanos)>,
-    staff: Staff,
-    /// When those who hold no log are told again who leads.
+    known_nodes: KnownNodes,
+    /// Queries about the roster that wait for answers of the voters.
+    roll_calls: Vec<RollCall>,
+    catch_up: CatchUp,
+    /// The next time at which nodes without the log are told who leads.
     leads_at: Nanos,
-    /// What was published of this node's place in the log.
+    /// The last published part of this node in the log.
     told_part: Part,
-    /// The batch of the last founding promise or acceptance.
+    /// The batch with the last founding promise or accepted genesis.
     promised_seq: u64,
-    /// An entry could not be read: nothing more is done here.
+    /// True after a fatal error, for example an entry that cannot be read. The replica then ignores all inputs.
     is_broken: bool,
     /// The time of the current step.
     now: Nanos,
-    /// When places that were given up are looked for; never while nobody waits.
+    /// The next time at which expired requests are removed; never while none waits.
     sweep_at: Nanos,
-    /// A genesis that nobody is told of before this batch is durable.
+    /// An accepted genesis, which is published when this batch is durable.
     accepted: Option<(u64, Genesis)>,
-    /// Images of the state on their way to our store and from others.
-    exchange: Exchange,
-    /// And on their way to others.
-    serving: Serving,
+    /// Checks the promises of the cluster.
+    monitor: Monitor,
+    task_times: TaskTimes,
+    /// The node's own snapshot, and the image that it receives.
+    local_snapshots: LocalSnapshots,
+    /// Images that this node sends to others.
+    snapshot_sender: SnapshotSender,
+    /// States that clients read as a whole.
+    frozen_states: FrozenStates,
     compaction: Compaction,
-    /// Why our own snapshot cannot be read, until that is told.
+    /// The newest cluster version that this node speaks.
+    speaks: Version,
+    /// The last version that the store was told.
+    stored_version: Version,
+    /// The steps of this node, as leader, to the next cluster version.
+    raising: Raising,
+    /// The reason why the node's own snapshot cannot be read, until it is published.
     unreadable: Option<String>,
     /// Consensus effects of the current step; kept for its capacity.
     scratch: Vec<consensus::Effect>,
 }
 
 impl Replica {
-    /// Continues from what the node remembers.
+    /// Creates a replica from the durable data of its node.
     #[must_use]
     pub fn new(config: Config, mut durable: Durable, now: Nanos) -> Self {
-        let staff = Staff::new(&config);
+        let known_nodes = KnownNodes::new(&config);
         let founding = Founding::new(
             founding::Config {
                 node: config.node,
@@ -217,7 +265,11 @@ impl Replica {
                 Err(why) => unreadable = Some(format!("the snapshot of {} cannot be read: {why}", snapshot.meta.last)),
             }
         }
-        let history = History::from(state.revision());
+        if state.version() > config.speaks {
+            unreadable = Some(upgrade::too_old(state.version(), config.speaks));
+        }
+        let (change_history, monitor) = (ChangeHistory::from(state.revision()), Monitor::new(state.revision()));
+        let event_history = EventHistory::new(durable.snapshot.as_ref().map(|snapshot| snapshot.meta.last.index));
         Self {
             node: config.node,
             profile: config.profile,
@@ -225,19 +277,22 @@ impl Replica {
             founding,
             state,
             batch: Batch::default(),
-            coming: Coming::default(),
+            early_grants: EarlyGrants::default(),
             proposed: BTreeMap::new(),
             placed: BTreeMap::new(),
             reads: BTreeMap::new(),
-            waiting: Waiting::default(),
-            history,
+            blocking_queries: BlockingQueries::default(),
+            change_history,
+            event_history,
             forwarded: BTreeMap::new(),
             next_context: 0,
             mastering: None,
             leader: None,
-            herald: None,
+            known_master: None,
             removed_since: None,
-            staff,
+            known_nodes,
+            roll_calls: Vec::new(),
+            catch_up: CatchUp::default(),
             leads_at: Nanos(0),
             told_part: Part::Outside,
             promised_seq: 0,
@@ -245,15 +300,21 @@ impl Replica {
             now,
             sweep_at: Nanos::NEVER,
             accepted: None,
-            exchange: Exchange::new(config.profile.election_timeout),
-            serving: Serving::new(config.profile.election_timeout * 4),
+            monitor,
+            task_times: TaskTimes::default(),
+            local_snapshots: LocalSnapshots::new(config.profile.election_timeout),
+            snapshot_sender: SnapshotSender::new(config.profile.election_timeout * 4),
+            frozen_states: FrozenStates::default(),
             compaction: config.compaction,
+            speaks: config.speaks,
+            stored_version: Version::FIRST,
+            raising: Raising::default(),
             unreadable,
             scratch: Vec::new(),
         }
     }
 
-    /// Handles one input. Whatever must follow from it is added to `effects`.
+    /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         if self.is_broken {
             return;
@@ -264,13 +325,22 @@ impl Replica {
             return;
         }
         self.now = now;
-        self.coming.expire(now);
+        self.early_grants.expire(now);
         match input {
             Input::Tick => self.tick(now, effects),
             Input::Consensus { from, message } => {
+                // Before that, a message may come from another cluster with the same name.
+                if self.founding.genesis().is_some() {
+                    self.monitor.hear(from, &message, effects);
+                }
+                let told = catch_up::commit_told(&message);
                 self.core(now, consensus::Input::Message { from, message }, effects);
+                self.note_goal(from, told);
             }
             Input::Founding { from, message: founding::Message::Leads { epoch } } => {
+                if self.founding.genesis().is_some() {
+                    self.monitor.lead(epoch, from, effects);
+                }
                 self.on_master_heard(now, from, epoch, effects);
             }
             Input::Founding { message: founding::Message::Removed, .. } => self.on_removed(now, effects),
@@ -305,7 +375,7 @@ impl Replica {
             Input::Leave => self.consensus.leave(),
             Input::Surrendered { epoch } => self.core(now, consensus::Input::Surrendered { epoch }, effects),
             Input::Placed { epoch, commands } => {
-                self.coming.on_answer();
+                self.early_grants.on_answer();
                 self.on_propose(epoch, commands, effects);
             }
             Input::Persisted { seq } => self.on_persisted(now, seq, effects),
@@ -313,38 +383,48 @@ impl Replica {
             Input::Evidence { node, incarnation } => {
                 self.core(now, consensus::Input::Evidence { node, incarnation }, effects);
             }
-            Input::LinkUp { node } => {
-                self.staff.link_up(node);
+            Input::LinkUp { node, incarnation } => {
+                self.known_nodes.link_up(node, incarnation);
                 self.say_leads(Some(node), effects);
                 self.founding.link_up(now, node);
-                self.exchange.link_up(now, node, effects);
+                self.local_snapshots.link_up(now, node, effects);
             }
             Input::LinkDown { node } => self.on_link_down(now, node, effects),
-            Input::Member { node, address, is_alive, is_forgetful } => {
-                self.staff.note_member(node, Acquaintance { address, is_alive, is_forgetful });
+            Input::Member { node, address, name, is_alive, is_forgetful } => {
+                self.known_nodes.note_member(now, node, GossipMember { address, name, is_alive, is_forgetful });
             }
-            Input::Suspected { node } => self.core(now, consensus::Input::Suspected { node }, effects),
+            Input::Suspected { node } => {
+                self.observe_suspicion(node);
+                self.core(now, consensus::Input::Suspected { node }, effects);
+            }
         }
         self.install(now, effects);
         self.propose_batch(now, effects);
-        self.consensus.want_commits(self.waiting.wants_commits());
+        self.consensus.want_commits(self.blocking_queries.wants_commits());
         self.tell_part(effects);
+        self.tend_catch_up();
+        self.end_roll_calls(now, effects);
+        self.store_version(effects);
         self.save(now, effects);
+        self.freeze(now, effects);
+        self.tell_events(effects);
     }
 
-    /// When [`Input::Tick`] has something to do.
+    /// Returns the time at which [`Input::Tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         self.consensus
             .next_deadline()
             .min(self.founding.next_deadline())
             .min(self.sweep_at)
-            .min(self.coming.deadline())
-            .min(self.exchange.next_deadline())
-            .min(self.serving.next_deadline())
+            .min(self.roll_call_deadline())
+            .min(self.early_grants.deadline())
+            .min(self.local_snapshots.next_deadline())
+            .min(self.snapshot_sender.next_deadline())
+            .min(self.frozen_states.next_deadline())
     }
 
-    /// What this node knows of the cluster.
+    /// Returns what this node knows of the cluster.
     #[must_use]
     pub fn status(&self, now: Nanos) -> Status {
         let conf = self.consensus.conf().filter(|_| self.part() != Part::Outside);
@@ -368,29 +448,38 @@ impl Replica {
             heard: self.consensus.heard(now),
             log_base: self.consensus.base().index.0,
             snapshot: self.consensus.snapshot().map_or(0, |last| last.index.0),
-            fetching: self.exchange.fetching(),
+            fetching: self.local_snapshots.fetching(),
             waits_for: if self.has_begun() { None } else { self.founding.waits_for() },
+            is_seated: self.is_seated(),
+            lacks: self.consensus.lacks().map(|index| index.0),
+            version: self.state.version(),
         }
     }
 
-    /// Whether this node has seen anything of a cluster at work, in this life or in an earlier one.
+    /// Returns the workers that have joined with a token, or `None` if this node does not hold the log.
+    #[must_use]
+    pub fn workers(&self) -> Option<&Arc<WorkerList>> {
+        (self.told_part != Part::Outside).then(|| self.state.workers())
+    }
+
+    /// Returns true if this node has ever seen a working cluster, also before it was restarted.
     fn has_begun(&self) -> bool {
         self.leader().is_some() || self.consensus.last().index > GENESIS.index
     }
 
-    /// The core, for those who check it.
+    /// Returns the consensus state, for checks in tests.
     #[must_use]
     pub fn consensus(&self) -> &Consensus {
         &self.consensus
     }
 
-    /// The state as far as it is applied, for those who check it.
+    /// Returns the replicated state as far as it is applied.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The genesis this node has accepted, for those who check it.
+    /// Returns the state of founding with the accepted genesis, for checks in tests.
     #[must_use]
     pub fn founding(&self) -> &Founding {
         &self.founding
@@ -400,10 +489,12 @@ impl Replica {
         if now >= self.sweep_at {
             self.sweep(effects);
         }
-        self.exchange.tick(now, effects);
-        self.serving.tick(now, effects);
+        self.local_snapshots.tick(now, effects);
+        self.snapshot_sender.tick(now, effects);
+        self.frozen_states.tick(now);
         self.core(now, consensus::Input::Tick, effects);
-        self.tend_staff(now, effects);
+        self.reconcile_voters(now, effects);
+        self.raise_version(now, effects);
         self.say_leads_again(now, effects);
         let leads = self.consensus.role() == Role::Leader;
         self.found(now, effects, |founding, out| founding.tick(now, leads, out));
@@ -417,15 +508,16 @@ impl Replica {
     }
 
     fn on_link_down(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
-        self.waiting.forget(node);
+        self.observe_broken_link(node);
+        self.blocking_queries.forget(node);
         self.founding.link_down(node);
-        self.staff.link_down(node);
-        self.forget_herald(node);
+        self.known_nodes.link_down(now, node);
+        self.forget_known_master(node);
         self.give_back_forwarded(|forwarded| forwarded.to == node, effects);
         self.core(now, consensus::Input::Unreachable { node }, effects);
     }
 
-    /// One step of the core, and all that follows from it.
+    /// Runs one step of consensus and carries out its effects.
     fn core(&mut self, now: Nanos, input: consensus::Input, effects: &mut Effects) {
         let mut out = std::mem::take(&mut self.scratch);
         self.consensus.step(now, input, &mut out);
@@ -433,7 +525,7 @@ impl Replica {
         self.scratch = out;
     }
 
-    /// One step of founding, and all that follows from it.
+    /// Runs one step of founding and carries out its effects.
     fn found(
         &mut self,
         now: Nanos,
@@ -476,7 +568,7 @@ impl Replica {
                     effects.send.push(Outgoing { to, body: message.into(), after });
                 }
                 consensus::Effect::Apply { from, to } => self.apply(from..=to, effects),
-                consensus::Effect::Fetch { from, meta } => self.exchange.named(self.now, from, meta, effects),
+                consensus::Effect::Fetch { from, meta } => self.local_snapshots.named(self.now, from, meta, effects),
                 consensus::Effect::Installed { meta } => self.installed(&meta, effects),
                 consensus::Effect::ReadReady { context, .. } => {
                     if let Some(Question { waiter, query }) = self.reads.remove(&context) {
@@ -497,11 +589,11 @@ impl Replica {
                 consensus::Effect::Role { role, epoch, leader } => self.on_role(role, epoch, leader, effects),
                 consensus::Effect::Authority(authority) => effects.publish.push(Event::Authority(authority)),
                 consensus::Effect::Surrender { epoch, heir, why } => {
-                    effects.note(format!("hands mastership over to {heir}: {why}"));
+                    effects.note(format!("this node transfers leadership to {heir}: {why}"));
                     self.surrender(epoch, effects);
                 }
                 consensus::Effect::Resume { epoch } => {
-                    effects.note(format!("mastership was not handed over: going on in epoch {epoch}"));
+                    effects.note(format!("leadership was not transferred: this node still leads epoch {epoch}"));
                     self.resume(effects);
                 }
                 consensus::Effect::Fatal(why) => effects.publish.push(Event::Fatal(why)),
@@ -513,16 +605,19 @@ impl Replica {
         effects.publish.push(Event::Role { role, epoch, leader });
         if self.mastering.is_some_and(|mastered| role != Role::Leader || mastered != epoch) {
             let epoch = self.mastering.take().expect("checked above");
-            self.coming.clear();
+            self.early_grants.clear();
             effects.local.push(Local::Master(master::Input::End { epoch }));
         }
         if role == Role::Leader {
+            self.monitor.lead(epoch, self.node, effects);
             self.founding.lead(self.now);
-            self.staff.begin();
+            self.known_nodes.begin();
         } else {
+            self.task_times.end();
             self.stop_leading(effects);
         }
         if leader != self.leader {
+            self.observe_lost_master(leader);
             self.leader = leader;
             self.give_back_forwarded(|forwarded| Some(forwarded.to) != leader, effects);
         }

@@ -1,60 +1,63 @@
-//! What to change next so that those vote who shall: a pure function of the roster and of what the leader knows.
+//! The policy for voters: a pure function that returns the next change of the configuration.
 //!
-//! It is asked again and again, by whoever leads, and answers with one step; the step after it follows from what is there
-//! then. So nothing of an operation has to be remembered, and a failover between two steps loses nothing.
+//! It depends on the roster and on what the leader knows of the nodes. The leader asks it again and again, and gets one
+//! step each time. The following step depends on the facts at that later time. So no operation has to be stored, and a
+//! failover between two steps loses nothing.
 //!
 //! # Invariants
 //!
 //! * The voters change only if a majority of the old ones **and** of the new ones was heard (F27).
-//! * A new voter was a learner that is caught up; whoever has no learner ready to take its place keeps it, unless an
-//!   operator wants it gone and nobody can come.
-//! * A cluster that wants three voters or more never has its second one join the first alone, unless an operator named it.
-//! * Who was only silent for a while, or is merely suspected, keeps its place: `lost` is for the caller to say.
-//! * When nothing is missing and nobody has to go, there are no learners: plain members hold no log.
+//! * A new voter was a learner that has caught up. A lost or excluded voter keeps a wanted seat until a learner is ready
+//!   to take it. If no other node can come, an excluded voter leaves at once.
+//! * If a cluster wants three voters or more, the second voter is not added alone, unless an operator named it (D4).
+//! * A voter that was silent for a while, or is only suspected, keeps its seat. The caller decides which nodes are
+//!   `lost`.
+//! * If no voter is missing and none has to leave, there are no learners. Other members hold no log.
 
 use std::collections::BTreeSet;
 
 use crate::state::Roster;
 use crate::types::NodeId;
 
-/// What the leader knows, between two changes.
+/// The facts that the leader knows between two changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct View<'a> {
-    /// This node, which leads.
+    /// The leader, which is this node.
     pub(super) leader: NodeId,
-    /// What shall be.
+    /// The wanted number of voters, and the excluded and preferred nodes.
     pub(super) roster: &'a Roster,
-    /// Who votes.
+    /// The voters.
     pub(super) voters: &'a BTreeSet<NodeId>,
-    /// Who listens.
+    /// The learners.
     pub(super) learners: &'a BTreeSet<NodeId>,
-    /// Voters and learners that answered lately and take what they are sent, the leader included.
+    /// Voters and learners that answered lately and accept what they are sent, including the leader.
     pub(super) heard: &'a BTreeSet<NodeId>,
     /// Learners that hold all but the newest entries.
     pub(super) caught_up: &'a BTreeSet<NodeId>,
-    /// Voters and learners that are given up: silent for too long, or another node has their address.
+    /// Voters and learners that are given up. They were silent for too long, or another node has their address.
     pub(super) lost: &'a BTreeSet<NodeId>,
-    /// Members that are here and neither vote nor listen.
+    /// Members that are present and are neither voters nor learners.
     pub(super) candidates: &'a BTreeSet<NodeId>,
-    /// Those who vote only if an operator named them: they remember nothing over a restart, and all who vote do.
+    /// Ephemeral nodes that become voters only if an operator promotes them. Empty if an ephemeral node is a voter
+    /// already.
     pub(super) unfit: &'a BTreeSet<NodeId>,
 }
 
-/// The next step.
+/// The next step towards the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Those vote who shall.
+    /// The configuration is as wanted.
     Nothing,
-    /// Nothing can be done now; it waits for this, in words.
+    /// No step is possible yet. The text names what is missing.
     Wait(String),
-    /// As `Change`, but this node is to lose its vote: another one should lead first.
+    /// Like `Change`, but this node is to lose its vote. Leadership should be transferred first.
     HandOver {
         /// The voters.
         voters: BTreeSet<NodeId>,
         /// The learners.
         learners: BTreeSet<NodeId>,
     },
-    /// Change the configuration to this.
+    /// Change the configuration to these voters and learners.
     Change {
         /// The voters.
         voters: BTreeSet<NodeId>,
@@ -63,19 +66,19 @@ pub(super) enum Next {
     },
 }
 
-/// See the module.
+/// Returns the next step towards the roster.
 pub(super) fn next(view: &View<'_>) -> Next {
     let seats = Seats::of(view);
     let voters = seats.voters(view);
     let learners = seats.learners(&voters);
     let moves_votes = voters != *view.voters;
     if moves_votes && has_majority(view, view.voters) && has_majority(view, &voters) {
-        // Where no voter that is here goes on, the leader leaves last, and by itself.
+        // If no present voter keeps its seat, there is no transfer target, and the leader leaves last.
         let has_heir = view.voters.intersection(&voters).any(|node| view.heard.contains(node));
         let goes = !voters.contains(&view.leader) && has_heir;
         return if goes { Next::HandOver { voters, learners } } else { Next::Change { voters, learners } };
     }
-    // Who listens may change meanwhile.
+    // The learners may change in the meantime.
     let learners = if moves_votes { seats.learners(view.voters) } else { learners };
     if learners != *view.learners && has_majority(view, view.voters) {
         return Next::Change { voters: view.voters.clone(), learners };
@@ -86,22 +89,22 @@ pub(super) fn next(view: &View<'_>) -> Next {
     }
 }
 
-/// Whether a majority of `voters` was heard.
+/// Returns true if a majority of `voters` was heard.
 pub(super) fn has_majority(view: &View<'_>, voters: &BTreeSet<NodeId>) -> bool {
     voters.intersection(view.heard).count() > voters.len() / 2
 }
 
-/// Who has a seat, who gives one up, and who may take one.
+/// The seats of the voters, and the nodes that can take them.
 struct Seats {
-    /// Voters that shall go on.
+    /// Voters that keep their seats.
     staying: BTreeSet<NodeId>,
-    /// How many seats are to be filled.
+    /// The number of seats to fill.
     missing: usize,
-    /// Learners that take a seat now.
+    /// Learners that take a seat in this step.
     ready: BTreeSet<NodeId>,
-    /// Learners that take one as soon as they are caught up.
+    /// Learners that take a seat when they have caught up.
     coming: BTreeSet<NodeId>,
-    /// Members that shall listen, so that they can take one.
+    /// Members that become learners, so that they can take a seat later.
     called: BTreeSet<NodeId>,
 }
 
@@ -113,11 +116,11 @@ impl Seats {
         let staying: BTreeSet<NodeId> = view.voters.iter().filter(|node| !is_out(node)).copied().collect();
         let missing = usize::from(roster.target).saturating_sub(staying.len());
 
-        // Seats that operators promised to somebody are for nobody else.
+        // Seats that operators promised to certain nodes are not free for others.
         let free = missing.saturating_sub(roster.preferred.len());
         let (wanted, others): (Vec<NodeId>, Vec<NodeId>) =
             view.learners.iter().filter(|node| may_come(node)).partition(|node| roster.preferred.contains(node));
-        // Who is caught up takes a free seat before who is not.
+        // Learners that have caught up take the free seats first.
         let (fast, slow): (Vec<NodeId>, Vec<NodeId>) = others.into_iter().partition(|node| is_ready(view, *node));
         let takers = wanted.iter().chain(fast.iter().chain(&slow).take(free)).take(missing);
         let (ready, coming): (BTreeSet<NodeId>, BTreeSet<NodeId>) = takers.partition(|node| is_ready(view, **node));
@@ -136,9 +139,10 @@ impl Seats {
         seats
     }
 
-    /// Two voters need both for everything, four need three: a number between is not worth a stop while one more comes. At two, where
-    /// more are wanted, the cluster stops only for whom an operator named: if the second died with its disk, the first could never
-    /// go on, and alone it can.
+    /// Returns true if the ready learners should wait for another one. Two voters need both for a majority, and four
+    /// need three. So an even number is not worth a change while one more learner is coming. If more than two voters
+    /// are wanted, the second one is added alone only if an operator named it. If it then died with its disk, the first
+    /// voter could never continue, but alone it can.
     fn waits_for_company(&self, view: &View<'_>) -> bool {
         let count = self.staying.len() + self.ready.len();
         let is_growth = self.staying.len() == view.voters.len() && !self.ready.is_empty();
@@ -147,7 +151,7 @@ impl Seats {
         is_growth && (is_trap || comes && count.is_multiple_of(2))
     }
 
-    /// The voters after the next change of them.
+    /// Returns the voters after the next change.
     fn voters(&self, view: &View<'_>) -> BTreeSet<NodeId> {
         let mut voters: BTreeSet<NodeId> = self.staying.union(&self.ready).copied().collect();
         let leaving_later = (view.voters.len() - self.staying.len()).saturating_sub(self.ready.len());
@@ -155,10 +159,10 @@ impl Seats {
         let comes = !self.coming.is_empty() || !self.called.is_empty();
         let excluded = |node: &NodeId| view.roster.excluded.contains(node);
         let mut leaving: Vec<NodeId> = view.voters.difference(&self.staying).copied().collect();
-        // A seat is kept warm by those first who can still answer.
+        // Voters that can still answer keep their seats first.
         leaving.sort_by_key(|node| (view.lost.contains(node), excluded(node)));
         for node in leaving {
-            // Without a successor in sight, a lost voter keeps its seat, for it may come back; one that shall go goes.
+            // Without a successor, a lost voter keeps its seat, because it may return. An excluded one leaves.
             if unfilled > 0 && (comes || !excluded(&node)) {
                 voters.insert(node);
                 unfilled -= 1;
@@ -167,13 +171,13 @@ impl Seats {
         if voters.is_empty() { view.voters.clone() } else { voters }
     }
 
-    /// The learners beside these voters.
+    /// Returns the learners in addition to these voters.
     fn learners(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let all = self.ready.iter().chain(&self.coming).chain(&self.called);
         all.filter(|node| !voters.contains(node)).copied().collect()
     }
 
-    /// Why there is nothing to be done although not all is as it shall be.
+    /// Returns the reason why no step is possible although the configuration is not as wanted.
     fn obstacle(&self, view: &View<'_>, moves_votes: bool) -> Option<String> {
         if moves_votes {
             return Some("a majority of the voters, old and new".into());
@@ -186,7 +190,7 @@ impl Seats {
         }
         let absent = view.roster.preferred.iter().find(|node| !view.candidates.contains(node));
         Some(match absent {
-            Some(node) => format!("{node} to be here"),
+            Some(node) => format!("{node} to become reachable"),
             None => format!(
                 "{} more members that may vote",
                 self.missing.saturating_sub(self.called.len() + self.coming.len())

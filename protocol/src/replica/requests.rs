@@ -1,38 +1,40 @@
-//! Requests in, answers out: what this node answers, sends on to the leader, or puts into the log.
+//! Client requests: this node answers them, forwards them to the leader, or puts them into the log.
 //!
 //! # Invariants
 //!
-//! * What waits here is bounded, and given up by time: whoever still waits asks again.
-//! * The end of leadership before the end of a write means "maybe" (F30).
+//! * Waiting requests are bounded in number and time. A client that still waits sends its request again.
+//! * If leadership ends before a write does, the answer is "maybe done" (F30).
+//! * A worker that has joined with a token sends requests only under a session that it has opened itself.
 
 use super::Replica;
 use super::batch::{self, Placed, Waiter};
-use super::waiting::{Place, Subject};
+use super::blocking_queries::{BlockingQuery, Subject};
 use crate::client::patience::{HOLD, SWEEP};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};
 use crate::consensus::{self, ReadMode};
-use crate::effects::{Effects, Role};
+use crate::effects::{Effects, Local, Role};
+use crate::events::EventsAfter;
+use crate::master;
 use crate::mutants::{Bug, is_on};
 use crate::state::limits::{MAX_RENEWED, check_query};
-use crate::state::{Answer, ClaimState, Command, NodeView, Operation, Query, Refused};
-use crate::types::{Nanos, NodeId};
-use crate::wire;
+use crate::state::{Answer, ClaimState, ClientEnd, Command, NodeView, Operation, Query, Refused};
+use crate::types::{Nanos, NodeId, SessionId};
 
-/// A read under way.
+/// A read that consensus has not confirmed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Question {
     pub(super) waiter: Waiter,
     pub(super) query: Query,
 }
 
-/// A request that the leader was asked to answer.
+/// A request that was forwarded to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Forwarded {
-    /// When its place is given up: whoever still waits has asked again by then.
+    /// The time at which the request is forgotten. A client that still waits has repeated it by then.
     pub(super) until: Nanos,
-    /// Who gets the answer, to the last try of it.
+    /// The receiver of the answer, and the last try of the request.
     pub(super) waiter: Waiter,
-    /// Who was asked.
+    /// The node to which it was forwarded.
     pub(super) to: NodeId,
 }
 
@@ -61,67 +63,97 @@ impl Replica {
 
     pub(super) fn on_leader_request(&mut self, now: Nanos, waiter: Waiter, body: RequestBody, effects: &mut Effects) {
         let command = match body {
+            RequestBody::Register { ttl } if self.state.is_worker(waiter.origin.node) => {
+                Command::RegisterWorker { ttl, worker: waiter.origin.node }
+            }
             RequestBody::Register { ttl } => Command::Register { ttl },
             RequestBody::Renew { sessions, .. } if sessions.len() > MAX_RENEWED => {
                 let (len, limit) = (sessions.len() as u64, MAX_RENEWED as u64);
                 return self.respond(waiter, Ok(Answer::Refused(Refused::TooLarge { len, limit })), effects);
             }
             RequestBody::Renew { mut sessions, heard } => {
-                // Whether a node lives is for the master to say.
+                // Only the master decides whether a node is alive.
                 sessions.retain(|session| !self.state.is_node_session(*session));
                 if let Some((session, first_incomplete)) = heard
+                    && self.may_use(waiter.origin.node, session)
                     && self.state.keeps_before(session, first_incomplete)
                 {
                     // If there is no room, the next renewal says it again.
-                    let _ = self.batch.push(Command::Heard { session, first_incomplete }, None);
+                    let _ = self.batch.push(Command::Heard { session, first_incomplete }, None, self.state.version());
                 }
                 Command::Renew { sessions }
             }
+            RequestBody::Write { session, .. } if !self.may_use(waiter.origin.node, session) => {
+                // A session with a greater id may be in an entry that this node has not applied yet.
+                let is_known = session.0 <= self.state.revision().0;
+                let denied = if is_known { Ok(Answer::Refused(Refused::SessionExpired)) } else { Err(Denied::Busy) };
+                return self.respond(waiter, denied, effects);
+            }
+            // The master ends the session of a node, because it must take back the node's attempts in the right order.
+            // If this message is lost, the session expires.
+            RequestBody::Write {
+                operation: Operation::EndSession { session: ended, cause: ClientEnd::Proven },
+                ..
+            } if self.state.is_node_session(ended) => {
+                effects.local.push(Local::Master(master::Input::Proof { session: ended }));
+                return self.respond(waiter, Ok(Answer::Ok), effects);
+            }
             RequestBody::Write { session, seq, first_incomplete, operation } => {
-                // The log would refuse it, too, but only as an entry.
+                // The log would refuse the operation, too, but only after it has become an entry.
                 if self.state.is_crowded(&operation) && !self.state.has_answered(session, seq) {
                     return self.respond(waiter, Err(Denied::Busy), effects);
                 }
                 if let (Operation::Submit(tasks), Some(_)) = (&operation, self.mastering) {
-                    self.coming.note(session, seq, tasks);
+                    self.early_grants.note(session, seq, tasks);
                 }
                 Command::Client { session, seq, first_incomplete, operation }
             }
             RequestBody::Read { query, .. } => return self.read(now, waiter, query, effects),
             RequestBody::HandOver { to, epoch } => return self.on_hand_over(now, waiter, to, epoch, effects),
         };
+        let (version, needed) = (self.state.version(), command.since());
+        if version < needed {
+            let why = format!("the cluster has version {version}, and this needs {needed}: upgrade all nodes first");
+            return self.respond(waiter, Ok(Answer::Refused(Refused::Invalid(why))), effects);
+        }
         let request = match &command {
             Command::Client { session, seq, .. } => Some((*session, *seq)),
             _ => None,
         };
-        let Err(full) = self.batch.push(command, Some(waiter)) else { return };
+        let Err(full) = self.batch.push(command, Some(waiter), self.state.version()) else { return };
         if let Some((session, seq)) = request {
-            self.coming.forget(session, seq);
+            self.early_grants.forget(session, seq);
         }
         let denied = match full {
             batch::Full::Batch => Err(Denied::Busy),
             batch::Full::Command { len } => {
-                Ok(Answer::Refused(Refused::TooLarge { len, limit: wire::MAX_COMMAND as u64 }))
+                Ok(Answer::Refused(Refused::TooLarge { len, limit: self.state.version().max_command() as u64 }))
             }
         };
         self.respond(waiter, denied, effects);
     }
 
-    /// A linearizable read from our own state, as soon as consensus says that it is recent enough.
+    /// Returns true if this process may send requests under this session. A worker that has joined with a token may use
+    /// only its own. Otherwise another client could take the answers to the worker's requests for those to its own.
+    fn may_use(&self, node: NodeId, session: SessionId) -> bool {
+        !self.state.is_worker(node) || self.state.worker_of(session) == Some(node)
+    }
+
+    /// Reads from the local state, as soon as consensus confirms that it is recent enough for a linearizable read.
     pub(super) fn read(&mut self, now: Nanos, waiter: Waiter, query: Query, effects: &mut Effects) {
         let context = self.context();
         self.reads.insert(context, Question { waiter, query });
         self.core(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
     }
 
-    /// Whether this node holds the log of a leader that it follows, so that it need not send the whole question on. What only
-    /// the leader knows is for the leader.
+    /// Returns true if this node can answer the query from its own state, because it holds the log and follows a
+    /// leader. The roster needs facts that only the leader knows.
     pub(super) fn reads_here(&self, query: &Query) -> bool {
         let follows = self.consensus.role() == Role::Follower && self.consensus.leader().is_some();
         follows && self.consensus.is_member() && !self.is_outside() && *query != Query::Roster
     }
 
-    /// Asks the leader on the client's behalf, once.
+    /// Forwards a request to the leader. A request is forwarded only once.
     pub(super) fn forward(&mut self, waiter: Waiter, was_forwarded: bool, body: RequestBody, effects: &mut Effects) {
         let leader = self.leader().filter(|&leader| leader != self.node && !was_forwarded);
         let Some(to) = leader else {
@@ -140,7 +172,7 @@ impl Replica {
     pub(super) fn on_response(&mut self, response: Response, effects: &mut Effects) {
         let key = response.origin.request();
         let Some(forwarded) = self.forwarded.get(&key) else { return };
-        // A refusal of an earlier try says nothing of the one that is under way now.
+        // A refusal of an earlier try says nothing about the present one.
         if response.result.is_err() && response.origin.turn != forwarded.waiter.origin.turn {
             return;
         }
@@ -148,7 +180,8 @@ impl Replica {
         self.forwarded.remove(&key);
     }
 
-    /// Whoever was to answer these will not: their clients ask again, under the same numbers.
+    /// Reports an unknown outcome for forwarded requests that will get no answer. Their clients send them again under
+    /// the same numbers.
     pub(super) fn give_back_forwarded(&mut self, is_lost: impl Fn(&Forwarded) -> bool, effects: &mut Effects) {
         let lost: Vec<Waiter> =
             self.forwarded.values().filter(|forwarded| is_lost(forwarded)).map(|forwarded| forwarded.waiter).collect();
@@ -163,8 +196,15 @@ impl Replica {
     }
 
     pub(super) fn answer(&mut self, waiter: Waiter, query: &Query, effects: &mut Effects) {
-        if let Query::Watch(watch) = query {
-            return self.answer_watch(waiter, watch, effects);
+        match query {
+            Query::Watch(watch) => return self.answer_watch(waiter, watch, effects),
+            Query::Events(events) => return self.answer_events(waiter, events, effects),
+            Query::Freeze { number } => return self.frozen_states.ask(waiter, *number),
+            Query::FrozenChunk { of, place } => {
+                let chunk = self.frozen_states.read(self.now, *of, *place);
+                return self.respond(waiter, chunk, effects);
+            }
+            _ => {}
         }
         let answer = match self.state.query(query) {
             Answer::Roster(view) => return self.answer_roster(waiter, *view, effects),
@@ -178,20 +218,20 @@ impl Replica {
 
     pub(super) fn wait(&mut self, subject: Subject, waiter: Waiter, query: Query, effects: &mut Effects) {
         let until = self.hold();
-        if !self.waiting.insert(subject, Place { waiter, query, until }) {
+        if !self.blocking_queries.insert(subject, BlockingQuery { waiter, query, until }) {
             self.respond(waiter, Err(Denied::Busy), effects);
         }
     }
 
-    /// Asks the questions again that wait for this.
+    /// Repeats the queries that wait for this subject.
     pub(super) fn answer_waiting(&mut self, subject: &Subject, effects: &mut Effects) {
-        for Place { waiter, query, .. } in self.waiting.take(subject) {
+        for BlockingQuery { waiter, query, .. } in self.blocking_queries.take(subject) {
             self.answer(waiter, &query, effects);
         }
     }
 
-    /// Everything that waited for this node to lead is answered: what never became an entry is certainly not done, what did
-    /// may be.
+    /// Answers all requests that waited for this node as leader. A command that never became an entry is certainly not
+    /// done; one that did may be done.
     pub(super) fn stop_leading(&mut self, effects: &mut Effects) {
         for waiter in self.batch.clear() {
             self.respond(waiter, Err(Denied::NotMaster), effects);
@@ -205,32 +245,37 @@ impl Replica {
         for (_, Question { waiter, .. }) in std::mem::take(&mut self.reads) {
             self.respond(waiter, Err(Denied::NotMaster), effects);
         }
-        for Place { waiter, .. } in self.waiting.take_unless_watching() {
+        for BlockingQuery { waiter, .. } in self.blocking_queries.take_unless_watching() {
             self.respond(waiter, Err(Denied::NotMaster), effects);
         }
+        self.give_up_roll_calls(effects);
     }
 
-    /// Until when somebody's place is held who asks from now on.
+    /// Returns the time until which a request that arrives at this moment is kept.
     pub(super) fn hold(&mut self) -> Nanos {
         self.sweep_at = self.sweep_at.min(self.now + HOLD);
         self.now + HOLD
     }
 
-    /// Gives up the places of those who have not asked again: a client that no longer waits tells nobody.
+    /// Removes requests that were not repeated in time, because a client that stops waiting sends no message.
     pub(super) fn sweep(&mut self, effects: &mut Effects) {
         let now = self.now;
         self.forwarded.retain(|_, forwarded| forwarded.until > now);
-        for place in self.waiting.take_due(now) {
-            if let Query::Watch(watch) = place.query {
-                self.report_progress(place.waiter, &watch, effects);
+        for blocked in self.blocking_queries.take_due(now) {
+            match blocked.query {
+                Query::Watch(watch) => self.report_progress(blocked.waiter, &watch, effects),
+                Query::Events(events) => {
+                    self.answer_events(blocked.waiter, &EventsAfter { waits: false, ..events }, effects);
+                }
+                _ => {}
             }
         }
-        let is_empty = self.forwarded.is_empty() && self.waiting.is_empty();
+        let is_empty = self.forwarded.is_empty() && self.blocking_queries.is_empty();
         self.sweep_at = if is_empty { Nanos::NEVER } else { now + SWEEP };
     }
 }
 
-/// What an answer shows that does not say yet what was asked for.
+/// Returns the subject to wait for, if the answer does not contain yet what the query asks for.
 fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
     match (query, answer) {
         (Query::Await(task), Answer::Task(view)) if !view.state.is_final() => Some(Subject::Task(*task)),
@@ -244,5 +289,5 @@ fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
     }
 }
 
-/// How many requests may wait for the leader on behalf of others; one more is `Busy`.
+/// The number of forwarded requests that may wait for the leader. Further ones are refused as `Busy`.
 const FORWARDED_MAX: usize = 65_536;

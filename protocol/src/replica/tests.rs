@@ -1,16 +1,19 @@
-//! What a replica holds for others, and for how long.
+//! Tests of the requests that a replica keeps for clients and other nodes, and for how long.
 
 use super::*;
 use crate::client::patience::{HOLD, WATCH_PATIENCE};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};
+use crate::events::{EventId, EventPage, EventsAfter};
 use crate::state::{
-    Claim, ClaimState, Command, KeyOperation, MasterCommand, Mode, NodeView, Operation, Outcome, Put, Query, Refused,
-    ReleaseCause, RightId, RightKind, RightOperation, TaskSpec, TaskState, Transaction, Watch,
+    Claim, ClaimState, Command, Join, KeyOperation, MasterCommand, Mode, NewJoinToken, NodeView, Operation, Outcome,
+    PauseOperation, Put, Query, Refused, ReleaseCause, Restore, RightId, RightKind, RightOperation, TaskSpec,
+    TaskState, TokenHash, Transaction, Watch, WorkerKey,
 };
 use crate::types::{Attempt, Incarnation, Revision, Seq, SessionId, TaskId};
+use crate::version::Version;
 use crate::wire;
 
-/// A cluster of one node, and the virtual disk that answers it at once.
+/// A cluster of one node, with a virtual disk that answers at once.
 struct Alone {
     replica: Replica,
     now: Nanos,
@@ -29,6 +32,7 @@ impl Alone {
             cluster: ClusterId(7),
             replace_after: REPLACE_AFTER,
             is_forgetful: false,
+            speaks: Version::NEWEST,
             compaction: Compaction::default(),
         };
         let replica = Replica::new(config, Durable::fresh(node, Incarnation(1)), Nanos(1));
@@ -39,13 +43,13 @@ impl Alone {
         alone
     }
 
-    /// Time passes, and whatever is due happens.
+    /// Lets time pass and handles all that is due.
     fn pass(&mut self, span: Duration) {
         self.now = self.now + span;
         self.step(Input::Tick);
     }
 
-    /// Handles one input, and the disk's answers to it; hands out what was answered to clients.
+    /// Handles one input and the answers of the disk. Returns the responses to clients.
     fn step(&mut self, input: Input) -> Vec<Response> {
         let mut inputs = vec![input];
         let mut responses = Vec::new();
@@ -54,7 +58,7 @@ impl Alone {
             self.replica.step(self.now, input, &mut effects);
             inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
             inputs.extend(effects.local.iter().filter_map(|local| match local {
-                // Nobody has room.
+                // No worker has room.
                 Local::Master(master::Input::Submitting { epoch, .. }) => {
                     Some(Input::Placed { epoch: *epoch, commands: Vec::new() })
                 }
@@ -68,7 +72,7 @@ impl Alone {
         responses
     }
 
-    /// Registers a client, as request 1.
+    /// Registers a client with request 1.
     fn open_session(&mut self) -> SessionId {
         let ttl = Duration::from_secs(600);
         let answer = self.ask(1, RequestBody::Register { ttl });
@@ -76,7 +80,7 @@ impl Alone {
         session
     }
 
-    /// Opens the session of a node with so many slots, or changes how many it has; hands out what others are answered by that.
+    /// Opens the session of a node with this number of slots, or changes the number. Returns the responses to clients.
     fn open_node(&mut self, node: NodeId, slots: u32) -> Vec<Response> {
         let (epoch, ttl) = (self.replica.consensus.epoch(), Duration::from_secs(600));
         let offer = crate::state::Offer { slots, ..Default::default() };
@@ -171,6 +175,36 @@ fn a_nodes_session_is_renewed_by_its_master_alone() {
 }
 
 #[test]
+fn a_worker_with_a_join_token_sends_requests_only_under_its_own_session() {
+    let mut alone = Alone::new();
+    let other = alone.open_session();
+    let (hash, ttl, epoch) = (TokenHash([1; 32]), Duration::from_secs(600), alone.replica.consensus.epoch());
+    let join = Join { node: NodeId(9), key: WorkerKey([9; 32]), name: "w".into(), token: Some(hash), at: 1 };
+    let joining = [Operation::CreateJoinToken(NewJoinToken { hash, ttl }), Operation::Join(join)];
+    let joining = (1..).zip(joining).map(|(seq, operation)| Command::Client {
+        session: other,
+        seq: Seq(seq),
+        first_incomplete: Seq(1),
+        operation,
+    });
+    let raising = [2, 3].map(|version| Command::Raise { version: Version(version) });
+    alone.step(Input::Propose { epoch, commands: raising.into_iter().chain(joining).collect() });
+    assert!(alone.replica.state.is_worker(NodeId(9)));
+
+    let write = |session| {
+        let operation = Operation::Put(Put::new("a", "1"));
+        RequestBody::Write { session, seq: Seq(3), first_incomplete: Seq(3), operation }
+    };
+    assert_eq!(alone.ask(2, write(other)), Some(Answer::Refused(Refused::SessionExpired)));
+    let renew = RequestBody::Renew { sessions: vec![other], heard: Some((other, Seq(3))) };
+    assert_eq!(alone.ask(3, renew), Some(Answer::Renewed { ended: vec![] }), "HTTP clients renew at any node");
+    assert!(alone.replica.state.has_answered(other, Seq(1)), "the other client may still need the reply");
+    let Some(Answer::Registered(own)) = alone.ask(4, RequestBody::Register { ttl }) else { panic!("no session") };
+    let written = alone.ask(5, write(own));
+    assert!(matches!(written, Some(Answer::Written(_))), "{written:?}");
+}
+
+#[test]
 fn what_stands_behind_a_decision_without_room_does_not_overtake_it() {
     let mut alone = Alone::new();
     let client = alone.open_session();
@@ -188,7 +222,7 @@ fn what_stands_behind_a_decision_without_room_does_not_overtake_it() {
         Command::Master(MasterCommand::Finish { task: TaskId(task), fence, outcome })
     };
     let release = MasterCommand::Release { task: TaskId(1), fence, cause: ReleaseCause::Evidence };
-    // The last of the results is its own, and there is room for the release.
+    // The last result belongs to the task that is released, and there is room for the release.
     let mut commands: Vec<Command> = (2..10).chain([1]).map(result).collect();
     commands.push(Command::Master(release));
     let mut effects = Effects::new();
@@ -214,14 +248,37 @@ fn a_wait_that_was_given_up_holds_no_place() {
     for number in 3..103 {
         assert_eq!(alone.ask(number, wait.clone()), None, "the task has not ended");
     }
-    assert_eq!(alone.replica.waiting.len(), 100);
+    assert_eq!(alone.replica.blocking_queries.len(), 100);
     alone.pass(HOLD / 2);
     assert_eq!(alone.ask(3, wait), None, "this one still waits and asks again");
     alone.pass(HOLD * 3 / 4);
-    assert_eq!(alone.replica.waiting.len(), 1);
+    assert_eq!(alone.replica.blocking_queries.len(), 1);
     alone.pass(HOLD);
-    assert!(alone.replica.waiting.is_empty());
+    assert!(alone.replica.blocking_queries.is_empty());
     assert_eq!(alone.replica.sweep_at, Nanos::NEVER);
+}
+
+#[test]
+fn a_client_reads_the_state_of_one_moment_in_chunks() {
+    let mut alone = Alone::new();
+    let session = alone.open_session();
+    alone.write(session, 2, Operation::Put(Put::new("a", "before")));
+    let body = RequestBody::Read { query: Query::Freeze { number: 7 }, consistency: Consistency::Linearizable };
+    let Some(Answer::Frozen(frozen)) = alone.ask(3, body) else { panic!("it is frozen") };
+    assert_eq!(frozen.meta.last.index, alone.replica.consensus.applied());
+    let before = alone.replica.state.clone();
+    alone.write(session, 4, Operation::Put(Put::new("a", "after")));
+
+    let mut restore = Restore::default();
+    for place in 0.. {
+        let query = Query::FrozenChunk { of: frozen.id, place };
+        match alone.ask(5 + u64::from(place), RequestBody::Read { query, consistency: Consistency::Stale }) {
+            Some(Answer::FrozenChunk(Some(chunk))) => restore.take(&chunk).unwrap(),
+            Some(Answer::FrozenChunk(None)) => break,
+            other => panic!("no chunk: {other:?}"),
+        }
+    }
+    assert_eq!(restore.finish().unwrap(), before);
 }
 
 fn watch(prefix: &str, after: Revision) -> RequestBody {
@@ -230,7 +287,7 @@ fn watch(prefix: &str, after: Revision) -> RequestBody {
 }
 
 impl Alone {
-    /// Executes the operation as the request of this number, and hands out all that is answered by then.
+    /// Executes the operation as the request with this number. Returns all responses to clients.
     fn write(&mut self, session: SessionId, number: u64, operation: Operation) -> Vec<(u64, Answer)> {
         let (seq, first_incomplete) = (Seq(number), Seq(number));
         let body = RequestBody::Write { session, seq, first_incomplete, operation };
@@ -270,6 +327,81 @@ fn a_watch_is_told_at_once_what_it_missed_and_later_what_happens() {
     assert_eq!(told(&answers[1].1).0, ["a/2", "a/3"], "a transaction is told whole");
 }
 
+/// Returns a write of the largest value, to a key that no test watches.
+fn large_write() -> Operation {
+    Operation::Put(Put::new("busy", vec![7; wire::MAX_VALUE]))
+}
+
+#[test]
+fn a_waiting_watch_needs_no_history() {
+    let mut alone = Alone::new();
+    let session = alone.open_session();
+    let begin = alone.replica.state.revision();
+    assert_eq!(alone.ask(2, watch("quiet/", begin)), None);
+    for number in 3..20 {
+        assert_eq!(alone.write(session, number, large_write()).len(), 1, "only the writer is answered");
+    }
+    let late = alone.ask(20, watch("busy", begin));
+    assert!(matches!(late, Some(Answer::Refused(Refused::Compacted { .. }))), "the history begins later");
+
+    let answers = alone.write(session, 21, Operation::Put(Put::new("quiet/a", "v")));
+    let [(21, _), (2, answer)] = &answers[..] else { panic!("both are answered: {answers:?}") };
+    assert_eq!(told(answer), (vec!["quiet/a".into()], alone.replica.state.revision()));
+}
+
+#[test]
+fn a_waiting_watch_is_told_all_changes_of_the_entry_that_ends_its_wait() {
+    let mut alone = Alone::new();
+    let session = alone.open_session();
+    let begin = alone.replica.state.revision();
+    assert_eq!(alone.ask(2, watch("a/", begin)), None);
+    // The store is busy with the first write, so the others share an entry.
+    let before = alone.replica.consensus.last().index;
+    let mut effects = Effects::new();
+    for (number, key) in [(3, "b"), (4, "a/1"), (5, "b"), (6, "a/2")] {
+        let operation = Operation::Put(Put::new(key, "v"));
+        let body = RequestBody::Write { session, seq: Seq(number), first_incomplete: Seq(3), operation };
+        let request = Request { origin: Origin { node: NodeId(9), number, turn: 0 }, forwarded: false, body };
+        alone.replica.step(alone.now, Input::Request { from: NodeId(9), request }, &mut effects);
+    }
+    let mut responses = Vec::new();
+    for batch in effects.persist {
+        responses.extend(alone.step(Input::Persisted { seq: batch.seq }));
+    }
+    assert_eq!(alone.replica.consensus.applied(), before.next().next(), "two entries");
+    let response = responses.into_iter().find(|response| response.origin.number == 2).expect("the watch is answered");
+    assert_eq!(told(&response.result.expect("this node leads")).0, ["a/1", "a/2"]);
+}
+
+#[test]
+fn a_watch_from_far_back_is_told_at_once_where_to_continue() {
+    let mut alone = Alone::new();
+    let session = alone.open_session();
+    let begin = alone.replica.state.revision();
+    for number in 2..8 {
+        alone.write(session, number, large_write());
+    }
+    let (keys, next) = told(&alone.ask(8, watch("quiet/", begin)).expect("the history soon begins later"));
+    assert_eq!((keys, next), (vec![], alone.replica.state.revision()));
+    assert_eq!(alone.ask(9, watch("quiet/", next)), None);
+}
+
+#[test]
+fn a_watch_from_before_the_history_continues_if_its_prefix_has_not_changed_since() {
+    let mut alone = Alone::new();
+    let session = alone.open_session();
+    let begin = alone.replica.state.revision();
+    alone.write(session, 2, Operation::Put(Put::new("quiet/a", "v")));
+    let after = alone.replica.state.revision();
+    for number in 3..20 {
+        alone.write(session, number, large_write());
+    }
+    let (keys, next) = told(&alone.ask(20, watch("quiet/", after)).expect("the history has moved on"));
+    assert_eq!((keys, next), (vec![], alone.replica.state.revision()));
+    let missed = alone.ask(21, watch("quiet/", begin));
+    assert!(matches!(missed, Some(Answer::Refused(Refused::Compacted { .. }))), "{missed:?}");
+}
+
 #[test]
 fn a_watch_of_which_nothing_comes_is_told_how_far_it_is() {
     let mut alone = Alone::new();
@@ -285,7 +417,7 @@ fn a_watch_of_which_nothing_comes_is_told_how_far_it_is() {
     let [answer] = &answers[..] else { panic!("one answer: {answers:?}") };
     let (keys, next) = told(answer.result.as_ref().expect("a leader is here"));
     assert!(keys.is_empty() && next > begin, "it goes on behind what it need not look at again");
-    assert!(alone.replica.waiting.is_empty());
+    assert!(alone.replica.blocking_queries.is_empty());
 }
 
 #[test]
@@ -294,7 +426,7 @@ fn a_watch_is_answered_before_its_client_takes_silence_for_a_failure() {
     let begin = alone.replica.state.revision();
     let step = Duration::from_millis(50);
     let mut asked = BTreeMap::new();
-    // Whenever it is asked: each of these comes at another time between two sweeps.
+    // Each watch begins at another time between two sweeps.
     for tick in 0..400 {
         alone.now = alone.now + step;
         for response in alone.step(Input::Tick) {
@@ -312,7 +444,7 @@ fn a_watch_is_answered_before_its_client_takes_silence_for_a_failure() {
 #[test]
 fn a_watch_from_before_the_history_is_told_so() {
     let mut alone = Alone::new();
-    alone.replica.history = History::from(Revision(50));
+    alone.replica.change_history = ChangeHistory::from(Revision(50));
     let answer = alone.ask(2, watch("", Revision(49)));
     assert_eq!(answer, Some(Answer::Refused(Refused::Compacted { oldest: Revision(50) })));
     assert_eq!(alone.ask(3, watch("", Revision(50))), None, "a node that is behind waits");
@@ -327,9 +459,9 @@ fn a_place_that_is_taken_again_is_one_place() {
     for _ in 0..3 {
         assert_eq!(alone.ask(2, watch("a", begin)), None);
     }
-    assert_eq!(alone.replica.waiting.len(), 1);
+    assert_eq!(alone.replica.blocking_queries.len(), 1);
     alone.step(Input::LinkDown { node: NodeId(9) });
-    assert!(alone.replica.waiting.is_empty() && !alone.replica.waiting.wants_commits());
+    assert!(alone.replica.blocking_queries.is_empty() && !alone.replica.blocking_queries.wants_commits());
 }
 
 #[test]
@@ -377,7 +509,7 @@ fn whoever_waits_for_a_right_hears_when_it_is_granted_and_whoever_watches_it_hea
     };
     assert_eq!(*ended, [first.claim]);
     assert_eq!(after.holders[0].fence, grant.fence);
-    assert!(after.revision > view.revision && alone.replica.waiting.is_empty());
+    assert!(after.revision > view.revision && alone.replica.blocking_queries.is_empty());
     let gone = read(Query::AwaitClaim { right, claim: first.claim });
     assert_eq!(alone.ask(8, gone), Some(Answer::Claim(ClaimState::Gone)));
 }
@@ -404,4 +536,76 @@ fn whoever_waits_for_other_nodes_hears_of_one_that_comes_or_changes_and_not_of_o
         "their order says nothing"
     );
     assert!(alone.ask(6, read(Query::AwaitNodes { known: NodeView::sum(&nodes[1..]) })).is_some());
+}
+
+#[test]
+fn events_follow_from_the_log_and_a_client_can_wait_for_the_next_one() {
+    let mut alone = Alone::new();
+    let client = alone.open_session();
+    alone.open_node(NodeId(2), 1);
+    alone.open_node(NodeId(2), 5);
+    let events = |after, waits, prefix: &str| {
+        let query = Query::Events(EventsAfter { after, prefix: prefix.into(), waits });
+        RequestBody::Read { query, consistency: Consistency::Stale }
+    };
+    let names = |page: &EventPage| -> Vec<String> { page.events.iter().map(|event| event.name.clone()).collect() };
+    let Some(Answer::Events(page)) = alone.ask(2, events(EventId::default(), true, "")) else { panic!("told") };
+    assert_eq!(names(&page), ["master.elected", "node.joined"], "a changed offer is no event");
+    assert_eq!((page.events[0].node, page.missing_up_to), (Some(NodeId(1)), None));
+
+    let epoch = alone.replica.consensus.epoch();
+    let session = alone.replica.state.master_view(epoch).nodes[0].session;
+    let decide =
+        |alone: &mut Alone, decision| alone.step(Input::Propose { epoch, commands: vec![Command::Master(decision)] });
+    for (number, outcome) in [
+        (1, Outcome::done("")),
+        (2, Outcome::Failed { message: "no disk\nat all".into(), retry: false, output: bytes::Bytes::new() }),
+    ] {
+        alone.write(client, number, Operation::Submit(vec![TaskSpec::new("photos/resize", "")]));
+        let task = TaskId(number);
+        decide(&mut alone, MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session });
+        let Some(TaskState::Assigned { fence, .. }) = alone.replica.state.task_state(task) else { panic!("granted") };
+        decide(&mut alone, MasterCommand::Finish { task, fence, outcome });
+    }
+    let Some(Answer::Events(failed)) = alone.ask(3, events(page.next, true, "photos/")) else { panic!("told") };
+    assert_eq!(names(&failed), ["task.failed"], "a successful task makes none");
+    assert_eq!(failed.events[0].to_string(), "t2 (photos/resize) failed: no disk");
+
+    assert_eq!(alone.ask(4, events(page.next, true, "videos/")), None, "this client may not see the task");
+    let heard = decide(&mut alone, MasterCommand::EndNode { session, begun: Default::default() });
+    let [Response { result: Ok(Answer::Events(left)), .. }] = &heard[..] else { panic!("it hears of it: {heard:?}") };
+    assert_eq!(names(left), ["node.left"]);
+    alone.step(Input::Suspected { node: NodeId(2) });
+    let Some(Answer::Events(seen)) = alone.ask(5, events(left.next, false, "")) else { panic!("told") };
+    assert_eq!(names(&seen), ["node.suspected"]);
+    assert!(seen.events[0].id > left.events[0].id && seen.events[0].id.place == 0);
+
+    assert_eq!(alone.ask(6, events(seen.next, true, "")), None);
+    alone.now = alone.now + HOLD;
+    let heard = alone.step(Input::Tick);
+    let [Response { result: Ok(Answer::Events(none)), .. }] = &heard[..] else { panic!("it is answered: {heard:?}") };
+    assert_eq!((names(none), none.next >= seen.next), (vec![], true));
+}
+
+#[test]
+fn events_that_a_client_may_not_see_do_not_prolong_its_wait() {
+    let mut alone = Alone::new();
+    let epoch = alone.replica.consensus.epoch();
+    let commands = [2, 3].map(|version| Command::Raise { version: Version(version) }).into();
+    alone.step(Input::Propose { epoch, commands });
+    let client = alone.open_session();
+    let query = EventsAfter { after: EventId::default(), prefix: "videos/".into(), waits: true };
+    let ask = |query| RequestBody::Read { query: Query::Events(query), consistency: Consistency::Stale };
+    let Some(Answer::Events(page)) = alone.ask(2, ask(query.clone())) else { panic!("it begins with the election") };
+    assert_eq!(alone.ask(3, ask(EventsAfter { after: page.next, ..query })), None);
+    let mut answers = Vec::new();
+    for number in 4..10 {
+        alone.now = alone.now + HOLD / 4;
+        answers.extend(alone.step(Input::Tick));
+        let pause = PauseOperation::PauseKind(format!("photos/{number}"));
+        assert_eq!(alone.write(client, number, Operation::Pause(pause)), [(number, Answer::Ok)]);
+    }
+    let [Response { result: Ok(Answer::Events(none)), .. }] = &answers[..] else { panic!("one answer: {answers:?}") };
+    assert!(none.events.is_empty() && none.next > page.next);
+    assert!(alone.replica.blocking_queries.is_empty());
 }

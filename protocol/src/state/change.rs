@@ -1,53 +1,61 @@
-//! What applying an entry changed, as the master sees it.
+//! Changes that the master must know after an entry was applied, and its initial copy of the state.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::state::{ClientEnd, Host, KeyChange, Offer, Refused, RightChange, TaskSpec, Ticket};
+use crate::state::{
+    ClientEnd, Host, KeyChange, Offer, Refused, ReturnedTasks, RightChange, Setbacks, TaskSpec, Ticket, WaitingTasks,
+};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, SessionId, TaskId};
 
-/// The part of the state that the master works on, copied when its leadership begins.
+/// The part of the state that the master works on. It is copied when the master's epoch begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct MasterView {
     /// The epoch of this leadership.
     pub epoch: Epoch,
     /// Cluster time of the last entry applied.
     pub time: ClusterTime,
-    /// All tasks that have not ended.
+    /// The assigned tasks.
     pub tasks: Vec<LiveTask>,
+    /// The pending tasks that have had an attempt.
+    pub returned: ReturnedTasks,
+    /// The tasks that wait for their first attempt.
+    pub waiting: WaitingTasks,
     /// All node sessions.
     pub nodes: Vec<NodeSession>,
-    /// The earliest time at which a session or record ends, if nothing renews it.
+    /// The earliest time at which a session or record expires unless it is renewed.
     pub next_expiry: ClusterTime,
 }
 
 /// A task that has not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LiveTask {
-    /// Its id.
+    /// The task's id.
     pub id: TaskId,
-    /// What was asked for: the same that the record holds, not a copy of it.
+    /// The submitted description. It is shared with the task's record, not copied.
     pub spec: Arc<TaskSpec>,
-    /// How many attempts were granted so far.
+    /// Number of attempts granted so far.
     pub attempts: u32,
-    /// Waits until then if it is pending.
+    /// The earliest time of the next attempt, if the task is pending.
     pub not_before: ClusterTime,
-    /// The grant, if it is assigned.
+    /// The live grant, if the task is assigned.
     pub assigned: Option<Assigned>,
+    /// Failures of earlier attempts, if there were any.
+    pub setbacks: Option<Box<Setbacks>>,
 }
 
-/// A live grant.
+/// A live grant of an attempt to a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Assigned {
-    /// Which attempt.
+    /// The number of the attempt, counted from one.
     pub number: u32,
-    /// The fence.
+    /// The fence of the grant.
     pub fence: Fence,
     /// The worker.
     pub node: NodeId,
     /// The worker's session.
     pub session: SessionId,
-    /// Since when.
+    /// The time of the grant.
     pub since: ClusterTime,
 }
 
@@ -56,104 +64,109 @@ pub struct Assigned {
 pub struct NodeSession {
     /// The node.
     pub node: NodeId,
-    /// Its run.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
     /// The session.
     pub session: SessionId,
-    /// What it offers.
+    /// The slots, task kinds and labels that the node offers.
     pub offer: Offer,
-    /// For how long it lives without a renewal.
+    /// Time to live without a renewal.
     pub ttl: Duration,
-    /// When it ends without one.
+    /// The time at which the session expires unless it is renewed.
     pub deadline: ClusterTime,
 }
 
-/// One change that the master must know.
+/// One change of the state. The master, or a client that watches, must know it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ClusterChange {
     /// A task was recorded.
-    Submitted(Box<LiveTask>),
-    /// A grant was made: it may be dispatched now.
-    Assigned {
-        /// Which attempt.
-        attempt: Attempt,
-        /// The grant.
-        grant: Assigned,
-    },
+    Submitted(TaskId),
+    /// An attempt of this task was granted and may be dispatched.
+    Assigned(Box<LiveTask>),
     /// A task is pending again: its attempt failed or was taken back.
     Pending {
-        /// The attempt that is over.
+        /// The attempt that ended.
         attempt: Attempt,
-        /// Its fence: void from here on.
+        /// The fence of that attempt, which is invalid after this change.
         fence: Fence,
-        /// Wait until then.
+        /// The earliest time of the next attempt.
         not_before: ClusterTime,
+        /// Failures of all attempts so far.
+        setbacks: Option<Box<Setbacks>>,
     },
     /// A task ended. `fence` names the grant that was live, if one was.
     Ended {
         /// The task.
         task: TaskId,
-        /// The grant that is over.
+        /// The grant that ended with the task.
         fence: Option<(NodeId, Attempt, Fence)>,
-        /// Whether its worker must be told to stop (cancel), or has itself reported (finish).
+        /// True if the worker itself reported the end. If false, it must be told to stop the attempt.
         by_worker: bool,
     },
-    /// A result was judged: its worker may forget it.
+    /// A reported result was accepted or refused. The worker may forget it.
     Judged {
         /// The task.
         task: TaskId,
-        /// The grant under which it came.
+        /// The fence under which the worker reported it.
         fence: Fence,
-        /// Whether it is the one that counts.
+        /// True if the result was recorded, by this report or by an earlier one.
         recorded: bool,
     },
-    /// A decision of the master met other facts than it was decided on, and changed nothing. A result is no decision: it is
-    /// always answered with `Judged`.
+    /// A decision of the master changed nothing, because its preconditions no longer held. Results are always answered
+    /// with `Judged` instead.
     Void {
-        /// The task it was about, if any.
+        /// The task of the decision, if it was about one.
         task: Option<TaskId>,
     },
     /// A node's session could not be opened or changed.
     NotOpened {
-        /// Whose.
+        /// The node whose session could not be opened or changed.
         node: NodeId,
-        /// Why.
+        /// The reason.
         why: Refused,
     },
-    /// A decision about a task that had no id is over, whatever came of it: if it was granted, `Assigned` stands before this.
+    /// The master's decision about a task without an id was applied. If the attempt was granted, `Assigned` comes before this.
     Redeemed {
-        /// How the decision named the task.
+        /// The ticket that named the task in the decision.
         ticket: Ticket,
     },
-    /// A node's session was opened, or its facts changed.
+    /// A node's session was opened, or its offer or time to live was updated.
     NodeOpened(Box<NodeSession>),
-    /// Node sessions were renewed up to these deadlines (some may stand there already). Client sessions are not the master's
-    /// business.
+    /// Node sessions were renewed. Each is listed with its deadline, which may be unchanged. Client sessions are not
+    /// listed, because the master does not need them.
     Renewed(Vec<(SessionId, ClusterTime)>),
-    /// A node's session ended; its attempts follow as `Pending` or `Ended`.
+    /// A node's session ended. Its attempts follow as `Pending` or `Ended`.
     NodeEnded {
         /// The session.
         session: SessionId,
         /// The node.
         node: NodeId,
     },
-    /// A client's session ended, and with it everything that it owned. The master has no use for this; whoever watches does.
+    /// A client's session ended, and everything that it owned with it. This is for watching clients, not for the master.
     ClientEnded {
         /// The session.
         session: SessionId,
-        /// Why.
+        /// The reason.
         cause: ClientEnd,
     },
-    /// The client sessions in this run's process that wanted no proof of its death have ended.
+    /// All client sessions in this process that accept evidence of its death have ended.
     Released {
-        /// The run.
+        /// The node and its incarnation.
         host: Host,
     },
-    /// A key changed. The master has no use for this; whoever watches does.
+    /// A key changed. This is for watching clients, not for the master.
     Key(KeyChange),
-    /// A right changed. The master has no use for this; whoever waits for a claim or watches the right does.
+    /// A right changed. This is for clients that watch the right or wait for a claim, not for the master.
     Right(Box<RightChange>),
-    /// The earliest time at which a session or record ends has changed. Also follows every `Expire`, changed or not: one of
-    /// them ends a bounded number, and if this time is over already there is more.
+    /// The earliest time at which a session or record expires. Sent when it changes, and after every `Expire`. If the
+    /// time has already passed, another `Expire` is needed, because each one ends a limited number.
     NextExpiry(ClusterTime),
+    /// A task that was held back by its plan or by a limit waits for a worker from now on.
+    Due(TaskId),
+    /// The undo tasks of an attempt have ended, so the next attempt of this task may follow.
+    Undone(Box<LiveTask>),
+    /// A limit holds back a task that is pending again. It must not be placed until it is readmitted.
+    HeldBack(TaskId),
+    /// A task that a limit held back after an attempt may be placed again.
+    Readmitted(Box<LiveTask>),
 }

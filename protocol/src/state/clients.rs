@@ -1,13 +1,15 @@
-//! Client sessions: a request is executed once, however often it arrives.
+//! Client sessions, which make sure that each request is executed once even if it arrives several times.
 //!
-//! A client numbers its requests and says with each which answers it still waits for. The answers of those are kept here;
-//! a request that arrives again gets the kept answer. A refusal is an answer like any other: were it not kept, a late
-//! duplicate could do what the client was told is certainly not done.
+//! A client numbers its requests. With each request it sends the number of the first one that is still without an
+//! answer. Replies from that number on are stored here, and a repeated request gets the stored reply. Refusals are
+//! stored too. Otherwise a late duplicate could execute a request that the client believes to be refused.
 //!
 //! # Invariants
 //!
-//! * Kept answers have numbers in `first_incomplete .. first_incomplete + WINDOW`; nothing is evicted by count (F9).
-//! * A session that ended is never created again.
+//! * Stored replies have numbers in `first_incomplete .. first_incomplete + WINDOW`. They are never removed to
+//!   make room (F9).
+//! * A session that has ended is never created again.
+//! * The session of a worker that has joined with a token belongs to this worker until it ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,31 +29,33 @@ use crate::types::{ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Clients {
     sessions: Sessions<Window>,
-    /// Those that live in the process of a node's run.
+    /// The sessions that live in a node process.
     hosted: OrdSet<(Host, SessionId)>,
-    /// What all kept answers take.
+    /// The total size of all stored replies, in bytes.
     bytes: u64,
     digest: Sum,
 }
 
-/// What to do with a request.
+/// The decision whether a request is executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Execute it, it is new.
+    /// The request is new and must be executed.
     Execute,
-    /// Answer this and execute nothing.
+    /// The request must not be executed. This is its answer.
     Answer(Answer),
 }
 
-/// The requests of one session whose answers the client may still need.
+/// The stored replies of one session, and its description.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Window {
     about: About,
+    /// The worker that has opened the session, if it has joined with a token.
+    worker: Option<NodeId>,
     first_incomplete: Seq,
     replies: BTreeMap<Seq, Reply>,
 }
 
-/// A kept answer, with its hash.
+/// A stored reply, with its hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Reply {
     answer: Answer,
@@ -59,7 +63,7 @@ struct Reply {
 }
 
 impl Clients {
-    /// Says why this session cannot be opened, if so.
+    /// Refuses a session that is invalid or exceeds a limit.
     pub(super) fn check(&self, opening: &OpenSession) -> Result<(), Refused> {
         opening.check()?;
         if self.sessions.len() >= MAX_SESSIONS {
@@ -73,7 +77,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Opens a session under the revision of its grant.
+    /// Opens a session. The revision becomes its id.
     pub(super) fn open(&mut self, revision: Revision, opening: &OpenSession, now: ClusterTime) -> SessionId {
         let id = SessionId::from(revision);
         let OpenSession { ttl, ref about } = *opening;
@@ -82,11 +86,14 @@ impl Clients {
         id
     }
 
-    /// Ends a session and forgets its answers; says whether it lived.
+    /// Ends a session and deletes its stored replies. Returns false if it did not exist.
     pub(super) fn close(&mut self, id: SessionId) -> bool {
         let Some(session) = self.sessions.close(id) else { return false };
         self.digest.remove(session.holder.fingerprint(id));
         self.digest.remove(session.holder.about.fingerprint(id));
+        if let Some(worker) = session.holder.worker {
+            self.digest.remove(owner_fingerprint(id, worker));
+        }
         if let Some(host) = session.holder.about.host {
             self.hosted.remove(&(host, id));
         }
@@ -97,7 +104,7 @@ impl Clients {
         true
     }
 
-    /// Says what to do with request `seq`, after forgetting the answers that the client says it has.
+    /// Decides whether request `seq` is executed, after deleting the replies that the client has received.
     pub(super) fn admit(&mut self, id: SessionId, seq: Seq, first_incomplete: Seq) -> Admission {
         self.forget_before(id, first_incomplete);
         let Some(window) = self.sessions.holder_mut(id) else { return refuse(Refused::SessionExpired) };
@@ -107,15 +114,15 @@ impl Clients {
         if let Some(reply) = window.replies.get(&seq).filter(|_| !is_on(Bug::SkipsDedupe)) {
             return Admission::Answer(reply.answer.clone());
         }
-        // Without room for its answer nothing may be executed. Room comes back as soon as clients say what they have:
-        // with the next request, or the next renewal.
+        // A request is executed only if there is room for its reply. Room becomes free when clients report the replies
+        // that they have received, with their next request or renewal.
         if seq.0 - window.first_incomplete.0 >= WINDOW || self.bytes > MAX_REPLY_BYTES {
             return refuse(Refused::Busy);
         }
         Admission::Execute
     }
 
-    /// Forgets the answers of the requests before this one: the client has them.
+    /// Deletes the replies to all requests before this one, because the client has received them.
     pub(super) fn forget_before(&mut self, id: SessionId, first_incomplete: Seq) {
         if self.sessions.get(id).is_none_or(|session| session.holder.first_incomplete >= first_incomplete) {
             return;
@@ -131,13 +138,13 @@ impl Clients {
         }
     }
 
-    /// Says whether an answer to a request before this one is kept.
+    /// Returns true if the reply to a request before this one is stored.
     pub(super) fn keeps_before(&self, id: SessionId, first_incomplete: Seq) -> bool {
         let oldest = self.sessions.get(id).and_then(|session| session.holder.replies.keys().next());
         oldest.is_some_and(|oldest| *oldest < first_incomplete)
     }
 
-    /// Keeps the answer of a request that was executed.
+    /// Stores the reply to a request that was executed.
     pub(super) fn keep(&mut self, id: SessionId, seq: Seq, answer: Answer) {
         let Some(window) = self.sessions.holder_mut(id) else { return };
         let digest = fingerprint(Tag::Reply, &(id, seq, &answer));
@@ -147,24 +154,24 @@ impl Clients {
         assert!(earlier.is_none() || is_on(Bug::SkipsDedupe), "request {seq} of {id} was executed twice");
     }
 
-    /// Refuses what names a session that does not live as the owner of something.
+    /// Refuses a session that does not exist and can therefore own nothing.
     pub(super) fn require(&self, id: SessionId) -> Result<(), Refused> {
         self.sessions.get(id).map(drop).ok_or(Refused::NoSession(id))
     }
 
-    /// The sessions that live in processes of this node, and in which run.
+    /// Returns the sessions that live in processes of this node, each with the incarnation of its process.
     pub(super) fn hosted(&self, node: NodeId) -> Vec<(Incarnation, SessionId)> {
         let host = |run| Host { node, incarnation: Incarnation(run) };
         let range = (host(0), SessionId(0))..=(host(u64::MAX), SessionId(u64::MAX));
         self.hosted.range(range).map(|&(host, id)| (host.incarnation, id)).collect()
     }
 
-    /// Whether evidence of its host's death is enough to end this session.
+    /// Returns true if evidence that its host is dead is enough to end this session.
     pub(super) fn is_fast_released(&self, id: SessionId) -> bool {
         self.sessions.get(id).is_some_and(|session| session.holder.about.fast_release)
     }
 
-    /// Some sessions as they are shown; `owned` says how many keys and claims are each one's.
+    /// Returns a page of sessions as users see them. `owned` returns the numbers of keys and claims of a session.
     pub(super) fn page(
         &self,
         after: SessionId,
@@ -184,7 +191,7 @@ impl Clients {
             .collect()
     }
 
-    /// The kept answer of a request.
+    /// Returns the stored reply to a request.
     pub(super) fn answer(&self, id: SessionId, seq: Seq) -> Option<&Answer> {
         self.sessions.get(id)?.holder.replies.get(&seq).map(|reply| &reply.answer)
     }
@@ -194,7 +201,7 @@ impl Clients {
         self.sessions.renew(id, now)
     }
 
-    /// Takes a session as it was elsewhere; says whether it can stand here.
+    /// Adds a session from a snapshot image. Returns false if its id is in use.
     pub(super) fn restore(
         &mut self,
         id: SessionId,
@@ -205,12 +212,25 @@ impl Clients {
     ) -> bool {
         self.digest.add(about.fingerprint(id));
         self.hosted.extend(about.host.map(|host| (host, id)));
-        let window = Window { about, first_incomplete, replies: BTreeMap::new() };
+        let window = Window { about, worker: None, first_incomplete, replies: BTreeMap::new() };
         self.digest.add(window.fingerprint(id));
         self.sessions.restore(id, Session { ttl, deadline, holder: window })
     }
 
-    /// Takes a kept answer as it was elsewhere; says whether it can stand here.
+    /// Gives a session to a worker. Returns false if the session does not exist, or belongs to a worker already.
+    pub(super) fn set_worker(&mut self, id: SessionId, worker: NodeId) -> bool {
+        let Some(window) = self.sessions.holder_mut(id).filter(|window| window.worker.is_none()) else { return false };
+        window.worker = Some(worker);
+        self.digest.add(owner_fingerprint(id, worker));
+        true
+    }
+
+    /// Returns the worker to which a session belongs.
+    pub(super) fn worker(&self, id: SessionId) -> Option<NodeId> {
+        self.sessions.get(id)?.holder.worker
+    }
+
+    /// Adds a stored reply from a snapshot image. Returns false if it is outside the window or a duplicate.
     pub(super) fn restore_reply(&mut self, id: SessionId, seq: Seq, answer: Answer) -> bool {
         let Some(window) = self.sessions.holder_mut(id) else { return false };
         let is_inside = seq.0.checked_sub(window.first_incomplete.0).is_some_and(|ahead| ahead < WINDOW);
@@ -221,28 +241,28 @@ impl Clients {
         true
     }
 
-    /// All of this as records of an image.
+    /// Returns all sessions and replies as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.sessions.into_iter().flat_map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
-            let Window { about, first_incomplete, replies } = holder;
+            let Window { about, worker, first_incomplete, replies } = holder;
             let client = Item::Client { id, ttl, deadline, first_incomplete, about };
             let replies = replies.into_iter().map(|(seq, reply)| Item::Reply { seq, answer: reply.answer });
-            std::iter::once(client).chain(replies)
+            std::iter::once(client).chain(worker.map(Item::Owner)).chain(replies)
         })
     }
 
-    /// How many bytes the kept answers take.
+    /// Returns the total size of all stored replies, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The sessions themselves.
+    /// Returns the sessions with their deadlines.
     pub(super) fn sessions(&self) -> &Sessions<impl Clone + use<>> {
         &self.sessions
     }
 
-    /// The hash of all sessions.
+    /// Returns the hash of all client sessions.
     pub(super) fn digest(&self) -> u64 {
         self.digest.value().wrapping_add(self.sessions.digest().value())
     }
@@ -260,7 +280,11 @@ impl Window {
     }
 }
 
-/// How many bytes a kept answer counts for.
+fn owner_fingerprint(id: SessionId, worker: NodeId) -> u64 {
+    fingerprint(Tag::Owner, &(id, worker))
+}
+
+/// Returns the size that a stored reply counts for, in bytes.
 fn weight(answer: &Answer) -> u64 {
     match answer {
         Answer::Submitted(tasks) => REPLY_BYTES + 16 * tasks.len() as u64,
@@ -277,7 +301,7 @@ fn refuse(why: Refused) -> Admission {
 
 #[cfg(test)]
 impl Clients {
-    /// Recomputes hashes and indexes from the sessions, and compares.
+    /// Computes hashes, sizes and indexes again from the sessions, and compares them.
     pub(super) fn assert_coherent(&self) {
         self.sessions.assert_coherent();
         let mut digest = Sum::default();
@@ -287,6 +311,9 @@ impl Clients {
             let window = &session.holder;
             digest.add(window.fingerprint(id));
             digest.add(window.about.fingerprint(id));
+            if let Some(worker) = window.worker {
+                digest.add(owner_fingerprint(id, worker));
+            }
             hosted.extend(window.about.host.map(|host| (host, id)));
             for (seq, reply) in &window.replies {
                 digest.add(fingerprint(Tag::Reply, &(id, seq, &reply.answer)));

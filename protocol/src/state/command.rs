@@ -1,117 +1,175 @@
-//! What the log says: commands, questions and their answers.
+//! Commands of the replicated log, queries of the state, and their answers.
 //!
 //! # Invariants
 //!
-//! * A command carries every precondition it was decided under, and changes nothing when one fails: an old decision is
-//!   harmless wherever it lands in the log.
-//! * Applying is a function of the state, the entry's time and the command, and of nothing else.
+//! * A command carries all preconditions of the decision behind it, and changes nothing if one of them fails. An old
+//!   decision is therefore harmless wherever it lands in the log.
+//! * The result of a command depends only on the state, the time of the entry and the command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::limits::MAX_BEGUN;
+use super::limits::{MAX_BEGUN, MAX_KIND, Quota, cut};
+use crate::events::{EventPage, EventsAfter};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    Changes, ClaimState, Claimed, Counted, CounterOperation, Delete, Host, KeyPage, List, OpenSession, Outcome, Put,
-    ReleaseCause, RightId, RightLine, RightOperation, RightView, Roster, SessionView, Submitted, TaskSpec, TaskView,
-    Ticket, Transacted, Transaction, Value, Watch,
+    Agenda, Changes, ClaimState, Claimed, Counted, CounterOperation, Delete, Description, FrozenId, FrozenState, Host,
+    Join, JoinedWorker, KeyPage, KindView, LimitOperation, LimitView, LimitWait, List, NewJoinToken, OpenSession,
+    Outcome, PauseOperation, PauseView, PlanView, Purge, Put, ReleaseCause, RightId, RightLine, RightOperation,
+    RightView, Roster, ScheduleOperation, ScheduleView, SessionView, Submitted, TaskFilter, TaskPlan, TaskRange,
+    TaskSpec, TaskView, Ticket, TokenHash, TokenOperation, TokenView, Transacted, Transaction, Value, Watch,
 };
-use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::types::{
+    Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime,
+};
+use crate::version::Version;
 
 /// One command of the replicated log. An entry carries a batch of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Command {
-    /// Opens a client session; answered with [`Answer::Registered`]. Repeated: opens another, the first one expires unused.
+    /// Opens a client session. Answered with [`Answer::Registered`]. If it is repeated, it opens another session, and
+    /// the first one expires unused.
     Register {
-        /// For how long the session lives without a renewal.
+        /// Time to live without a renewal.
         ttl: Duration,
     },
-    /// One request of a client session, executed once whatever happens to its answer.
+    /// One request of a client session. It is executed once, even if it arrives several times.
     Client {
         /// The session.
         session: SessionId,
-        /// Which request of it.
+        /// The number of the request within its session.
         seq: Seq,
-        /// The client holds the answers of all requests before this one.
+        /// The client has received the answers to all requests before this one.
         first_incomplete: Seq,
-        /// What to do.
+        /// The operation to execute.
         operation: Operation,
     },
-    /// Sessions that were heard of: their deadlines move. Answered with [`Answer::Renewed`], which names the unknown ones.
+    /// Renews sessions that showed signs of life. Answered with [`Answer::Renewed`], which names the sessions that do not exist.
     Renew {
-        /// The sessions, client's and node's alike.
+        /// The sessions, of clients and of nodes.
         sessions: Vec<SessionId>,
     },
-    /// A client has these answers, and may ask for nothing more for a long time: they are forgotten. Answered with [`Answer::Ok`].
+    /// Deletes the stored replies that a client has received. It is needed for clients that may send no other request
+    /// for a long time. Answered with [`Answer::Ok`].
     Heard {
-        /// Its session.
+        /// The client's session.
         session: SessionId,
-        /// It holds the answers of all requests before this one.
+        /// The client has received the answers to all requests before this one.
         first_incomplete: Seq,
     },
-    /// Every session and record whose time ended by then ends now, up to a bounded number. Nothing ends before its time in
-    /// the log, whatever is said here.
+    /// Ends sessions and records whose deadline has passed, up to a limited number. Nothing ends before its deadline in
+    /// cluster time, even if `before` is later.
     Expire {
-        /// The cluster time up to which.
+        /// Everything with a deadline up to this cluster time expires.
         before: ClusterTime,
     },
     /// A decision of the master.
     Master(MasterCommand),
+    /// Raises the cluster version by one, because every node speaks the next one. Answered with [`Answer::Ok`].
+    Raise {
+        /// The next version.
+        version: Version,
+    },
+    /// Opens a client session of a worker that has joined with a token. No other such worker can send requests under
+    /// it. Answered and repeated like [`Self::Register`]. Since [`Version::LARGE_BACKLOG`].
+    RegisterWorker {
+        /// Time to live without a renewal.
+        ttl: Duration,
+        /// The worker.
+        worker: NodeId,
+    },
 }
 
-/// What a client may ask to be done.
+/// An operation that a client can request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Operation {
-    /// Record these tasks, all or none. Answered with [`Answer::Submitted`], one id per task in order.
+    /// Records these tasks, all or none. Answered with [`Answer::Submitted`], with one id per task in the same order.
     Submit(Vec<TaskSpec>),
-    /// End this task if it has not ended. Answered with [`Answer::Task`].
+    /// Ends a task that has not ended yet. Answered with [`Answer::Task`].
     Cancel {
         /// The task.
         task: TaskId,
-        /// Shown to whoever looks.
+        /// The reason, which is shown with the task.
         reason: String,
     },
-    /// Set a key. Answered with [`Answer::Written`], a sequence with [`Answer::Sequenced`].
+    /// Sets a key. Answered with [`Answer::Written`], or with [`Answer::Sequenced`] for a sequence key.
     Put(Put),
-    /// Remove a key. Answered with [`Answer::Written`], or [`Refused::NotFound`].
+    /// Removes a key. Answered with [`Answer::Written`], or [`Refused::NotFound`].
     Delete(Delete),
-    /// Several keys in one step. Answered with [`Answer::Transacted`].
+    /// Reads and writes several keys in one step. Answered with [`Answer::Transacted`].
     Transact(Transaction),
-    /// End this session now.
+    /// Ends the session of this request. Answered with [`Answer::Ok`].
     Close,
-    /// Open a session that may own things. Answered with [`Answer::Registered`].
+    /// Opens a session with a label, and optionally bound to the process that hosts it. Answered with [`Answer::Registered`].
     OpenSession(OpenSession),
-    /// End any client session now. Answered with [`Answer::Ok`], or [`Refused::NoSession`].
+    /// Ends any client session. Answered with [`Answer::Ok`], or [`Refused::NoSession`].
     EndSession {
         /// The session.
         session: SessionId,
-        /// Why.
+        /// The reason.
         cause: ClientEnd,
     },
-    /// Claim a right, or do something with one.
+    /// Claims a right, or changes one.
     Right(RightOperation),
-    /// Add to a counter, or remove it.
+    /// Adds to a counter, or removes it.
     Counter(CounterOperation),
-    /// Change who shall vote. Answered with [`Answer::Ok`]: the wish is recorded, and the leader fulfils it step by step.
+    /// Changes which nodes shall vote. Answered with [`Answer::Ok`] as soon as the change of the roster is recorded.
+    /// The leader then changes the configuration step by step.
     Roster(RosterChange),
+    /// Cancels waiting tasks together, a limited number at a time. Answered with [`Answer::Purged`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Purge(Purge),
+    /// Sets the quota. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    SetQuota(Quota),
+    /// Records a join token. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    CreateJoinToken(NewJoinToken),
+    /// Admits a worker with a join token, or renews its admission. Answered with [`Answer::Joined`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Join(Join),
+    /// Creates or revokes a token. Since [`Version::LARGE_BACKLOG`].
+    Token(TokenOperation),
+    /// Removes the records of those of these tasks that failed or were lost. Answered with [`Answer::Count`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    ForgetTasks(Vec<TaskId>),
+    /// Records tasks like [`Operation::Submit`]. Some of them wait for a time or for other tasks, or have a deadline. Since
+    /// [`Version::LARGE_BACKLOG`].
+    SubmitPlanned {
+        /// The tasks.
+        tasks: Vec<TaskSpec>,
+        /// The plans, by the places of their tasks, counted from zero.
+        plans: BTreeMap<u32, TaskPlan>,
+    },
+    /// Tells the date. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    SetDate(UnixTime),
+    /// Changes a schedule, or submits its tasks. Since [`Version::LARGE_BACKLOG`].
+    Schedule(ScheduleOperation),
+    /// Records a task that runs only if this attempt ends without a result, and then undoes its side effects. Changes
+    /// nothing if the attempt has the same record already. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
+    /// if the attempt has ended. Since [`Version::LARGE_BACKLOG`].
+    Undo {
+        /// The task of the attempt.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The task that undoes it.
+        by: Box<TaskSpec>,
+    },
+    /// Sets or removes a limit by name. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    Limit(LimitOperation),
+    /// Orders that no attempts start, for a kind of task or on a worker. Since [`Version::LARGE_BACKLOG`].
+    Pause(PauseOperation),
 }
 
 impl Operation {
-    /// An upper bound of what it takes in the log beside its request's numbers, in bytes.
+    /// Returns an upper bound of the operation's size in the log, in bytes. The session and request number are not included.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
-            Self::Submit(tasks) => tasks
-                .iter()
-                .map(|task| {
-                    let needs: usize = task.needs.iter().map(|(key, value)| key.len() + value.len() + 10).sum();
-                    let key = task.once_key.as_ref().map_or(0, String::len);
-                    160 + task.kind.len() + task.payload.len() + needs + key
-                })
-                .sum(),
+            Self::Submit(tasks) => tasks.iter().map(TaskSpec::size).sum(),
             Self::Cancel { reason, .. } => reason.len(),
             Self::Put(put) => put.size(),
             Self::Delete(delete) => 20 + delete.key.len(),
@@ -119,112 +177,165 @@ impl Operation {
             Self::OpenSession(opening) => opening.about.label.len(),
             Self::Right(operation) => operation.size(),
             Self::Counter(operation) => operation.size(),
-            Self::Close | Self::EndSession { .. } | Self::Roster(_) => 0,
+            Self::Purge(purge) => 40 + purge.reason.len() + purge.filter.kind.as_ref().map_or(0, String::len),
+            Self::Join(join) => 100 + join.name.len(),
+            Self::CreateJoinToken(_) => 50,
+            Self::Token(operation) => operation.size(),
+            Self::ForgetTasks(tasks) => 10 * tasks.len(),
+            Self::SubmitPlanned { tasks, plans } => {
+                tasks.iter().map(TaskSpec::size).sum::<usize>() + plans.values().map(TaskPlan::size).sum::<usize>()
+            }
+            Self::SetDate(_) => 10,
+            Self::Schedule(operation) => operation.size(),
+            Self::Undo { by, .. } => 20 + by.size(),
+            Self::Limit(operation) => 50 + operation.name().len(),
+            Self::Pause(operation) => operation.size(),
+            Self::Close | Self::EndSession { .. } | Self::Roster(_) | Self::SetQuota(_) => 0,
         }
     }
 }
 
-/// What an operator may ask of the roster. Each is the same done once or often.
+/// An operator's change of the roster. Repeating a change has no further effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RosterChange {
-    /// This node shall vote, in addition to those who do.
+    /// The node becomes a voter, in addition to the present voters.
     Promote(NodeId),
-    /// This node shall not vote, and nobody in its place.
+    /// The node stops voting, and no other node takes its place.
     Demote(NodeId),
-    /// This node shall not vote, and somebody else in its place; and it shall leave the cluster.
+    /// The node stops voting and must leave the cluster. Another node may take its place as a voter.
     Remove(NodeId),
 }
 
-/// What the master decides. Only the master proposes these, tagged with its epoch.
+/// A decision of the master. Only the master proposes these commands, tagged with its epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MasterCommand {
-    /// Opens the session of a node's run. An older run's session of the same node ends in the same step, which is proof of
-    /// that run's death (F12). Repeated for the same run: changes nothing but the facts given.
+    /// Opens the session of a node's process. If an older process of the same node has a session, that session ends in
+    /// the same step, because the new process is proof that the older one is dead (F12). If the command is repeated for
+    /// the same process, it only updates the offer and renews the session.
     OpenNode {
         /// The node.
         node: NodeId,
-        /// Its run.
+        /// The node's incarnation.
         incarnation: Incarnation,
-        /// What it offers.
+        /// The slots, task kinds and labels that the node offers.
         offer: Offer,
-        /// For how long its session lives without a renewal.
+        /// Time to live of the session without a renewal.
         ttl: Duration,
     },
-    /// There is evidence that this run of a node is dead: the client sessions in its process that wanted no proof end (F12).
+    /// Ends the client sessions in a process that is probably dead, if they accept evidence instead of proof (F12).
     EndReleased(Host),
-    /// Ends a node's session early: it said goodbye. What it was granted is taken back; what never began there goes again.
+    /// Ends a node's session early, because the node sent a leave message. Its attempts are taken back. Tasks whose
+    /// attempt certainly never started are granted again, even if they may run only once.
     EndNode {
         /// The session.
         session: SessionId,
-        /// What may have begun under it.
+        /// The attempts that may have started on the node.
         begun: Begun,
     },
-    /// Grants attempt `attempt` to a worker. Only if the task is pending, this is its next attempt and the session lives.
+    /// Grants an attempt to a worker. Changes nothing unless the task is pending, this is its next attempt and the
+    /// worker's session exists.
     Assign {
-        /// Which run of which task.
+        /// The task and the number of the attempt.
         attempt: Attempt,
         /// The worker's session.
         session: SessionId,
     },
-    /// Takes an attempt back: the task is pending again, or ends `Lost` if it may run only once and may have begun. Only if the
-    /// attempt holds this fence. Evidence of death is refused for at-most-once tasks (F8).
+    /// Takes an attempt back. The task is pending again, or ends as `Lost` if it may run only once and may have started.
+    ///
+    /// Changes nothing unless the attempt holds this fence. Evidence of death is not enough to take back an at-most-once task (F8).
     Release {
         /// The task.
         task: TaskId,
-        /// The grant to take back.
+        /// The fence of the grant that is taken back.
         fence: Fence,
-        /// Why.
+        /// The reason.
         cause: ReleaseCause,
     },
-    /// The outcome of an attempt, judged by task and fence alone (F13).
+    /// Reports the outcome of an attempt. It is judged only by task and fence (F13).
     Finish {
         /// The task.
         task: TaskId,
-        /// The grant under which it ran.
+        /// The fence of the grant under which the attempt ran.
         fence: Fence,
-        /// How it ended.
+        /// The outcome.
         outcome: Outcome,
     },
-    /// Grants the first attempt of a task that has no id yet where this is decided, because its submission stands in the same
-    /// entry (D8). Only if that submission made the task, it waits for its first attempt and the session lives.
+    /// Grants the first attempt of a task whose submission is in the same log entry, so that the master does not know its id yet.
+    ///
+    /// Changes nothing unless that submission created the task, the task waits for its first attempt and the worker's
+    /// session exists (D8).
     AssignSubmitted {
-        /// Which task of which submission.
+        /// The submission and the position of the task in it.
         ticket: Ticket,
         /// The worker's session.
         session: SessionId,
     },
 }
 
-/// What a node offers to run.
+/// The task kinds, slots and labels that a node offers to the master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Offer {
-    /// The node's name for people.
+    /// The node's display name.
     pub label: String,
-    /// How many attempts may run at once.
+    /// The number of attempts that may run at the same time.
     pub slots: u32,
-    /// The kinds of task it has handlers for.
+    /// The task kinds for which the node has handlers.
     pub kinds: BTreeSet<String>,
-    /// Free words about the node.
+    /// Labels of the node, which tasks can require.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Of all that was granted to a run that goes, what may have begun there. Nothing else ever did, or will.
+/// A task kind that fails on one node and succeeds on others. The master stores it as a label of the node in the log,
+/// so that every node can show it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Failing {
+    /// The kind of task.
+    pub kind: String,
+    /// The time of the first failure since the last success.
+    pub since: ClusterTime,
+    /// The message of one failure. It may be cut.
+    pub why: String,
+}
+
+impl Failing {
+    /// The name of the label that stores it.
+    pub const LABEL: &str = "tenure.failing";
+
+    /// Returns the value of the label, at most [`MAX_KIND`] bytes.
+    #[must_use]
+    pub fn to_label(&self) -> String {
+        let line = |text: &str| text.replace('\n', " ");
+        let text = format!("{}\n{}\n{}", self.since.0, cut(&line(&self.kind), MAX_KIND / 2), line(&self.why));
+        cut(&text, MAX_KIND).to_owned()
+    }
+
+    /// Reads the failing kind from the labels of a node, if there is one.
+    #[must_use]
+    pub fn of(offer: &Offer) -> Option<Self> {
+        let mut parts = offer.labels.get(Self::LABEL)?.splitn(3, '\n');
+        let since = ClusterTime(parts.next()?.parse().ok()?);
+        Some(Self { since, kind: parts.next()?.to_owned(), why: parts.next()?.to_owned() })
+    }
+}
+
+/// The attempts that may have started on a node that leaves. Its other attempts have not started and never will.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Begun {
-    /// Every fence up to this one: it does not know better.
+    /// All attempts up to this fence may have started. The node cannot say more precisely.
     pub through: Fence,
-    /// And these.
+    /// Further attempts that may have started.
     pub fences: Vec<Fence>,
 }
 
 impl Begun {
-    /// About how many bytes it takes in the log.
+    /// Returns the approximate size in the log, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.fences.len() * 10
     }
 
-    /// The same or more, in few words: a list that is too long becomes everything up to its last one.
+    /// Shortens a list of more than [`MAX_BEGUN`] fences to its greatest one, as a bound. The result contains at least
+    /// the same attempts.
     #[must_use]
     pub fn bounded(self) -> Self {
         if self.fences.len() <= MAX_BEGUN {
@@ -234,128 +345,211 @@ impl Begun {
         Self { through, fences: Vec::new() }
     }
 
-    /// Says whether the attempt under this fence may have begun.
+    /// Returns true if the attempt with this fence may have started.
     #[must_use]
     pub fn contains(&self, fence: Fence) -> bool {
         fence <= self.through || self.fences.contains(&fence) || is_on(Bug::GoodbyeLosesAll)
     }
 }
 
-/// Why a client's session ended.
+/// The reason why a client's session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ClientEnd {
-    /// Its client closed it.
+    /// The client closed it.
     Closed,
-    /// Somebody ended it.
+    /// Another client or an operator ended it.
     Killed,
-    /// Nobody renewed it in time.
+    /// It was not renewed in time.
     Expired,
-    /// Its process is known to be dead.
+    /// Its process is certainly dead: a newer process of the same node exists.
     Proven,
-    /// Its process seems to be dead, and it wanted no proof.
+    /// Its process is probably dead, and the session accepts evidence instead of proof.
     Evidence,
 }
 
-/// A question about the state.
+/// A query of the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Query {
     /// One task. Answered with [`Answer::Task`].
     Task(TaskId),
-    /// One task, as soon as it has ended. Answered with [`Answer::Task`]. The state answers at once; the replica waits.
+    /// One task, after it has ended. Answered with [`Answer::Task`]. The state answers at once; the replica does the waiting.
     Await(TaskId),
-    /// Tasks by id. Answered with [`Answer::Tasks`], fewer than asked for where results are large; none only at the end.
+    /// Tasks in the order of their ids. Answered with [`Answer::Tasks`]. A page is shorter than `limit` if results are
+    /// large, and empty only at the end.
     Tasks {
-        /// Ids greater than this.
+        /// Only tasks with greater ids than this.
         after: TaskId,
-        /// At most this many.
+        /// The greatest number of tasks in the answer.
         limit: u32,
     },
     /// One key. Answered with [`Answer::Value`].
     Get(String),
-    /// Keys in order. Answered with [`Answer::Keys`].
+    /// Keys in the order of their bytes. Answered with [`Answer::Keys`].
     List(List),
-    /// Changes of keys, as soon as there are some. Answered with [`Answer::Changes`] by a replica: the state does not remember
-    /// how it came about.
+    /// Changes of keys, as soon as there are some. A replica answers with [`Answer::Changes`]. The state cannot answer,
+    /// because it does not store past changes.
     Watch(Watch),
     /// The node sessions. Answered with [`Answer::Nodes`].
     Nodes,
-    /// Client sessions by id. Answered with [`Answer::Sessions`].
+    /// Client sessions in the order of their ids. Answered with [`Answer::Sessions`].
     Sessions {
-        /// Ids greater than this.
+        /// Only sessions with greater ids than this.
         after: SessionId,
-        /// At most this many.
+        /// The greatest number of sessions in the answer.
         limit: u32,
     },
     /// Counts, revision and hash. Answered with [`Answer::Summary`].
     Summary,
-    /// A right. Answered with [`Answer::Right`].
+    /// One right and its holders. Answered with [`Answer::Right`].
     Right {
-        /// Which right.
+        /// The right.
         right: RightId,
-        /// Shows holders with greater fences than this.
+        /// Only holders with greater fences than this are shown.
         after: Fence,
     },
-    /// A right, as soon as its record is not the one of this revision; zero: as soon as there is one. States between may be
-    /// passed over. Answered with [`Answer::Right`], with the first page of holders. The state answers at once; the replica
-    /// waits.
+    /// One right, as soon as its revision differs from `after`; zero waits until the right is in use. Intermediate
+    /// states may be skipped. Answered with [`Answer::Right`], with the first page of holders. The state answers at
+    /// once; the replica does the waiting.
     AwaitRight {
-        /// Which right.
+        /// The right.
         right: RightId,
-        /// The revision of the view that the asker has.
+        /// The revision of the right that the client has seen.
         after: Revision,
     },
-    /// Where a claim stands, as soon as it is in line no more. Answered with [`Answer::Claim`]. The state answers at once; the
-    /// replica waits.
+    /// The state of a claim, as soon as the claim no longer waits. Answered with [`Answer::Claim`]. The state answers
+    /// at once; the replica does the waiting.
     AwaitClaim {
-        /// Which right.
+        /// The right.
         right: RightId,
         /// The claim.
         claim: ClaimId,
     },
-    /// Which of these claims of a session are over, as soon as one of them is. Answered with [`Answer::Ended`]. The state answers
-    /// at once; the replica waits.
+    /// The ended ones of these claims of a session, as soon as at least one has ended. Answered with [`Answer::Ended`].
+    /// The state answers at once; the replica does the waiting.
     AwaitEnd {
-        /// Whose they are.
+        /// The session that owns the claims.
         session: SessionId,
-        /// The claims that the asker takes for standing.
+        /// The claims that have not ended, as far as the client knows.
         claims: Vec<ClaimId>,
     },
     /// A counter. Answered with [`Answer::Counted`].
     Counter(Arc<str>),
-    /// Who shall vote, and how far that is. Answered with [`Answer::Roster`].
+    /// The roster, and how far the configuration has followed it. Answered with [`Answer::Roster`].
     Roster,
-    /// The rights that are in use, by kind and name. Answered with [`Answer::Rights`], none only at the end.
+    /// Rights that are in use, ordered by kind and name. Answered with [`Answer::Rights`], which is empty only at the end.
     Rights {
-        /// Those after this one.
+        /// Only rights after this one.
         after: Option<RightId>,
-        /// At most this many.
+        /// The greatest number of rights in the answer.
         limit: u32,
     },
-    /// The node sessions, as soon as they are not those of this [sum](NodeView::sum). States between may be passed over. Answered with
-    /// [`Answer::Nodes`]. The state answers at once; the replica waits.
+    /// The node sessions, as soon as their [sum](NodeView::sum) differs from `known`. Intermediate states may be
+    /// skipped. Answered with [`Answer::Nodes`]. The state answers at once; the replica does the waiting.
     AwaitNodes {
-        /// The sum of the sessions that the asker knows.
+        /// The sum of the sessions that the client has seen.
         known: u64,
     },
-    /// Tasks, those with the greatest ids first. Answered with [`Answer::Tasks`] as [`Query::Tasks`] is.
+    /// Tasks in the reverse order of their ids. Answered with [`Answer::Tasks`], like [`Query::Tasks`].
     NewestTasks {
-        /// Ids smaller than this; all of them if none is named.
+        /// Only tasks with smaller ids than this. `None` begins with the newest task.
         before: Option<TaskId>,
-        /// At most this many.
+        /// The greatest number of tasks in the answer.
         limit: u32,
     },
-    /// Where a claim stands. Answered with [`Answer::Claim`].
+    /// The state of a claim. Answered with [`Answer::Claim`].
     Claim {
-        /// Which right.
+        /// The right.
         right: RightId,
         /// The claim.
         claim: ClaimId,
     },
+    /// The number of cancelled tasks whose records still exist. Answered with [`Answer::Count`].
+    Cancelled,
+    /// Tasks that meet conditions. Answered with [`Answer::Found`]. Since [`Version::LARGE_BACKLOG`].
+    FindTasks {
+        /// The conditions.
+        filter: TaskFilter,
+        /// The tasks among which to look, and the order.
+        range: TaskRange,
+        /// The greatest number of tasks in the answer.
+        limit: u32,
+    },
+    /// The quota, and how much of it is taken. Answered with [`Answer::Room`]. Since [`Version::LARGE_BACKLOG`].
+    Room,
+    /// Freezes a copy of the whole state, so that the client can read it in chunks. A replica answers with
+    /// [`Answer::Frozen`]; the state cannot. Since [`Version::LARGE_BACKLOG`].
+    Freeze {
+        /// A random number, which identifies the request if it is repeated.
+        number: u64,
+    },
+    /// One chunk of the image of a frozen state. The replica that holds it answers with [`Answer::FrozenChunk`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    FrozenChunk {
+        /// The frozen state.
+        of: FrozenId,
+        /// The number of the chunk, counted from zero. It is that of the chunk that was read last, or the next one.
+        place: u32,
+    },
+    /// The workers that have joined with a token. Answered with [`Answer::Workers`]. Since [`Version::LARGE_BACKLOG`].
+    Workers,
+    /// Tokens of clients. Answered with [`Answer::Tokens`]. Since [`Version::LARGE_BACKLOG`].
+    Tokens {
+        /// Only the token with this hash, and only if it is valid. Without it, all tokens.
+        with: Option<TokenHash>,
+    },
+    /// The descriptions of these tasks. Answered with [`Answer::Descriptions`]. Since [`Version::LARGE_BACKLOG`].
+    Describe {
+        /// The tasks.
+        tasks: Vec<TaskId>,
+        /// True if the descriptions shall contain the inputs of the tasks.
+        with_input: bool,
+    },
+    /// The plan of a task. Answered with [`Answer::Plan`]. Since [`Version::LARGE_BACKLOG`].
+    Plan(TaskId),
+    /// Schedules in the order of their names. Answered with [`Answer::Schedules`], which is empty only at the end. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Schedules {
+        /// Only schedules after this name.
+        after: Option<String>,
+        /// The greatest number of schedules in the answer.
+        limit: u32,
+    },
+    /// The schedule with this name. Answered with [`Answer::Schedules`]. Since [`Version::LARGE_BACKLOG`].
+    Schedule(String),
+    /// The next ticks of schedules, for the node that proposes them. Answered with [`Answer::Agenda`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Agenda,
+    /// Limits in the order of their names, also those that tasks name and that are not set. Answered with
+    /// [`Answer::Limits`], which is empty only at the end. Since [`Version::LARGE_BACKLOG`].
+    Limits {
+        /// Only limits after this name.
+        after: Option<String>,
+        /// The greatest number of limits in the answer.
+        limit: u32,
+    },
+    /// The limit with this name. Answered with [`Answer::Limits`]. Since [`Version::LARGE_BACKLOG`].
+    Limit(String),
+    /// The limits for which a task waits. Answered with [`Answer::LimitWait`]. Since [`Version::LARGE_BACKLOG`].
+    LimitWait(TaskId),
+    /// Kinds of task that have unfinished tasks or are paused, in the order of their names. Answered with
+    /// [`Answer::Kinds`], which is empty only at the end. Since [`Version::LARGE_BACKLOG`].
+    Kinds {
+        /// Only kinds after this name.
+        after: Option<String>,
+        /// The greatest number of kinds in the answer.
+        limit: u32,
+    },
+    /// The kinds of task and the workers for which no attempts start. Answered with [`Answer::Pauses`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Pauses,
+    /// The last events of the cluster. A replica answers with [`Answer::Events`]. The state cannot answer, because it does
+    /// not store past changes. Since [`Version::LARGE_BACKLOG`].
+    Events(EventsAfter),
 }
 
 impl Query {
-    /// Says whether its answer may be long in coming, so that silence says nothing. A watch is not among them: whoever serves one says so
-    /// in time, even if nothing happens.
+    /// Returns true if the answer may take a long time, so that a missing answer is no sign of a failure. Watches and
+    /// events are not included: the replica answers them in time even if nothing has changed.
     #[must_use]
     pub fn waits(&self) -> bool {
         use Query::{Await, AwaitClaim, AwaitEnd, AwaitNodes, AwaitRight};
@@ -363,42 +557,42 @@ impl Query {
     }
 }
 
-/// The answer to an operation or a question.
+/// The answer to an operation or a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Answer {
-    /// The session that was opened.
+    /// A session was opened.
     Registered(SessionId),
-    /// Done.
+    /// The operation was executed.
     Ok,
-    /// The sessions were renewed, but for these, which do not live.
+    /// The sessions were renewed, except those that do not exist.
     Renewed {
-        /// Those that do not live.
+        /// The sessions that do not exist.
         ended: Vec<SessionId>,
     },
     /// Some client sessions.
     Sessions(Vec<SessionView>),
-    /// The tasks recorded, in the order given. `fresh` is false where a once key named an earlier one.
+    /// The submitted tasks, in the order of the submission. `fresh` is false if a once key led to an earlier task.
     Submitted(Vec<Submitted>),
     /// One task.
     Task(Box<TaskView>),
     /// Some tasks.
     Tasks(Vec<TaskView>),
-    /// The write's revision.
+    /// The revision of the write.
     Written(Revision),
-    /// The write's revision, and the key that it made.
+    /// A sequence key was written.
     Sequenced {
-        /// The key.
+        /// The complete key, with its sequence number.
         key: String,
-        /// The revision.
+        /// The revision of the write.
         revision: Revision,
     },
-    /// What a transaction did.
+    /// The results of a transaction.
     Transacted(Transacted),
     /// A key's value, if it has one.
     Value {
         /// The value.
         found: Option<Value>,
-        /// The revision at which this is so.
+        /// The revision of the state that was read.
         at: Revision,
     },
     /// Some keys.
@@ -411,58 +605,123 @@ pub enum Answer {
     Summary(Summary),
     /// A right was claimed.
     Claimed(Claimed),
-    /// Where a claim stands.
+    /// The state of a claim.
     Claim(ClaimState),
-    /// The claims asked about that do not stand.
+    /// The claims of the query that have ended.
     Ended(Vec<ClaimId>),
     /// A right.
     Right(Box<RightView>),
     /// A counter.
     Counted(Counted),
-    /// Certainly not done.
+    /// The operation was refused and certainly not executed.
     Refused(Refused),
-    /// Who shall vote, and how far that is.
+    /// The roster, and how far the configuration has followed it.
     Roster(Box<RosterView>),
     /// Some rights.
     Rights(Vec<RightLine>),
+    /// A number of records.
+    Count(u64),
+    /// Waiting tasks were cancelled.
+    Purged {
+        /// Their number.
+        count: u64,
+        /// The last task that was visited, if there may be more. The next request continues after it.
+        next: Option<TaskId>,
+    },
+    /// The tasks that meet the conditions.
+    Found {
+        /// The tasks, in the requested order.
+        tasks: Vec<TaskView>,
+        /// The tenants of those that have one.
+        tenants: BTreeMap<TaskId, String>,
+        /// The last task that was visited, if there may be more.
+        next: Option<TaskId>,
+    },
+    /// The quota, and how much of it is taken.
+    Room(Room),
+    /// A state was frozen.
+    Frozen(Box<FrozenState>),
+    /// A chunk of a frozen state, or `None` after the last one.
+    FrozenChunk(Option<Bytes>),
+    /// A worker was admitted.
+    Joined {
+        /// The time at which its certificate begins, in seconds since 1970. A repeated request gets the same answer.
+        since: u64,
+    },
+    /// The workers that have joined with a token.
+    Workers(Vec<JoinedWorker>),
+    /// Tokens of clients, in the order of their names.
+    Tokens(Vec<TokenView>),
+    /// The descriptions of the first tasks of the query, in its order: fewer than all if they are large, but at least
+    /// one. `None` means that the task has no record.
+    Descriptions(Vec<Option<Description>>),
+    /// The plan of a task. `None` if the task has none, or if it has ended.
+    Plan(Option<PlanView>),
+    /// Some schedules.
+    Schedules(Vec<ScheduleView>),
+    /// The work of the node that tells the date and proposes ticks.
+    Agenda(Agenda),
+    /// Some limits.
+    Limits(Vec<LimitView>),
+    /// The limits for which a task waits. `None` if it does not wait for any, or waits for something else first.
+    LimitWait(Option<LimitWait>),
+    /// Some kinds of task.
+    Kinds(Vec<KindView>),
+    /// The kinds of task and the workers for which no attempts start.
+    Pauses(PauseView),
+    /// Some events.
+    Events(Box<EventPage>),
 }
 
-/// A node's session as it is shown.
+/// The quota, and how much of it is taken. All sizes are in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Room {
+    /// The greatest total size of tasks, keys, rights and counters.
+    pub quota: Quota,
+    /// Their present size.
+    pub taken: u64,
+    /// The size of the tasks that have not ended, and of ended ones that are stored only for the minimum time.
+    pub backlog: u64,
+    /// The greatest size of these tasks. Above it, new ones are refused.
+    pub backlog_limit: u64,
+}
+
+/// A node's session, as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeView {
     /// The node.
     pub node: NodeId,
-    /// Its run.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
     /// Its session.
     pub session: SessionId,
-    /// What it offers.
+    /// The slots, task kinds and labels that the node offers.
     pub offer: Offer,
-    /// For how long the session lives without a renewal.
+    /// Time to live without a renewal.
     pub ttl: Duration,
-    /// How many attempts it holds.
+    /// The number of attempts that are granted to the node.
     pub assigned: u32,
 }
 
-/// The roster as it is shown.
+/// The roster, as users see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RosterView {
-    /// Who shall vote.
+    /// The nodes that shall vote, and those that shall not.
     pub roster: Roster,
-    /// What the leader knows of everybody who votes, listens or may: empty if somebody else answers.
+    /// The leader's view of all voters, learners and other nodes that could become voters. Empty if another node answers.
     pub seats: Vec<Seat>,
-    /// What the next step towards the roster waits for, in words; nothing if the roster is fulfilled.
+    /// The reason why the next step towards the roster has not happened yet. `None` if there is no such step.
     pub waits_for: Option<String>,
 }
 
-/// One node in the eyes of the leader.
+/// The leader's view of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Seat {
     /// The node.
     pub node: NodeId,
-    /// Whether it is here: it answers the leader and keeps up, or is linked to it.
+    /// True if the node is reachable: it answers the leader and keeps up, or has a link to it.
     pub is_here: bool,
-    /// Whether it holds all but the newest entries.
+    /// True if the node is a learner that holds all log entries except the newest ones. False for a voter.
     pub is_caught_up: bool,
 }
 
@@ -471,92 +730,92 @@ pub struct Seat {
 pub struct Summary {
     /// The newest revision.
     pub revision: Revision,
-    /// Equal on all nodes that applied the same entries.
+    /// The digest of the state, which is equal on all nodes that applied the same entries.
     pub hash: u64,
     /// Cluster time of the last entry applied.
     pub time: ClusterTime,
-    /// Tasks waiting.
+    /// Tasks that wait for a worker.
     pub pending: u64,
-    /// Tasks granted.
+    /// Tasks that are granted to a worker.
     pub assigned: u64,
-    /// Tasks that ended with a result and are still kept.
+    /// Tasks that ended with a result and whose records still exist.
     pub done: u64,
-    /// Tasks that ended otherwise and are still kept.
+    /// Tasks that ended without a result and whose records still exist.
     pub failed: u64,
-    /// Results recorded since the beginning.
+    /// Results recorded since the cluster was created.
     pub results_recorded: u64,
-    /// Late results refused since the beginning.
+    /// Late results refused since the cluster was created.
     pub results_refused: u64,
-    /// Attempts granted since the beginning.
+    /// Attempts granted since the cluster was created.
     pub attempts: u64,
     /// Keys.
     pub keys: u64,
-    /// Rights that somebody uses.
+    /// Rights that are in use.
     pub rights: u64,
     /// Client sessions.
     pub sessions: u64,
 }
 
-/// Why an operation was certainly not done.
+/// The reason why an operation was refused. A refused operation was certainly not executed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// No such task or key.
+    /// The task, key or other object does not exist.
     #[error("not found")]
     NotFound,
-    /// The precondition does not hold.
+    /// The precondition of the operation does not hold.
     #[error("conflict: the key is at revision {current}")]
     Conflict {
-        /// What is there; zero if nothing is.
+        /// The current revision of the key, or the fence of the task's grant. Zero if there is none.
         current: Revision,
     },
-    /// No such session: it ended. Whether an earlier try was done is for the client to know.
+    /// The session has ended or never existed. The cluster does not know whether an earlier try of the same request was executed.
     #[error("the session has expired")]
     SessionExpired,
-    /// The session that was to own this, or to be ended, does not live. The session of the request itself does.
+    /// The session that should own the object, or that should end, does not exist. The session of the request itself does.
     #[error("there is no session {0}")]
     NoSession(SessionId),
-    /// The client said that it holds this answer already.
+    /// The client has reported that it already has the answer to this request.
     #[error("request {0} is older than the first incomplete one")]
     Stale(Seq),
-    /// The session has too many requests under way.
-    #[error("too many requests under way")]
+    /// Too many requests are in flight, or there is no room for the reply or for more tasks. The client can retry the request.
+    #[error("too many requests are in flight")]
     Busy,
-    /// Larger than allowed.
+    /// The request or a part of it is too large.
     #[error("{len} bytes exceed the limit of {limit}")]
     TooLarge {
-        /// What it is.
+        /// The actual size.
         len: u64,
-        /// What is allowed.
+        /// The greatest allowed size.
         limit: u64,
     },
-    /// What happened after that revision is not remembered any more: look at what is, and watch on from there.
+    /// The changes after the requested revision are no longer all stored. The client must read the current state and watch from there.
     #[error("changes up to revision {oldest} are forgotten")]
     Compacted {
-        /// Watch after this one or a later one.
+        /// The oldest revision after which a watch can begin.
         oldest: Revision,
     },
-    /// Makes no sense, in words.
+    /// The request is invalid, for this reason.
     #[error("{0}")]
     Invalid(String),
-    /// The cluster is full, in words.
+    /// The cluster has no room for this, for the given reason.
     #[error("{0}")]
     Quota(String),
-    /// The task ended before.
+    /// The task has already ended.
     #[error("the task has ended already")]
     Ended,
-    /// The right is not free, or others are in line for it.
-    #[error("somebody else holds it, under fence {fence}")]
+    /// The right is not free, or other claims already wait for it.
+    #[error("the right is not free: its newest fence is {fence}")]
     Held {
-        /// The newest grant; zero if nobody holds it.
+        /// The fence of the newest live grant; zero if the right has no holder.
         fence: Fence,
     },
-    /// The claim does not hold the right, any more or yet.
+    /// The claim does not hold the right: it still waits, has ended, or belongs to another session.
     #[error("the right is not held: its newest fence is {current}")]
     NotHeld {
-        /// The newest grant; zero if nobody holds it.
+        /// The fence of the newest live grant; zero if the right has no holder.
         current: Fence,
     },
-    /// The once is settled: its outcome is known and will not change.
+    /// The once is settled. Its outcome is known and final.
     #[error("it is settled already")]
     Settled,
 }

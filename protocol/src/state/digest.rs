@@ -1,15 +1,15 @@
-//! The content hash: equal contents, equal numbers, on every node and every version of the compiler.
+//! Content hashes of the state, which are equal for equal contents on every node and with every compiler version.
 //!
-//! The hash of the state is the sum of the hashes of its records, so that a change costs one subtraction and one addition
-//! and the order of the changes does not matter. A record's hash is taken over its canonical encoding, the same bytes
-//! that the wire would carry, and never through `std::hash`, whose byte stream is not promised to stay as it is.
+//! The hash of the state is the sum of the hashes of its records. A change therefore costs one subtraction and one
+//! addition, and the order of changes does not matter. A record's hash is computed from its canonical encoding.
+//! `std::hash` is not used, because its byte stream may change between compiler versions.
+//!
+//! The hash detects replicas that differ by mistake. It does not protect against deliberate collisions.
 //!
 //! # Invariants
 //!
-//! * The same content has the same digest, however it came about.
-//! * Each kind of record hashes under a tag of its own, so that two kinds cannot stand in for each other.
-//!
-//! The hash finds replicas that went apart by mistake. It is no defence against somebody who wants two contents to collide.
+//! * The same content has the same digest, independent of its history.
+//! * Each kind of record is hashed with its own tag, so records of different kinds cannot be confused.
 
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
@@ -20,38 +20,38 @@ use serde::Serialize;
 pub(super) struct Sum(u64);
 
 impl Sum {
-    /// A record joined the set.
+    /// Adds the hash of a record.
     pub(super) fn add(&mut self, record: u64) {
         self.0 = self.0.wrapping_add(record);
     }
 
-    /// A record left the set.
+    /// Removes the hash of a record.
     pub(super) fn remove(&mut self, record: u64) {
         self.0 = self.0.wrapping_sub(record);
     }
 
-    /// The sum.
+    /// Returns the sum.
     pub(super) fn value(self) -> u64 {
         self.0
     }
 }
 
-/// What a hash is about.
+/// The kind of content that a hash is computed from.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) enum Tag {
-    /// The counters at the top.
+    /// Numbers that belong to the state as a whole.
     Head,
     /// A session's time to live and deadline.
     Session,
-    /// How far a client says it is.
+    /// The number of the first incomplete request of a client session.
     Progress,
     /// A stored reply.
     Reply,
-    /// A node's run and its offer.
+    /// A node process and its offer.
     Run,
-    /// What a submitter asked for.
+    /// A task as its submitter described it.
     Spec,
-    /// Where a task stands.
+    /// The state of a task.
     Standing,
     /// One line of a task's history.
     Line,
@@ -59,11 +59,11 @@ pub(super) enum Tag {
     Task,
     /// A key.
     Key,
-    /// Not content: the draw that spreads retries.
+    /// The random part of a retry delay. This is not content.
     Jitter,
-    /// Who shall vote.
+    /// The roster.
     Roster,
-    /// What a client session says of itself.
+    /// The description of a client session.
     About,
     /// A right as a whole.
     Right,
@@ -75,9 +75,41 @@ pub(super) enum Tag {
     Counter,
     /// The mark of an addition.
     Mark,
+    /// The version of the cluster.
+    Version,
+    /// The quota.
+    Quota,
+    /// A join token.
+    JoinToken,
+    /// A worker that has joined with a token.
+    Worker,
+    /// A token.
+    Token,
+    /// The plan of a task.
+    Plan,
+    /// A task that another one waits for.
+    Need,
+    /// The date.
+    Date,
+    /// A schedule.
+    Schedule,
+    /// The worker to which a client session belongs.
+    Owner,
+    /// A record that undoes an attempt.
+    Undo,
+    /// A task whose attempt is being undone.
+    Undoing,
+    /// A limit by name.
+    Limit,
+    /// A task that names limits.
+    LimitedTask,
+    /// A kind of task that is paused or draining.
+    PausedKind,
+    /// A drained worker.
+    DrainedWorker,
 }
 
-/// Hashes the canonical encoding of a value.
+/// Returns the hash of the canonical encoding of a value.
 pub(super) fn fingerprint<T: Serialize>(tag: Tag, value: &T) -> u64 {
     let mut hasher = Hasher::new(tag as u64);
     bincode::serde::encode_into_writer(value, &mut hasher, bincode::config::standard().with_fixed_int_encoding())
@@ -85,12 +117,12 @@ pub(super) fn fingerprint<T: Serialize>(tag: Tag, value: &T) -> u64 {
     hasher.finish()
 }
 
-/// Folds a stream of bytes into 64 bits, eight at a time; where the stream is cut into writes makes no difference.
+/// Hashes a stream of bytes to 64 bits, eight bytes at a time. The result does not depend on how the stream is split into writes.
 struct Hasher {
     state: u64,
     /// Bytes that do not fill a word yet, lowest first.
     carry: u64,
-    /// How many bits of `carry` are in use: always below 64.
+    /// The number of used bits of `carry`, always below 64.
     carried: u32,
     len: u64,
 }
@@ -108,7 +140,7 @@ impl Hasher {
         self.carry = word >> (64 - self.carried);
     }
 
-    /// Takes `bits` (below 64) bits of `word`; those above are zero.
+    /// Adds the lowest `bits` bits of `word` (fewer than 64). The bits above them must be zero.
     fn part(&mut self, word: u64, bits: u32) {
         self.carry |= word << self.carried;
         if self.carried + bits < 64 {
@@ -116,7 +148,7 @@ impl Hasher {
             return;
         }
         self.mix(self.carry);
-        // `bits` is below 64, so something was carried before and the shift is below 64 too.
+        // `bits` is below 64, so `carried` is above zero here and the shift is below 64 too.
         self.carry = word >> (64 - self.carried);
         self.carried = self.carried + bits - 64;
     }
@@ -129,7 +161,7 @@ impl Hasher {
     fn finish(mut self) -> u64 {
         self.mix(self.carry);
         self.mix(self.len);
-        // The sum of many hashes must depend on every bit of each.
+        // Final mixing: the sum of many hashes must depend on every bit of each hash.
         let mut hash = self.state;
         hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -195,7 +227,7 @@ mod tests {
 
     #[test]
     fn the_hash_stays_what_it_was() {
-        // A change here makes old and new versions disagree about equal contents: do not change it lightly.
+        // If this value changes, old and new versions compute different hashes for equal contents.
         assert_eq!(fingerprint(Tag::Key, &("a", 7u64, Some("b"))), 13_246_639_877_449_745_728);
         assert_ne!(fingerprint(Tag::Key, &7u64), fingerprint(Tag::Task, &7u64));
     }

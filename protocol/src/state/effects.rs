@@ -1,14 +1,14 @@
-//! Effects: what a task writes together with its result.
+//! Effects: changes of keys and counters that a task makes together with its result.
 //!
-//! An attempt reports its effects with its result, and both are judged by task and fence alone (F13). The effects are done in the
-//! step that records the result, which happens at most once in the life of a task: however many attempts ran to their end, the
-//! effects are there once. If one of them is refused, none is done and the attempt has failed for good (F9): another one would
-//! come to the same.
+//! An attempt reports its effects with its result. Both are judged only by task and fence (F13). The effects are
+//! applied in the step that records the result. That happens at most once per task, so the effects are applied once
+//! even if several attempts ran to completion. If one effect is refused, none is applied and the task fails without a
+//! retry, because another attempt would produce the same effects (F9).
 //!
 //! # Invariants
 //!
-//! * All effects of a result or none, under one revision, and none without the result.
-//! * What was reported again, too late or by an attempt that was replaced changes no key and no counter.
+//! * All effects of a result are applied under one revision, or none. They are never applied without the result.
+//! * Repeated and late results, and results of replaced attempts, change no key and no counter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,35 +18,35 @@ use serde::{Deserialize, Serialize};
 
 use super::clients::Clients;
 use super::counters::Counters;
-use super::keys::{Ground, Keys};
-use super::limits::{MAX_BYTES, MAX_EFFECTS, check_key};
+use super::keys::{Keys, WriteContext};
+use super::limits::{MAX_EFFECTS, Quota, check_key};
 use super::rights::Rights;
 use super::{Delete, Expect, Put, Refused, Step};
 use crate::wire::MAX_VALUE;
 
-/// One thing that a task writes together with its result.
+/// One change that a task makes together with its result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TaskEffect {
-    /// Set a key for good, whatever is there. Refused if the key belongs to a session.
+    /// Sets a key without an expiry, whatever its present value is. Refused if the key belongs to a session.
     Put {
         /// The key.
         key: String,
         /// The value.
         value: Bytes,
     },
-    /// Remove a key; one that is not there is no failure. Refused if the key belongs to a session.
+    /// Removes a key, if it exists. Refused if the key belongs to a session.
     Delete(String),
-    /// Add to a counter. Refused if the sum leaves the range of 64-bit integers.
+    /// Adds to a counter. Refused if the sum leaves the range of 64-bit integers.
     Add {
         /// The counter's name.
         counter: Arc<str>,
-        /// May be negative.
+        /// The number to add, which may be negative.
         by: i64,
     },
 }
 
 impl TaskEffect {
-    /// An upper bound of its encoding, in bytes.
+    /// Returns an upper bound of the encoded size, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         20 + match self {
@@ -56,7 +56,7 @@ impl TaskEffect {
         }
     }
 
-    /// The key that it sets or removes.
+    /// Returns the key that it sets or removes.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
         match self {
@@ -65,7 +65,7 @@ impl TaskEffect {
         }
     }
 
-    /// The key or the counter that it changes.
+    /// Returns the name of the key or counter that it changes.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
@@ -75,7 +75,8 @@ impl TaskEffect {
     }
 }
 
-/// Says in words why a result and its effects could never be recorded, whatever the state is: too long, too many, or one key twice.
+/// Refuses a result that can never be recorded: one that is too large, has too many effects or an invalid name, or
+/// writes a key twice. The error is a message for people.
 pub(crate) fn check_result(output: &[u8], effects: &[TaskEffect]) -> Result<(), String> {
     let bytes = output.len() + effects.iter().map(TaskEffect::size).sum::<usize>();
     if bytes > MAX_VALUE {
@@ -95,32 +96,33 @@ pub(crate) fn check_result(output: &[u8], effects: &[TaskEffect]) -> Result<(), 
     Ok(())
 }
 
-/// All that effects can change, and what that depends on.
+/// The keys and counters that effects change, and the data that they are checked against.
 pub(super) struct Metadata<'a> {
     pub(super) keys: &'a mut Keys,
     pub(super) counters: &'a mut Counters,
     pub(super) clients: &'a Clients,
     pub(super) rights: &'a Rights,
-    /// How many bytes all else takes.
+    pub(super) quota: Quota,
+    /// Size of everything except keys and counters, in bytes.
     pub(super) others: u64,
 }
 
 impl Metadata<'_> {
-    /// Does all of these or none. The caller has looked at them with [`check_result`].
+    /// Applies all effects or none. The caller has checked them with [`check_result`].
     pub(super) fn perform(&mut self, effects: &[TaskEffect], step: &mut Step<'_>) -> Result<(), Refused> {
         if effects.is_empty() {
             return Ok(());
         }
-        // Copies cost nothing; they take the place of the originals if no effect was refused.
+        // Copies are cheap. They replace the originals if no effect is refused.
         let (mut keys, mut counters) = (self.keys.clone(), self.counters.clone());
         let (revision, mut changes) = (step.upcoming(), Vec::new());
         for effect in effects {
-            let limit = MAX_BYTES.saturating_sub(self.others + counters.bytes());
+            let limit = self.quota.left(self.others + counters.bytes());
             match effect {
                 TaskEffect::Put { key, value } => {
                     keys.require_unowned(key)?;
-                    let ground = Ground { time: step.time, limit, clients: self.clients, rights: self.rights };
-                    keys.put(&Put::new(key.as_str(), value.clone()), revision, &ground, &mut changes)?;
+                    let context = WriteContext { time: step.time, limit, clients: self.clients, rights: self.rights };
+                    keys.put(&Put::new(key.as_str(), value.clone()), revision, &context, &mut changes)?;
                 }
                 TaskEffect::Delete(key) => {
                     keys.require_unowned(key)?;
@@ -135,7 +137,7 @@ impl Metadata<'_> {
                 }
             }
         }
-        // The record of the result is a change too: so it is all under this revision.
+        // The record of the result changes too, so everything is under this revision.
         step.grant();
         (*self.keys, *self.counters) = (keys, counters);
         step.changes.append(&mut changes);

@@ -1,15 +1,26 @@
-//! The state as bytes: cut into chunks by one replica, put together again by another.
+//! Snapshot images: the state as a sequence of byte chunks, and its restoration from them.
 //!
-//! An image is a row of records, each with its length before it: the head with all counters and the digest, the roster, then client
-//! sessions with their kept answers, node sessions, tasks, keys, rights with their items and
-//! claims, and counters, each kind in the order of its ids. Chunks are cut between records. Indexes, counts and hashes are not in it: they follow from the records, and the digest says whether
-//! they came out as they were.
+//! An image is a sequence of records, each after its length. The order is:
+//!
+//! 1. the head, with all counters and the digest;
+//! 2. the roster, the cluster version unless it is the first one, and the quota unless it is the standard one;
+//! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
+//! 4. node sessions, tasks, the date, the plans and undo records of tasks, limits, the tasks that name limits, and keys;
+//! 5. rights, each with its items and claims;
+//! 6. counters and their marks;
+//! 7. join tokens, and the workers that have joined with one;
+//! 8. tokens of clients;
+//! 9. schedules;
+//! 10. paused kinds of task, and drained workers.
+//!
+//! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
+//! because they are computed from the records. The digest in the head shows whether the restored state is correct.
 //!
 //! # Invariants
 //!
-//! * Equal states have equal images, chunk by chunk; an image restores to the state that it was made of, or to nothing.
-//! * Making an image needs nothing but a copy of the state, and no more memory than a chunk beside it.
-//! * Arbitrary bytes never panic, and claim no more memory than a state may take (`limits`).
+//! * Equal states have equal images, chunk by chunk. An image restores exactly the state that it was made from, or fails.
+//! * An image is made from a cheap copy of the state, with no more additional memory than one chunk.
+//! * Arbitrary input bytes never cause a panic, and never use more memory than a state may have (`limits`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,65 +30,100 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use super::counters::{Counted, Mark};
-use super::limits::{
-    MAX_BYTES_WITH_RESULTS, MAX_KIND, MAX_NODES, MAX_REPLY_BYTES, MAX_SESSIONS, check_offer, check_size,
-};
+use super::joins::{TokenRecord, WorkerRecord};
+use super::limits::{MAX_KIND, MAX_NODES, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_offer, check_size};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
-use super::tasks::{Record, Totals};
+use super::schedules::ScheduleRecord;
+use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Totals, Undoing, Window};
+use super::tokens::Token;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
-use crate::state::{About, Answer, MAX_VOTERS, Offer, Roster, Value};
-use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId};
+use crate::state::{About, Answer, KindPause, Limit, MAX_VOTERS, Offer, Roster, TaskSpec, TokenHash, Value};
+use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::version::Version;
 use crate::wire::{self, WireError};
 
 impl State {
-    /// The image of this state, chunk by chunk, from a copy that costs nothing and is made at once.
+    /// Returns the chunks of the snapshot image of this state. The iterator has its own copy, which is cheap, so the
+    /// state can change meanwhile.
     pub fn image(&self) -> impl Iterator<Item = Bytes> + use<> {
-        Chunks { items: self.items(), next: None }
+        Chunks { entries: self.entries(), next: None }
     }
 
-    fn items(&self) -> impl Iterator<Item = Item> + use<> {
-        let Self { time, revision, clients, nodes, tasks, keys, rights, counters, roster, .. } = self.clone();
+    fn entries(&self) -> impl Iterator<Item = Entry> + use<> {
+        let Self {
+            time,
+            revision,
+            clients,
+            nodes,
+            tasks,
+            keys,
+            rights,
+            counters,
+            roster,
+            version,
+            quota,
+            joins,
+            tokens,
+            schedules,
+            pauses,
+            ..
+        } = self.clone();
         let head = Head { time, revision, totals: tasks.totals(), digest: self.digest() };
-        [Item::Head(head), Item::Roster(roster)]
+        let before_tasks = [Item::Head(head), Item::Roster(roster)]
             .into_iter()
+            .chain((version > Version::FIRST && !is_on(Bug::ForgetsVersion)).then_some(Item::Version(version)))
+            .chain((quota != Quota::default() && !is_on(Bug::ForgetsQuota)).then_some(Item::Quota(quota)))
             .chain(clients.into_items())
-            .chain(nodes.into_items())
-            .chain(tasks.into_items())
-            .chain(keys.into_items())
+            .chain(nodes.into_items());
+        let after_tasks = keys
+            .into_items()
             .chain(rights.into_items())
             .chain(counters.into_items())
+            .chain(joins.into_items())
+            .chain(tokens.into_items())
+            .chain(schedules.into_items())
+            .chain(pauses.into_items());
+        before_tasks.map(Entry::Item).chain(tasks.into_entries()).chain(after_tasks.map(Entry::Item))
     }
 }
 
-/// A state that is put together from the chunks of an image, in their order.
+/// Restores a state from the chunks of an image, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Restore {
     head: Option<Head>,
     state: State,
-    /// The client to whom the replies that follow belong.
+    /// The client session that the next replies belong to.
     client: Option<SessionId>,
-    /// The input of the task that follows.
+    /// The input of the next task.
     payload: Option<Bytes>,
-    /// The right to which the items and claims that follow belong.
+    /// The right that the next items and claims belong to.
     right: Option<RightId>,
 }
 
-/// Why an image is not that of a state.
+/// The reason why a state cannot be restored from an image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     /// A record cannot be read.
     #[error("a record of the image cannot be read: {0}")]
-    Unreadable(#[from] WireError),
-    /// A record does not belong where it stands, or stands there twice.
+    Unreadable(WireError),
+    /// The image is of a cluster version that this build does not speak.
+    #[error("the cluster has version {found}, and this build speaks only up to {known}")]
+    Version {
+        /// The version of the cluster.
+        found: Version,
+        /// The newest version that this build speaks.
+        known: Version,
+    },
+    /// A record is in the wrong place, duplicate, incomplete or invalid.
     #[error("the image has {0}")]
     Misplaced(&'static str),
-    /// The records make another state than the head says.
-    #[error("the image makes a state of digest {found:x}, its head says {expected:x}")]
+    /// The restored state has another digest than the head of the image.
+    #[error("the state in the image has digest {found:x}, expected {expected:x}")]
     Digest {
-        /// What the records make.
+        /// The digest of the restored state.
         found: u64,
-        /// What the head says.
+        /// The digest in the head.
         expected: u64,
     },
 }
@@ -85,35 +131,73 @@ pub enum ImageError {
 /// One record of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Item {
-    /// First of all.
+    /// The first record.
     Head(Head),
-    /// Who shall vote.
+    /// The roster.
     Roster(Roster),
-    /// A client session; its kept answers follow.
+    /// A client session. Its owner, if it has one, and its stored replies follow.
     Client { id: SessionId, ttl: Duration, deadline: ClusterTime, first_incomplete: Seq, about: About },
-    /// A kept answer of the client before it.
+    /// A stored reply of the preceding client session.
     Reply { seq: Seq, answer: Answer },
     /// A node session.
     Node { id: SessionId, ttl: Duration, deadline: ClusterTime, node: NodeId, incarnation: Incarnation, offer: Offer },
-    /// The input of the task that follows, where both input and result are large: no record is larger than a message.
+    /// The input of the next task, if input and result together would make the task's record too large for a message.
     Payload(Bytes),
     /// A task.
     Task(Arc<Record>),
     /// A key.
     Key(Arc<str>, Value),
-    /// A right; its items and claims follow.
+    /// A right. Its items and claims follow.
     Right(RightId, RightHead),
-    /// An item of the queue before it.
+    /// An item of the preceding queue.
     Queued(ItemKey, Bytes),
-    /// A claim to the right before it.
+    /// A claim to the preceding right.
     Claim(ClaimId, Standing),
     /// A counter.
     Counter(Arc<str>, Counted),
     /// The mark of an addition to a counter.
     Mark(Arc<str>, Arc<str>, Mark),
+    /// The version of the cluster. Absent in the first version.
+    Version(Version),
+    /// The quota. Absent if it is the standard one.
+    Quota(Quota),
+    /// A join token.
+    JoinToken(TokenHash, TokenRecord),
+    /// A worker that has joined with a token.
+    Worker(NodeId, WorkerRecord),
+    /// A token, by its hash.
+    Token(TokenHash, Arc<Token>),
+    /// The plan of a task, with the tasks that it waits for. The tasks come before.
+    Plan(TaskId, Conditions, Vec<TaskId>),
+    /// The time in milliseconds by which the date is ahead of the cluster's clock. Absent if no node has told it.
+    Date(u64),
+    /// A schedule, by its name.
+    Schedule(Arc<str>, Arc<ScheduleRecord>),
+    /// The worker to which the preceding client session belongs.
+    Owner(NodeId),
+    /// An undo record of a task, with its number. The tasks, and the undo tasks of this one, come before.
+    Undo(TaskId, u32, Arc<TaskSpec>),
+    /// The undo task of a task. The tasks come before.
+    Undoing(TaskId, Undoing),
+    /// A limit by name, with the starts that count for its rate.
+    Limit(Arc<str>, Limit, Option<Window>),
+    /// The limits that a task names. The tasks, their plans and the limits come before.
+    LimitedTask(TaskId, LimitedTask),
+    /// A kind of task that is paused or draining.
+    PausedKind(Arc<str>, KindPause),
+    /// The node of a drained worker.
+    DrainedWorker(NodeId),
 }
 
-/// Everything that is in no record.
+/// A record on its way into an image.
+pub(super) enum Entry {
+    /// A record that is encoded now.
+    Item(Item),
+    /// An [`Item::Task`] whose record is stored encoded. There can be a million of them, so they are copied as they are.
+    PackedTask(PackedTask),
+}
+
+/// The time, the digest and all counters that are not part of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Head {
     time: ClusterTime,
@@ -123,28 +207,28 @@ pub(super) struct Head {
 }
 
 impl Restore {
-    /// Takes the next chunk.
+    /// Adds the next chunk.
     ///
     /// # Errors
     ///
-    /// If it is not the next chunk of an image; nothing more can be done with this restoration then.
+    /// If this is not the next chunk of an image. The restoration has then failed and cannot continue.
     pub fn take(&mut self, chunk: &[u8]) -> Result<(), ImageError> {
         let mut rest = chunk;
         while !rest.is_empty() {
-            let (len, after) = rest.split_first_chunk::<4>().ok_or(ImageError::Misplaced("a torn record"))?;
+            let (len, after) = rest.split_first_chunk::<4>().ok_or(ImageError::Misplaced("an incomplete record"))?;
             let len = u32::from_le_bytes(*len) as usize;
-            let (record, after) = after.split_at_checked(len).ok_or(ImageError::Misplaced("a torn record"))?;
-            self.add(wire::decode(record, wire::MAX_MESSAGE)?)?;
+            let (record, after) = after.split_at_checked(len).ok_or(ImageError::Misplaced("an incomplete record"))?;
+            self.add(wire::decode(record, wire::MAX_MESSAGE).map_err(|why| self.unreadable(why))?)?;
             rest = after;
         }
         Ok(())
     }
 
-    /// The state, after the last chunk.
+    /// Returns the restored state, after the last chunk.
     ///
     /// # Errors
     ///
-    /// If something is missing or came out different from what it was.
+    /// If records are missing, or the state differs from the one that the image was made from.
     pub fn finish(mut self) -> Result<State, ImageError> {
         let head = self.head.ok_or(ImageError::Misplaced("no head"))?;
         if self.payload.is_some() {
@@ -157,9 +241,16 @@ impl Restore {
         }
     }
 
+    /// Returns the error for a record that cannot be decoded. A later version may have records that this build does not
+    /// know.
+    fn unreadable(&self, why: WireError) -> ImageError {
+        let (found, known) = (self.state.version, Version::NEWEST);
+        if found > known { ImageError::Version { found, known } } else { ImageError::Unreadable(why) }
+    }
+
     fn add(&mut self, item: Item) -> Result<(), ImageError> {
         if self.head.is_none() != matches!(item, Item::Head(_)) {
-            return Err(ImageError::Misplaced("its head elsewhere than at its beginning"));
+            return Err(ImageError::Misplaced("no head at its beginning, or a second one"));
         }
         if self.payload.is_some() && !matches!(item, Item::Task(_)) {
             return Err(ImageError::Misplaced("an input without its task"));
@@ -169,12 +260,24 @@ impl Restore {
             Item::Head(head) => {
                 (state.time, state.revision) = (head.time, head.revision);
                 state.tasks.restore_totals(head.totals);
+                if is_on(Bug::WeighsByBuild) {
+                    state.tasks.weigh_for(Version::NEWEST);
+                }
                 self.head = Some(head);
                 head.revision.0 <= COUNTER_MAX && head.totals.is_sound(COUNTER_MAX)
             }
             Item::Roster(roster) => {
                 state.roster = roster;
                 state.roster.wished().len() <= MAX_VOTERS
+            }
+            Item::Version(version) => {
+                state.version = version;
+                state.tasks.weigh_for(version);
+                version > Version::FIRST
+            }
+            Item::Quota(quota) => {
+                state.quota = quota;
+                quota != Quota::default() && quota.checked().is_ok()
             }
             Item::Client { id, ttl, deadline, first_incomplete, about } => {
                 self.client = Some(id);
@@ -211,28 +314,47 @@ impl Restore {
                 state.clients.sessions().get(claim.session).is_some() && state.rights.restore_claim(right, id, claim)
             }
             Item::Counter(counter, counted) => state.counters.restore(counter, counted),
-            Item::Mark(counter, once, mark) => state.counters.restore_mark(counter, once, mark),
+            Item::Mark(counter, once, mark) => state.counters.restore_mark(&counter, &once, mark),
+            Item::JoinToken(hash, token) => state.joins.restore_token(hash, token),
+            Item::Worker(node, worker) => state.joins.restore_worker(node, worker),
+            Item::Token(hash, token) => state.tokens.restore(hash, token),
+            Item::Plan(task, conditions, after) => state.tasks.restore_plan(task, conditions, &after),
+            Item::Date(ahead_ms) => state.tasks.restore_date(ahead_ms),
+            Item::Undoing(task, undoing) => state.tasks.restore_undoing(task, undoing),
+            Item::Undo(task, number, spec) => state.tasks.restore_undo(task, number, spec),
+            Item::Schedule(name, schedule) => state.schedules.restore(name, schedule),
+            Item::Limit(name, limit, window) => state.tasks.restore_limit(&name, limit, window),
+            Item::LimitedTask(task, limited) => state.tasks.restore_limited(task, limited),
+            Item::Owner(worker) => {
+                let client = self.client.ok_or(ImageError::Misplaced("an owner without its client"))?;
+                state.clients.set_worker(client, worker)
+            }
+            Item::PausedKind(kind, pause) => {
+                state.tasks.pause_kind(&kind, pause == KindPause::Paused);
+                state.pauses.restore_kind(&kind, pause)
+            }
+            Item::DrainedWorker(node) => state.pauses.restore_worker(node),
         };
         if !is_placed || state.bytes() > CONTENT_MAX {
-            return Err(ImageError::Misplaced("a record that cannot stand where it stands"));
+            return Err(ImageError::Misplaced("an invalid or misplaced record"));
         }
         Ok(())
     }
 }
 
-/// Records, gathered into chunks.
+/// An iterator that collects records into chunks.
 struct Chunks<I> {
-    items: I,
-    /// A record that did not fit into the chunk before.
+    entries: I,
+    /// A record that did not fit into the previous chunk.
     next: Option<Vec<u8>>,
 }
 
-impl<I: Iterator<Item = Item>> Iterator for Chunks<I> {
+impl<I: Iterator<Item = Entry>> Iterator for Chunks<I> {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
         let mut chunk = BytesMut::new();
-        while let Some(record) = self.next.take().or_else(|| self.items.next().map(|item| encode(&item))) {
+        while let Some(record) = self.next.take().or_else(|| self.entries.next().map(|entry| encode(&entry))) {
             if !chunk.is_empty() && chunk.len() + record.len() + 4 > CHUNK_BYTES {
                 self.next = Some(record);
                 break;
@@ -244,12 +366,22 @@ impl<I: Iterator<Item = Item>> Iterator for Chunks<I> {
     }
 }
 
-fn encode(item: &Item) -> Vec<u8> {
-    wire::encode(item, wire::MAX_MESSAGE).expect("limits keep every record below the size of a message")
+fn encode(entry: &Entry) -> Vec<u8> {
+    match entry {
+        Entry::Item(item) => {
+            wire::encode(item, wire::MAX_MESSAGE).expect("limits keep every record below the size of a message")
+        }
+        Entry::PackedTask(task) => wire::encode_variant(TASK, task.encoded()),
+    }
 }
 
-/// What all of it may take at most: single results of accepted work, and texts, go beyond the limit for results.
-const CONTENT_MAX: u64 = 2 * MAX_BYTES_WITH_RESULTS;
+/// The place of [`Item::Task`] in its enum.
+const TASK: u8 = 6;
 
-/// No cluster lives to see these counters so high; whoever names higher ones would leave us without a next.
+/// The greatest size of a restored state, in bytes. The quota of the state is no limit here: an operator may have set
+/// it below the present size. Results may exceed a quota, and a single one may exceed the limit for results.
+const CONTENT_MAX: u64 = 4 * *QUOTAS.end();
+
+/// The greatest revision, task id or count that is accepted from an image. No cluster reaches it, and greater numbers
+/// could overflow later.
 const COUNTER_MAX: u64 = 1 << 62;

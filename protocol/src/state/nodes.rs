@@ -1,9 +1,9 @@
-//! Node sessions: which runs of which nodes may hold attempts.
+//! Node sessions: the node processes that can hold attempts.
 //!
 //! # Invariants
 //!
-//! * A node has at most one session: that of its newest run heard of.
-//! * A newer run of the same data folder is proof that the older one is dead (F12); an older run never comes back.
+//! * A node has at most one session, which belongs to its newest known process.
+//! * A newer process over the same data folder is proof that the older one is dead (F12). An older process never gets a session again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,30 +22,30 @@ use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
 pub(super) struct Nodes {
     sessions: Sessions<Run>,
     by_node: OrdMap<NodeId, SessionId>,
-    /// What all that is offered takes.
+    /// The total size of all offers, in bytes.
     offered: usize,
     digest: Sum,
 }
 
-/// One run of a node, as it introduced itself.
+/// One process of a node, as it described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     /// The node.
     pub(super) node: NodeId,
-    /// Its run.
+    /// The node's incarnation.
     pub(super) incarnation: Incarnation,
-    /// What it offers.
+    /// The slots, task kinds and labels that the node offers.
     pub(super) offer: Offer,
     digest: u64,
 }
 
 impl Nodes {
-    /// Says why this offer cannot be kept, if so.
+    /// Refuses an offer or time to live that is invalid, or for which there is no room.
     pub(super) fn check(&self, node: NodeId, offer: &Offer, ttl: Duration) -> Result<(), Refused> {
         check_offer(offer)?;
         check_ttl(ttl)?;
         if self.sessions.len() >= MAX_NODES && !self.by_node.contains_key(&node) {
-            return Err(Refused::Quota(format!("the cluster is full: {MAX_NODES} nodes are here")));
+            return Err(Refused::Quota(format!("the cluster is full: it has {MAX_NODES} nodes")));
         }
         let known = self.by_node.get(&node).and_then(|id| self.sessions.get(*id));
         let others = self.offered - known.map_or(0, |known| known.holder.offer.size());
@@ -56,7 +56,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Opens a session under the revision of its grant. The node has none.
+    /// Opens a session for a node that has none. The revision becomes the session's id.
     pub(super) fn open(
         &mut self,
         revision: Revision,
@@ -75,7 +75,7 @@ impl Nodes {
         id
     }
 
-    /// Takes what the run of an open session says of itself now, and renews the session.
+    /// Replaces the offer of a process that has a session already, and renews the session.
     pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, offer: &Offer, ttl: Duration) {
         self.sessions.revive(id, ttl, now);
         let Some(run) = self.sessions.holder_mut(id) else { return };
@@ -85,7 +85,7 @@ impl Nodes {
         self.digest.add(run.digest);
     }
 
-    /// Ends a session and returns whose it was.
+    /// Ends a session and returns its node.
     pub(super) fn close(&mut self, id: SessionId) -> Option<NodeId> {
         let run = self.sessions.close(id)?.holder;
         self.by_node.remove(&run.node);
@@ -99,13 +99,13 @@ impl Nodes {
         self.sessions.renew(id, now)
     }
 
-    /// The session of a node, and of which run it is.
+    /// Returns the session of a node and the incarnation that it belongs to.
     pub(super) fn of_node(&self, node: NodeId) -> Option<(SessionId, Incarnation)> {
         let &id = self.by_node.get(&node)?;
         self.sessions.get(id).map(|session| (id, session.holder.incarnation))
     }
 
-    /// Takes a session as it was elsewhere; says whether it can stand here.
+    /// Adds a session from a snapshot image. Returns false if it contradicts the sessions that exist.
     pub(super) fn restore(
         &mut self,
         id: SessionId,
@@ -121,7 +121,7 @@ impl Nodes {
         self.sessions.restore(id, Session { ttl, deadline, holder: run }) && is_first
     }
 
-    /// All of this as records of an image.
+    /// Returns all sessions as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.sessions.into_iter().map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
@@ -130,12 +130,12 @@ impl Nodes {
         })
     }
 
-    /// The sessions themselves.
+    /// Returns the sessions with their deadlines.
     pub(super) fn sessions(&self) -> &Sessions<Run> {
         &self.sessions
     }
 
-    /// The hash of all sessions.
+    /// Returns the hash of all node sessions.
     pub(super) fn digest(&self) -> u64 {
         self.digest.value().wrapping_add(self.sessions.digest().value())
     }
@@ -149,7 +149,7 @@ impl Run {
 }
 
 impl Offer {
-    /// About how many bytes it takes in a message or in the log.
+    /// Returns the approximate size of the offer in a message or in the log, in bytes.
     pub(crate) fn size(&self) -> usize {
         let kinds = self.kinds.iter().map(|kind| kind.len() + WORD_BYTES);
         let labels = self.labels.iter().map(|(name, value)| name.len() + value.len() + 2 * WORD_BYTES);
@@ -158,8 +158,8 @@ impl Offer {
 }
 
 impl NodeView {
-    /// The same for two lists that name the same sessions with the same offers, in whatever order and however busy they are; another
-    /// one for others, as far as 64 bits can tell.
+    /// Returns a 64-bit hash of the sessions and offers in a list. It does not depend on their order, on the times to
+    /// live or on the numbers of assigned attempts.
     #[must_use]
     pub fn sum(nodes: &[Self]) -> u64 {
         let digests = nodes.iter().map(|view| digest(view.session, view.node, view.incarnation, &view.offer));
@@ -168,20 +168,20 @@ impl NodeView {
 }
 
 impl Session<Run> {
-    /// The session as the master sees it.
+    /// Returns the session as the master sees it.
     pub(super) fn for_master(&self, id: SessionId) -> NodeSession {
         let Run { node, incarnation, ref offer, .. } = self.holder;
         NodeSession { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, deadline: self.deadline }
     }
 
-    /// The session as it is shown.
+    /// Returns the session as users see it.
     pub(super) fn view(&self, id: SessionId, assigned: u32) -> NodeView {
         let Run { node, incarnation, ref offer, .. } = self.holder;
         NodeView { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, assigned }
     }
 }
 
-/// What a word takes in a message beside its letters.
+/// Size of a text in a message in addition to its characters, in bytes.
 const WORD_BYTES: usize = 8;
 
 fn digest(id: SessionId, node: NodeId, incarnation: Incarnation, offer: &Offer) -> u64 {
@@ -190,7 +190,7 @@ fn digest(id: SessionId, node: NodeId, incarnation: Incarnation, offer: &Offer) 
 
 #[cfg(test)]
 impl Nodes {
-    /// Recomputes hashes and indexes from the sessions, and compares.
+    /// Computes hashes, sizes and indexes again from the sessions, and compares them.
     pub(super) fn assert_coherent(&self) {
         self.sessions.assert_coherent();
         let mut digest = Sum::default();

@@ -1,7 +1,7 @@
-//! Sessions that own things: what is said when one is opened, and how they are shown.
+//! Descriptions of client sessions: the data given when a session is opened, and the view that users see.
 //!
-//! Every client session may own keys and rights, and everything that it owns ends with it. Those that are opened for that
-//! say who they are, and may name the node's run in whose process they live: the end of that run is then proof of theirs.
+//! Every client session can own keys and rights, which end with it. A session can also have a label, and it can name
+//! the node process that hosts it. The end of that process is then proof that the session has ended too.
 
 use std::time::Duration;
 
@@ -11,54 +11,56 @@ use super::limits::{MAX_KIND, check_size, check_ttl};
 use crate::state::Refused;
 use crate::types::{Incarnation, NodeId, SessionId};
 
-/// Opens a session that may own things.
+/// The request to open a client session with a description.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OpenSession {
-    /// For how long it lives without a renewal.
+    /// Time to live without a renewal.
     pub ttl: Duration,
-    /// What it says of itself.
+    /// The description.
     pub about: About,
 }
 
-/// What a session says of itself.
+/// The description of a session, given by its client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct About {
-    /// Its name for people.
+    /// The session's display name.
     pub label: String,
-    /// The run in whose process it lives, if that is a node's: a newer run of the same node is proof that it is dead (F12).
+    /// The node process that contains the client, if the client runs inside a node. A newer process of the same node is
+    /// proof that this one is dead (F12).
     pub host: Option<Host>,
-    /// Whether evidence of its host's death is enough to end it. Whoever wants that accepts that a refused connection may lie.
+    /// True if evidence that its host is dead is enough to end the session. This is faster than proof, but a refused
+    /// connection can be a false sign.
     pub fast_release: bool,
 }
 
-/// One run of a node.
+/// One process of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Host {
     /// The node.
     pub node: NodeId,
-    /// Its run.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
 }
 
-/// A client session as it is shown.
+/// A client session, as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionView {
-    /// Its id.
+    /// The session's id.
     pub id: SessionId,
-    /// For how long it lives without a renewal.
+    /// Time to live without a renewal.
     pub ttl: Duration,
-    /// How much of that is left, seen from the last entry of the log.
+    /// The rest of this time, at the cluster time of the last log entry.
     pub left: Duration,
-    /// What it says of itself.
+    /// The description.
     pub about: About,
-    /// How many keys it owns.
+    /// Number of keys that it owns.
     pub keys: u32,
-    /// How many rights it holds or waits for.
+    /// Number of its claims on rights, granted or waiting.
     pub claims: u32,
 }
 
 impl OpenSession {
-    /// Says why such a session cannot be kept, if so.
+    /// Refuses a description or time to live that is invalid or exceeds a limit.
     pub(super) fn check(&self) -> Result<(), Refused> {
         check_ttl(self.ttl)?;
         check_size(self.about.label.len(), MAX_KIND)?;

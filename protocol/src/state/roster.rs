@@ -1,17 +1,18 @@
-//! The roster: who shall vote, in the words of operators.
+//! The roster: the nodes that operators want as voters.
 //!
-//! It is a wish and not a configuration. Each verb of an operator changes it with one command; the leader brings the
-//! configuration there, one joint change at a time, and whoever leads after it goes on from the same wish. So a failover
-//! loses nothing of an operation, and repeating a verb changes nothing.
+//! The roster is a wish, and the configuration of the log follows it. An operator changes the roster with one command.
+//! The leader then changes the configuration, one joint change at a time. A new leader continues from the same roster,
+//! so a failover loses no operation.
 //!
 //! # Invariants
 //!
-//! * Whoever is removed is excluded. No node is excluded and preferred at once, and whoever votes is preferred no longer: that wish is fulfilled.
-//! * Of the voters that a configuration has after its last change, at least one is not excluded.
-//! * There are at most [`MAX_VOTERS`] voters, pending promotions included, and at most [`MAX_EXCLUDED`] excluded nodes: one that
-//!   was removed and has no place any more is forgotten for the next one.
-//! * The target is no lower than the number of those who shall vote: a seat that is promised is never one that is taken, and a
-//!   lost voter can be replaced however many promises wait.
+//! * Every removed node is also excluded. No node is both excluded and preferred. A preferred node that has become a
+//!   voter is no longer preferred.
+//! * At least one voter of the last complete configuration is not excluded.
+//! * There are at most [`MAX_VOTERS`] voters, including pending promotions, and at most [`MAX_EXCLUDED`] excluded
+//!   nodes. If that list is full, a removed node that has left the configuration is deleted from it.
+//! * The target is at least the number of wished voters. So every promoted node has a seat of its own, and a lost voter
+//!   can be replaced while promotions are pending.
 
 use std::collections::BTreeSet;
 
@@ -22,37 +23,37 @@ use crate::durable::ConfState;
 use crate::state::{Refused, RosterChange};
 use crate::types::NodeId;
 
-/// Who shall vote.
+/// The nodes that shall vote, and those that shall not.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Roster {
-    /// How many voters there shall be; zero before the cluster is founded.
+    /// The wanted number of voters; zero before the cluster is founded.
     pub target: u8,
-    /// The voters after the last complete change.
+    /// The voters of the last complete configuration.
     pub voters: BTreeSet<NodeId>,
-    /// Who held the log without a vote then.
+    /// The learners of that configuration, which hold the log without a vote.
     pub learners: BTreeSet<NodeId>,
-    /// Whom an operator does not want to vote.
+    /// Nodes that an operator does not want as voters.
     pub excluded: BTreeSet<NodeId>,
-    /// Those of them who shall not even be members: they are told to stop.
+    /// The excluded nodes that must also leave the cluster. They are told to stop.
     pub removed: BTreeSet<NodeId>,
-    /// Whom an operator wants to vote and who does not yet.
+    /// Nodes that an operator wants as voters and that do not vote yet.
     pub preferred: BTreeSet<NodeId>,
 }
 
 impl Roster {
-    /// The voters there would be if every wish were fulfilled and nobody else came.
+    /// Returns the voters that the cluster would have if all requests of operators were fulfilled and no other node became a voter.
     #[must_use]
     pub fn wished(&self) -> BTreeSet<NodeId> {
         self.voters.difference(&self.excluded).chain(&self.preferred).copied().collect()
     }
 
-    /// Begins with the voters of the genesis.
+    /// Sets the voters of the genesis and the wanted number of voters.
     pub(super) fn found(&mut self, voters: &[NodeId], target: u8) {
         self.target = target;
         self.voters = voters.iter().copied().collect();
     }
 
-    /// Takes over a configuration. A joint one is only on its way.
+    /// Takes over the voters and learners of a configuration. Joint configurations are ignored, because their change is not complete.
     pub(super) fn configure(&mut self, conf: &ConfState) {
         if !conf.outgoing.is_empty() {
             return;
@@ -63,14 +64,14 @@ impl Roster {
         self.make_room();
     }
 
-    /// The last empty seat may have been promised to somebody just before somebody else took it: there is one more then, or, where
-    /// no more are allowed, one promise less.
+    /// Corrects the target after another node has taken a seat that was meant for a promoted node. The target grows by
+    /// one; if it is at its maximum already, one pending promotion is dropped instead.
     fn make_room(&mut self) {
         while self.wished().len() > MAX_VOTERS && self.preferred.pop_last().is_some() {}
         self.target = self.target.max(u8::try_from(self.wished().len().min(MAX_VOTERS)).expect("at most seven"));
     }
 
-    /// Does what an operator asks for.
+    /// Applies an operator's change.
     pub(super) fn change(&mut self, change: RosterChange) -> Result<(), Refused> {
         match change {
             RosterChange::Promote(node) => self.promote(node),
@@ -122,7 +123,7 @@ impl Roster {
         Ok(())
     }
 
-    /// Forgets somebody who was removed and has gone. Says whether there is one.
+    /// Deletes one removed node that has left the configuration. Returns false if there is none.
     fn forget_one(&mut self) -> bool {
         let is_gone = |node: &&NodeId| !self.voters.contains(node) && !self.learners.contains(node);
         let Some(node) = self.removed.iter().find(is_gone).copied() else { return false };
@@ -130,16 +131,16 @@ impl Roster {
         self.excluded.remove(&node)
     }
 
-    /// The hash of a roster; none before the cluster is founded.
+    /// Returns the hash of the roster; zero before the cluster is founded.
     pub(super) fn digest(&self) -> u64 {
         if self.target == 0 { 0 } else { fingerprint(Tag::Roster, self) }
     }
 }
 
-/// More voters make every write slower and protect nobody.
+/// The greatest number of voters. More voters would make every write slower, with little benefit.
 pub const MAX_VOTERS: usize = 7;
 
-/// So many of those that were removed stay named here, so that they are not taken in again.
+/// The greatest number of excluded nodes. Removed nodes are listed here so that they are not admitted again.
 pub const MAX_EXCLUDED: usize = 1024;
 
 #[cfg(test)]

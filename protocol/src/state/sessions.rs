@@ -1,15 +1,18 @@
-//! Sessions: something that lives as long as somebody keeps saying so.
+//! Sessions with a deadline, which end unless they are renewed.
 //!
-//! Clients and nodes have sessions of the same kind; what hangs on them differs (`clients`, `nodes`). Time here is
-//! cluster time: a session is never ended by a clock, only by an entry of the log that says how late it is.
+//! Clients and nodes use the same kind of session with different contents (`clients`, `nodes`). Deadlines are in
+//! cluster time. A session is never ended by a local clock, but only by a log entry that carries the time.
 //!
-//! The maps are persistent ones, here and in the other parts of the state: a copy costs nothing and shares what does not
-//! change, so that a state can be frozen and written down while it goes on (F28).
+//! This module does not know what belongs to a session. `State::end_client` also ends the keys and rights of a client,
+//! and `State::end_node` takes back the attempts of a node.
+//!
+//! All maps of the state are persistent data structures: a copy is cheap and shares the unchanged parts. Therefore a
+//! snapshot can be written from a copy while the state continues to change (F28).
 //!
 //! # Invariants
 //!
-//! * A deadline only moves later.
-//! * Every live session stands in `deadlines` once, under its own deadline.
+//! * A deadline only moves to a later time.
+//! * `deadlines` contains every live session once, under its current deadline.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use imbl::{OrdMap, OrdSet};
 use super::digest::{Sum, Tag, fingerprint};
 use crate::types::{ClusterTime, SessionId};
 
-/// The live sessions of one kind, with what hangs on each.
+/// The live sessions of one kind (client or node), each with its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sessions<T> {
     live: OrdMap<SessionId, Arc<Session<T>>>,
@@ -31,11 +34,11 @@ pub(super) struct Sessions<T> {
 /// One live session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Session<T> {
-    /// For how long it lives without a renewal.
+    /// Time to live without a renewal.
     pub(super) ttl: Duration,
-    /// When it ends without one.
+    /// The time at which the session expires unless it is renewed.
     pub(super) deadline: ClusterTime,
-    /// What hangs on it.
+    /// The content of the session, which differs between clients and nodes.
     pub(super) holder: T,
 }
 
@@ -46,7 +49,7 @@ impl<T: Clone> Sessions<T> {
         assert!(is_new, "session {id} was handed out twice");
     }
 
-    /// Takes a session as it was elsewhere; says whether there was none of that id.
+    /// Adds a session with a given deadline, for example from a snapshot image. Returns false if the id is in use.
     pub(super) fn restore(&mut self, id: SessionId, session: Session<T>) -> bool {
         if self.live.contains_key(&id) {
             return false;
@@ -57,7 +60,7 @@ impl<T: Clone> Sessions<T> {
         true
     }
 
-    /// Ends a session and returns what it was.
+    /// Ends a session and returns it.
     pub(super) fn close(&mut self, id: SessionId) -> Option<Session<T>> {
         let session = Arc::unwrap_or_clone(self.live.remove(&id)?);
         self.deadlines.remove(&(session.deadline, id));
@@ -65,13 +68,13 @@ impl<T: Clone> Sessions<T> {
         Some(session)
     }
 
-    /// Moves a session's deadline to a full time to live from now, unless it is later already. Returns the deadline.
+    /// Moves a session's deadline to its full time to live from now, unless the deadline is later already. Returns the deadline.
     pub(super) fn renew(&mut self, id: SessionId, now: ClusterTime) -> Option<ClusterTime> {
         let ttl = self.live.get(&id)?.ttl;
         self.revive(id, ttl, now)
     }
 
-    /// Renews a session with another time to live.
+    /// Renews a session with a new time to live. Returns the deadline.
     pub(super) fn revive(&mut self, id: SessionId, ttl: Duration, now: ClusterTime) -> Option<ClusterTime> {
         let session = Arc::make_mut(self.live.get_mut(&id)?);
         let deadline = session.deadline.max(now + ttl);
@@ -86,52 +89,52 @@ impl<T: Clone> Sessions<T> {
         Some(deadline)
     }
 
-    /// What hangs on a session, to be changed.
+    /// Returns the content of a session for a change.
     pub(super) fn holder_mut(&mut self, id: SessionId) -> Option<&mut T> {
         self.live.get_mut(&id).map(|session| &mut Arc::make_mut(session).holder)
     }
 
-    /// One live session.
+    /// Returns a live session.
     pub(super) fn get(&self, id: SessionId) -> Option<&Session<T>> {
         self.live.get(&id).map(Arc::as_ref)
     }
 
-    /// All live sessions, oldest first.
+    /// Returns all live sessions, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (SessionId, &Session<T>)> {
         self.live.iter().map(|(&id, session)| (id, session.as_ref()))
     }
 
-    /// The live sessions with greater ids, oldest first.
+    /// Returns the live sessions with greater ids than this, oldest first.
     pub(super) fn after(&self, id: SessionId) -> impl Iterator<Item = (SessionId, &Session<T>)> {
         self.live.range((Bound::Excluded(id), Bound::Unbounded)).map(|(&id, session)| (id, session.as_ref()))
     }
 
-    /// All live sessions of a copy, oldest first.
+    /// Returns all live sessions, oldest first, and consumes the collection.
     pub(super) fn into_iter(self) -> impl Iterator<Item = (SessionId, Arc<Session<T>>)> {
         self.live.into_iter()
     }
 
-    /// The ids of all live sessions, oldest first.
+    /// Returns the ids of all live sessions, oldest first.
     pub(super) fn ids(&self) -> Vec<SessionId> {
         self.live.keys().copied().collect()
     }
 
-    /// The session that ends first, if that is not after `time`.
+    /// Returns the session with the earliest deadline, if that deadline is not after `time`.
     pub(super) fn due(&self, time: ClusterTime) -> Option<SessionId> {
         self.deadlines.get_min().filter(|(deadline, _)| *deadline <= time).map(|&(_, id)| id)
     }
 
-    /// When the first session ends, if nothing renews it.
+    /// Returns the earliest deadline of a session.
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
         self.deadlines.get_min().map(|&(deadline, _)| deadline)
     }
 
-    /// How many live.
+    /// Returns the number of live sessions.
     pub(super) fn len(&self) -> usize {
         self.live.len()
     }
 
-    /// The hash of times to live and deadlines; what hangs on the sessions is hashed by its owner.
+    /// Returns the hash of all times to live and deadlines. The contents of the sessions are hashed by `clients` and `nodes`.
     pub(super) fn digest(&self) -> Sum {
         self.digest
     }
@@ -151,7 +154,7 @@ impl<T> Session<T> {
 
 #[cfg(test)]
 impl<T: Clone> Sessions<T> {
-    /// Recomputes hash and index from the sessions, and compares.
+    /// Computes the hash and the index again from the sessions, and compares them.
     pub(super) fn assert_coherent(&self) {
         let mut digest = Sum::default();
         let mut deadlines = OrdSet::new();

@@ -1,18 +1,21 @@
-//! The worker of one run of a node.
+//! The state machine of the worker in one process of a node.
 //!
 //! # Invariants
 //!
-//! * `seen` is the highest fence dispatched since the last hello: on one link dispatches come in the order of their fences,
-//!   so whatever is below it and not held was lost on the way or is gone (F11).
-//! * What is gone is handed back when it is dispatched again, and never run again.
-//! * A session is renewed only under the master that welcomed it in the current epoch and link; to any other the worker says
-//!   hello.
+//! * `seen` is the highest fence dispatched since the last hello. The master dispatches new grants in the order of
+//!   their fences. So a grant with a lower fence that is not held was lost on the way or has ended here (F11).
+//! * An attempt that is gone never runs again. If it is dispatched again, the worker hands it back.
+//! * A worker that is told to stop holds each attempt until its handler has returned, so that no other node starts it
+//!   before. `Goodbye` waits for the handlers, but only for a limited time.
+//! * A session is renewed only with the master that welcomed the worker in the current epoch and on the current link.
+//!   Any other master gets a `Hello`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::holding::{Ended, Hand, Running};
+use super::attempts::{Attempts, Ended, Running};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
+use super::shares::Share;
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
@@ -21,47 +24,51 @@ use crate::state::{Begun, Offer, Outcome, Refused, TaskEffect, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
-/// See the module above.
+/// The state machine of a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Worker {
     config: Config,
-    /// Other nodes that can be spoken to.
+    /// Other nodes to which a link is up.
     links: BTreeSet<NodeId>,
-    /// The highest epoch heard of.
+    /// The highest epoch that a master's message has named.
     epoch: Epoch,
-    /// Who speaks in it.
+    /// The master of this epoch.
     master: Option<NodeId>,
     session: Option<Session>,
-    /// Whether that master has welcomed us on the link of today.
+    /// True if this master has welcomed the worker on the current link.
     is_welcome: bool,
-    /// Why the cluster does not take this worker, if it has said so since the last welcome.
+    /// The reason why the cluster refuses this worker. Cleared by the next welcome.
     refused: Option<Refused>,
-    hand: Hand,
+    attempts: Attempts,
     seen: Fence,
-    /// When to speak again.
+    /// The time of the next `Hello` or `Renew`.
     speak_at: Nanos,
-    mood: Mood,
+    run_state: RunState,
+    /// The slots and kinds of the programs outside of this node. `None` if there never were any.
+    shares: Option<Vec<Share>>,
 }
 
-/// The session as the worker knows it.
+/// The worker's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Session {
     id: SessionId,
-    /// When it ends by our clock, early enough for handlers to be gone when it ends at the master.
+    /// The end by this worker's clock. It is early enough for handlers to return before the session ends in the
+    /// replicated state.
     end: Nanos,
 }
 
-/// Whether more work is wanted.
+/// The stage of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Mood {
+enum RunState {
     Working,
-    /// What is held comes to its end; goodbye is said then, or at this time.
+    /// No new attempts start. `Goodbye` is sent when nothing is held any more, or at this time. The time is set when
+    /// the handlers are told to stop, or when nothing is held.
     Draining(Nanos),
     Gone,
 }
 
 impl Worker {
-    /// A worker that has heard of no master yet.
+    /// Creates a worker that has not heard of a master yet.
     #[must_use]
     pub fn new(config: Config, now: Nanos) -> Self {
         Self {
@@ -72,16 +79,17 @@ impl Worker {
             session: None,
             is_welcome: false,
             refused: None,
-            hand: Hand::default(),
+            attempts: Attempts::default(),
             seen: Fence(0),
             speak_at: now,
-            mood: Mood::Working,
+            run_state: RunState::Working,
+            shares: None,
         }
     }
 
-    /// Handles one input. Whatever must follow from it is added to `effects`.
+    /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
-        // Time first: what is over by our clock is over before anything is obeyed.
+        // Deadlines come first: an input must not use a session that has already ended by this clock.
         self.on_time(now, effects);
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
@@ -93,34 +101,37 @@ impl Worker {
             Input::Drain => self.on_drain(now, effects),
             Input::Stop => self.on_stop(now, effects),
             Input::Tick => {}
+            Input::Shares(shares) => self.on_shares(now, shares),
+            Input::Lost { fence, may_have_started } => self.on_lost(fence, may_have_started, effects),
         }
         self.speak(now, effects);
     }
 
-    /// When [`Input::Tick`] has something to do.
+    /// Returns the time at which [`Input::Tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
-        let speak = if self.mood != Mood::Gone && self.listener().is_some() { self.speak_at } else { Nanos::NEVER };
+        let speak =
+            if self.run_state != RunState::Gone && self.listener().is_some() { self.speak_at } else { Nanos::NEVER };
         let end = self.session.map_or(Nanos::NEVER, |session| session.end);
-        let stop = self.hand.running().values().map(|running| running.deadline).min().unwrap_or(Nanos::NEVER);
-        let goodbye = if let Mood::Draining(until) = self.mood { until } else { Nanos::NEVER };
+        let stop = self.attempts.running().values().map(|running| running.deadline).min().unwrap_or(Nanos::NEVER);
+        let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
         speak.min(end).min(stop).min(goodbye)
     }
 
-    /// Says whether this worker has gone: nothing runs, nothing waits for its judgement or it was told to [stop](Input::Stop), and
-    /// goodbye is said.
+    /// Returns true if the worker has left the cluster. Before that, its attempts have ended and their results were
+    /// judged, unless it was told to [stop](Input::Stop).
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.mood == Mood::Gone
+        self.run_state == RunState::Gone
     }
 
-    /// How many attempts run here.
+    /// Returns the number of running attempts.
     #[must_use]
     pub fn running(&self) -> usize {
-        self.hand.running().len()
+        self.attempts.running().len()
     }
 
-    /// The session under which attempts run here, if one lives by this clock.
+    /// Returns the session under which attempts run here, if it is valid by this worker's clock.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.session.map(|session| session.id)
@@ -130,11 +141,11 @@ impl Worker {
 
     fn on_time(&mut self, now: Nanos, effects: &mut Effects) {
         if self.session.is_some_and(|session| session.end <= now) {
-            effects.note("the session of this worker has ended by its own clock");
+            effects.note("the session of this worker has expired, by the clock of this node");
             self.lose_session(now, effects);
         }
         let late: Vec<Fence> = self
-            .hand
+            .attempts
             .running()
             .iter()
             .filter(|(_, running)| running.deadline <= now)
@@ -146,7 +157,7 @@ impl Worker {
     }
 
     fn time_out(&mut self, fence: Fence, effects: &mut Effects) {
-        let Some(Running { attempt, .. }) = self.hand.stop(fence) else { return };
+        let Some(Running { attempt, .. }) = self.attempts.stop(fence) else { return };
         effects.publish.push(Event::Abort { attempt, fence, why: AbortCause::TimedOut });
         self.report(fence, attempt, failure("it ran longer than it may", true), effects);
     }
@@ -155,7 +166,7 @@ impl Worker {
         self.session = None;
         self.is_welcome = false;
         self.speak_at = now;
-        let running: Vec<Fence> = self.hand.running().keys().copied().collect();
+        let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
         if !is_on(Bug::OutlivesItsSession) {
             self.abort(&running, AbortCause::SessionLost, effects);
         }
@@ -163,13 +174,13 @@ impl Worker {
 
     fn abort(&mut self, fences: &[Fence], why: AbortCause, effects: &mut Effects) {
         for &fence in fences {
-            if let Some(Running { attempt, .. }) = self.hand.stop(fence) {
+            if let Some(Running { attempt, .. }) = self.attempts.stop(fence) {
                 effects.publish.push(Event::Abort { attempt, fence, why });
             }
         }
     }
 
-    // ---- what the master says ----
+    // ---- messages from the master ----
 
     fn on_message(&mut self, now: Nanos, from: NodeId, message: ToWorker, effects: &mut Effects) {
         let epoch = message.epoch();
@@ -184,10 +195,10 @@ impl Worker {
         }
         match message {
             ToWorker::Here { .. } => self.meet_again(now),
-            // What an earlier run of this node asked was answered too late for it, and comes over our link.
+            // An answer to an earlier process of this node. It came too late and arrived on the link of this process.
             ToWorker::Welcome { incarnation, .. } if incarnation != self.config.incarnation => {}
             ToWorker::Welcome { session, ttl, sent, .. } => {
-                // The answer to a question of this run, which cannot have been asked later than now.
+                // The answer to a request of this process, which cannot have been sent later than now.
                 let sent = sent.min(now);
                 let span = shortened(ttl).saturating_sub(GRACE);
                 self.on_welcome(now, Session { id: session, end: sent + span }, effects);
@@ -197,27 +208,27 @@ impl Worker {
             ToWorker::Dispatch { grant, .. } => self.on_dispatch(now, grant, effects),
             ToWorker::Cancel { attempt, fence, .. } => self.on_cancel(attempt, fence, effects),
             ToWorker::FinishAck { task, fence, .. } => {
-                self.hand.forget(fence, Attempt { task, number: 0 });
+                self.attempts.forget(fence, Attempt { task, number: 0 });
                 self.report_large(fence, effects);
             }
         }
     }
 
-    /// The master, or the link to it, is new: it shall hear all that is held.
+    /// Schedules a `Hello`, which names all held attempts, because the master or the link to it may be new.
     fn meet_again(&mut self, now: Nanos) {
         self.is_welcome = false;
         self.speak_at = now;
     }
 
     fn on_welcome(&mut self, now: Nanos, offered: Session, effects: &mut Effects) {
-        if self.mood == Mood::Gone || offered.end <= now {
+        if self.run_state == RunState::Gone || offered.end <= now {
             return;
         }
         let is_same = self.session.is_some_and(|own| own.id == offered.id);
         let end = self.session.filter(|_| is_same).map_or(offered.end, |own| own.end.max(offered.end));
         if !is_same {
-            // What ran under an older session has lost its right with it.
-            let running: Vec<Fence> = self.hand.running().keys().copied().collect();
+            // Attempts of an older session have lost their right to run with that session.
+            let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
             self.abort(&running, AbortCause::SessionLost, effects);
         }
         self.session = Some(Session { id: offered.id, end });
@@ -225,17 +236,19 @@ impl Worker {
         self.refused = None;
     }
 
-    /// It goes on asking: room may be made for it.
+    /// Logs the reason once. The worker keeps asking, because the cluster may have room for it later.
     fn on_refused(&mut self, why: Refused, effects: &mut Effects) {
         if self.refused.as_ref() == Some(&why) {
             return;
         }
         match &why {
-            Refused::Quota(words) | Refused::Invalid(words) => effects.note(format!("no work comes to this node: {words}")),
+            Refused::Quota(words) | Refused::Invalid(words) => {
+                effects.note(format!("this node gets no tasks: {words}"))
+            }
             Refused::TooLarge { len, limit } => effects.note(format!(
-                "no work comes to this node: of its kinds and labels one is too long or there are too many, {len} where {limit} are allowed"
+                "this node gets no tasks: a task kind or label is too long, or there are too many: {len}, limit {limit}"
             )),
-            other => effects.note(format!("no work comes to this node: {other:?}")),
+            other => effects.note(format!("this node gets no tasks: {other:?}")),
         }
         self.refused = Some(why);
     }
@@ -243,56 +256,82 @@ impl Worker {
     fn on_dispatch(&mut self, now: Nanos, grant: Grant, effects: &mut Effects) {
         let (fence, attempt) = (grant.fence, grant.attempt);
         let has_right = self.session.is_some_and(|session| session.id == grant.session);
-        let is_known = self.hand.is_known(fence) && !is_on(Bug::StartsTwice);
+        let is_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
         if !has_right && !is_known {
-            // The answer about our session is lost or on its way, and the master says this again after the next one; or it is for an
-            // earlier run of this node, which may have begun it.
+            // Either the answer about our session is lost or in flight; then the master dispatches this again after the
+            // next answer. Or the grant is for an earlier process of this node, which may have started it.
             return;
         }
         self.seen = self.seen.max(fence);
-        if self.hand.running().contains_key(&fence) {
+        if self.attempts.running().contains_key(&fence) {
             return;
         }
-        if let Some(ended) = self.hand.ended().get(&fence) {
+        if let Some(ended) = self.attempts.ended().get(&fence) {
             self.say(ToMaster::Finish { task: attempt.task, fence, outcome: ended.outcome.clone() }, effects);
             return;
         }
-        let has_room = self.running() < self.config.offer.slots as usize && self.hand.ended().len() < ENDED_MAX;
-        if self.mood != Mood::Working || !has_room || is_known {
-            let never_started = self.hand.decline(fence, attempt);
+        let offer = self.full_offer();
+        let has_room = self.running() < offer.slots as usize && self.attempts.ended().len() < ENDED_MAX;
+        let has_handler = offer.kinds.contains(&grant.kind);
+        // The master may have granted it before it heard that the program for this kind is gone.
+        let was_offered = !has_handler && self.shares.is_some();
+        if self.run_state != RunState::Working || !has_room || is_known || was_offered {
+            let never_started = self.attempts.decline(fence, attempt);
             self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
             return;
         }
-        if !self.config.offer.kinds.contains(&grant.kind) {
+        if !has_handler {
             let outcome = failure(&no_handler(&grant.kind, &self.config.offer), false);
             self.report(fence, attempt, outcome, effects);
             return;
         }
-        let deadline = if grant.timeout.is_zero() { Nanos::NEVER } else { now + grant.timeout };
-        self.hand.start(fence, Running { attempt, deadline });
+        // The executor stops the attempt in time and reports its output. This later deadline applies only if the
+        // executor reports nothing.
+        let deadline = if grant.timeout.is_zero() { Nanos::NEVER } else { now + grant.timeout + LAST_WORDS };
+        self.attempts.start(fence, Running { attempt, deadline });
         effects.publish.push(Event::Start(Run { grant, epoch: self.epoch }));
     }
 
     fn on_cancel(&mut self, attempt: Attempt, fence: Fence, effects: &mut Effects) {
-        if self.hand.ended().contains_key(&fence) {
-            return; // It has a result: the log judges that.
+        if self.attempts.ended().contains_key(&fence) {
+            return; // It has a result, which the log judges.
         }
         self.abort(&[fence], AbortCause::Cancelled, effects);
-        self.hand.forget(fence, attempt);
+        self.attempts.forget(fence, attempt);
     }
 
-    // ---- what happens here ----
+    // ---- local events ----
 
-    /// A handler that was told to stop may have had its result ready: that is reported too, and the log judges it (D5). Its
-    /// failure says nothing but that it was stopped.
+    /// Handles the return of a handler. If the handler was told to stop, its success is reported, and the log judges it
+    /// (D5). Its failure is not, because it only says that the handler was stopped.
     fn on_finished(&mut self, fence: Fence, outcome: Outcome, effects: &mut Effects) {
-        self.hand.settle(fence);
-        match self.hand.speaker(fence) {
+        if self.is_stopping() && matches!(outcome, Outcome::Failed { .. }) {
+            self.attempts.stop(fence); // It is no longer held, so another node may start it.
+        }
+        self.attempts.settle(fence);
+        match self.attempts.speaker(fence) {
             Some((attempt, false)) => self.report(fence, attempt, bounded(outcome), effects),
             Some((attempt, true)) if matches!(outcome, Outcome::Done { .. }) => {
                 self.report(fence, attempt, bounded(outcome), effects);
             }
             _ => {}
+        }
+    }
+
+    fn on_shares(&mut self, now: Nanos, shares: Vec<Share>) {
+        if self.shares.as_ref() != Some(&shares) {
+            self.shares = Some(shares);
+            self.meet_again(now); // The `Hello` has the new offer.
+        }
+    }
+
+    /// Hands an attempt back whose program outside of this node is lost. Its handler still has to return. If that program
+    /// had a result ready, the result may still be reported.
+    fn on_lost(&mut self, fence: Fence, may_have_started: bool, effects: &mut Effects) {
+        let lost = if may_have_started { self.attempts.stop(fence) } else { self.attempts.call_off(fence) };
+        if let Some(Running { attempt, .. }) = lost {
+            let never_started = !may_have_started;
+            self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
         }
     }
 
@@ -304,57 +343,68 @@ impl Worker {
     }
 
     fn on_drain(&mut self, now: Nanos, effects: &mut Effects) {
-        if self.mood == Mood::Working {
+        if self.run_state == RunState::Working {
             effects.note(format!("draining: {} attempts still run", self.running()));
-            self.mood = Mood::Draining(Nanos::NEVER);
-            // A goodbye follows the answer to a hello. Whoever was the master may be one no more without any sign of it here, above all
-            // where that is this very node; the next one answers, and hears it.
+            self.run_state = RunState::Draining(Nanos::NEVER);
+            // `Goodbye` is sent after the answer to a `Hello`. The known master may have lost its role without any sign
+            // here, above all if it is this node. The next master answers the `Hello`, and so it receives the
+            // `Goodbye`.
             self.meet_again(now);
         }
     }
 
-    /// What reaches a result in spite of it is still judged, in the time that is left.
+    /// Tells all running handlers to stop. A result that one of them reports nevertheless is still judged, if it comes
+    /// in time.
     fn on_stop(&mut self, now: Nanos, effects: &mut Effects) {
         self.on_drain(now, effects);
-        self.leave_by(now + self.config.profile.election_timeout);
-        let running: Vec<Fence> = self.hand.running().keys().copied().collect();
+        self.leave_by(now + LAST_WORDS + self.config.profile.election_timeout);
+        let running = self.attempts.running();
         if !running.is_empty() {
-            effects.note(format!("{} attempts still run: they are stopped, and go again elsewhere", running.len()));
+            effects.note(format!("stopping {} attempts; at-least-once tasks run again on another node", running.len()));
         }
-        self.abort(&running, AbortCause::Leaving, effects);
+        let abort = |(&fence, running): (&Fence, &Running)| {
+            let attempt = running.attempt;
+            Event::Abort { attempt, fence, why: AbortCause::Leaving }
+        };
+        effects.publish.extend(running.iter().map(abort));
+    }
+
+    /// Returns true if the handlers that still run, if any, were told to stop.
+    fn is_stopping(&self) -> bool {
+        matches!(self.run_state, RunState::Draining(until) if until != Nanos::NEVER)
     }
 
     fn leave_by(&mut self, time: Nanos) {
-        if let Mood::Draining(until) = &mut self.mood {
+        if let RunState::Draining(until) = &mut self.run_state {
             *until = time.min(*until);
         }
     }
 
     fn report(&mut self, fence: Fence, attempt: Attempt, outcome: Outcome, effects: &mut Effects) {
-        self.hand.end(fence, Ended { attempt, outcome: outcome.clone() });
+        self.attempts.end(fence, Ended { attempt, outcome: outcome.clone() });
         self.say(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
     }
 
-    /// Of large results that come together, the link takes the first and is busy then: each judgement makes room for the next.
+    /// Sends the next large result after one was judged. A link has room for only one large result at a time.
     fn report_large(&self, judged: Fence, effects: &mut Effects) {
-        let ended = self.hand.ended();
+        let ended = self.attempts.ended();
         let mut in_turn = ended.range(judged..).chain(ended.range(..judged));
         if let Some((&fence, ended)) = in_turn.find(|(_, ended)| is_large(&ended.outcome)) {
             self.say(ToMaster::Finish { task: ended.attempt.task, fence, outcome: ended.outcome.clone() }, effects);
         }
     }
 
-    // ---- what we say ----
+    // ---- messages to the master ----
 
-    /// Says what is due: goodbye, hello or "I still live", and the results that wait for their judgement. Those come last: they may
-    /// leave no room on the link.
+    /// Sends the messages that are due: `Goodbye`, `Hello` or `Renew`, and then all results that are not judged yet.
+    /// Results come last, because they may fill the link.
     fn speak(&mut self, now: Nanos, effects: &mut Effects) {
         self.say_goodbye(now, effects);
-        if self.mood == Mood::Gone || now < self.speak_at || self.listener().is_none() {
+        if self.run_state == RunState::Gone || now < self.speak_at || self.listener().is_none() {
             return;
         }
         self.speak_at = now + self.config.profile.renewal;
-        let (epoch, held, sent) = (self.epoch, self.hand.held(), now);
+        let (epoch, held, sent) = (self.epoch, self.attempts.held(), now);
         match self.session.filter(|_| self.is_welcome) {
             Some(Session { id: session, .. }) => {
                 self.say(ToMaster::Renew { epoch, session, held, seen: self.seen, sent }, effects);
@@ -364,27 +414,30 @@ impl Worker {
                 self.say(ToMaster::Hello { epoch, offer: self.offer(), held, sent }, effects);
             }
         }
-        for (&fence, ended) in self.hand.ended() {
+        for (&fence, ended) in self.attempts.ended() {
             let outcome = ended.outcome.clone();
             self.say(ToMaster::Finish { task: ended.attempt.task, fence, outcome }, effects);
         }
     }
 
-    /// Says goodbye, if it is time: nothing is held and a master listens that knows of us, or nothing is to be waited for any more.
+    /// Sends `Goodbye` if nothing is held and the master has welcomed this worker, or if the time for it has ended.
     fn say_goodbye(&mut self, now: Nanos, effects: &mut Effects) {
-        if self.hand.is_empty() {
-            // The next master says that it is here within this time, or hardly in any.
+        if self.attempts.is_empty() {
+            // The next master is expected to announce itself within this time.
             self.leave_by(now + self.config.profile.election_timeout);
         }
-        let Mood::Draining(until) = self.mood else { return };
-        // Without a session, a hello may be on its way that opens one.
+        let RunState::Draining(until) = self.run_state else { return };
+        // With a master, wait for its welcome even without a session: a `Hello` in flight may open one.
         let is_heard = if self.listener().is_some() { self.is_welcome } else { self.session.is_none() };
-        if now < until && !(self.hand.is_empty() && is_heard) {
+        if now < until && !(self.attempts.is_empty() && is_heard) {
             return;
         }
-        self.mood = Mood::Gone;
+        self.run_state = RunState::Gone;
+        // Handlers that have not returned by now lose their right to run with the session.
+        let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
+        self.abort(&running, AbortCause::SessionLost, effects);
         if let Some(Session { id, .. }) = self.session.take() {
-            let begun = if is_on(Bug::GoodbyeNamesNothing) { Begun::default() } else { self.hand.begun() };
+            let begun = if is_on(Bug::GoodbyeNamesNothing) { Begun::default() } else { self.attempts.begun() };
             self.say(ToMaster::Goodbye { session: id, begun }, effects);
         }
         effects.publish.push(Event::Drained);
@@ -396,14 +449,21 @@ impl Worker {
         }
     }
 
-    /// The master, if it can be spoken to.
+    /// Returns the master if messages can reach it.
     fn listener(&self) -> Option<NodeId> {
         self.master.filter(|master| *master == self.config.node || self.links.contains(master))
     }
 
-    fn offer(&self) -> Offer {
+    /// Returns what this node and the programs outside of it can run.
+    fn full_offer(&self) -> Offer {
         let mut offer = self.config.offer.clone();
-        if self.mood != Mood::Working {
+        Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
+        offer
+    }
+
+    fn offer(&self) -> Offer {
+        let mut offer = self.full_offer();
+        if self.run_state != RunState::Working {
             offer.slots = 0;
         }
         offer
@@ -426,7 +486,8 @@ fn no_handler(kind: &str, offer: &Offer) -> String {
     format!("this node has no handler for task kind `{kind}`; it has: {}", known.join(", "))
 }
 
-/// What the log can carry of an outcome: a result that is too large is a failure that another attempt would repeat.
+/// Returns the outcome in a size that the log can carry. A result that is too large becomes a failure without retry,
+/// because another attempt would produce it again.
 fn bounded(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Done { ref output, ref effects } => match check_result(output, effects) {
@@ -444,14 +505,17 @@ fn bounded(outcome: Outcome) -> Outcome {
     }
 }
 
-/// For how long a handler that was told to stop may still be at work.
+/// Time that a handler has to return after it was told to stop.
 pub const GRACE: Duration = Duration::from_millis(100);
 
-/// From how many bytes on a result finds no room on a link that carries another such one.
+/// Time that an attempt has to end and to report its output, after its timeout or after its node was told to stop.
+pub const LAST_WORDS: Duration = Duration::from_secs(2);
+
+/// Size in bytes above which a link has no room for two results at once.
 const LARGE: usize = 224 * 1024;
 
-/// How many results may wait for their judgement before no more attempts are taken.
+/// The number of results that may wait for their judgement. A worker that has so many takes no more attempts.
 const ENDED_MAX: usize = 1024;
 
-/// How long the words of a failure may be, in bytes.
+/// The maximum length of a failure message, in bytes.
 const MESSAGE_MAX: usize = 4096;

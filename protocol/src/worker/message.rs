@@ -1,31 +1,32 @@
-//! What the worker is told, what it orders, and what it says to the master.
+//! Inputs of the worker, its orders to the executor, and its messages to the master.
 //!
 //! # Invariants
 //!
-//! * What a worker says about an attempt names its fence: the log judges by that alone (F13).
-//! * Times in messages are the worker's own clock and come back to it unchanged.
+//! * A message about an attempt names its fence, because the log judges by the fence alone (F13).
+//! * Times in messages are read from the worker's clock. The master sends them back unchanged.
 
 use serde::{Deserialize, Serialize};
 
+use super::shares::Share;
 use crate::master::{Grant, ToWorker};
 use crate::state::{Begun, Offer, Outcome};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
-/// What the worker is told.
+/// Inputs of the worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
-    /// A master said something, on the newest link of that peer.
+    /// A message from a master arrived on the newest link to that node.
     Message {
         /// The authenticated sender.
         from: NodeId,
-        /// What it said.
+        /// The message.
         message: ToWorker,
     },
-    /// The handler of this attempt ended by itself.
+    /// The handler of an attempt returned.
     Finished {
-        /// The grant under which it ran.
+        /// The fence of the attempt's grant.
         fence: Fence,
-        /// How.
+        /// The result of the attempt.
         outcome: Outcome,
     },
     /// A link to a node came up.
@@ -38,109 +39,127 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
-    /// Take no more work; hand back what has not started; say goodbye when all is done.
+    /// Starts a graceful shutdown. The worker takes no more attempts, hands back those that have not started, and sends
+    /// `Goodbye` when the others have ended.
     Drain,
-    /// The time for that is over: stop what still runs, and say goodbye within an election timeout.
+    /// Stops the attempts that still run, because the time for the graceful shutdown has ended. The worker sends
+    /// `Goodbye` when they have returned, or at the latest 2 seconds and one election timeout after this input.
     Stop,
     /// A deadline may have passed.
     Tick,
+    /// Replaces the slots and kinds that the node offers in addition to its own, because programs outside of it run
+    /// them.
+    Shares(Vec<Share>),
+    /// The program that had or should have got this attempt is lost. Another worker may start the task, and the loss does
+    /// not count as a failure of the task.
+    Lost {
+        /// The fence of the attempt's grant.
+        fence: Fence,
+        /// False if the attempt certainly never started.
+        may_have_started: bool,
+    },
 }
 
-/// An attempt to start: the executor's order.
+/// Order to the executor to start an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Run {
-    /// The right and what it needs.
+    /// The grant, with the input of the task.
     pub grant: Grant,
-    /// The epoch whose master sent it.
+    /// The epoch of the master that sent it.
     pub epoch: Epoch,
 }
 
-/// Why an attempt must stop.
+/// Reason why an attempt must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AbortCause {
-    /// A client cancelled the task, or it was taken back.
+    /// The master ended the grant, for example because a client cancelled the task.
     Cancelled,
     /// The worker's session has ended by its own clock, or the master does not know it any more.
     SessionLost,
-    /// It ran longer than it may.
+    /// The attempt exceeded its timeout.
     TimedOut,
-    /// This node goes, and has waited long enough.
+    /// This node is shutting down and has waited long enough. No other node starts the task before the handler has
+    /// returned or the worker has left.
     Leaving,
 }
 
-/// What a worker says to the master.
+/// Messages from a worker to the master.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ToMaster {
-    /// "I am here, this is what I offer and hold." The answer to `Here` and `Unknown`. Lost: sent again every renewal period.
-    /// Repeated: harmless.
+    /// Announces the worker, with its offer and the attempts that it holds. Answers `Here` and `Unknown`. Lost: sent
+    /// again every renewal period. Repeated: harmless.
     Hello {
-        /// The master's epoch that it answers.
+        /// The epoch of the master that it answers.
         epoch: Epoch,
-        /// What it offers.
+        /// The task kinds, labels and slots that the worker offers.
         offer: Offer,
-        /// What it holds.
+        /// All attempts held: running, or ended and not yet judged.
         held: Vec<Held>,
-        /// When it was sent, by the worker's clock.
+        /// The time of sending, by the worker's clock.
         sent: Nanos,
     },
-    /// "I still live." Lost: the next one follows. Repeated: harmless.
+    /// Renews the worker's session. Lost: the next one follows. Repeated: harmless.
     Renew {
-        /// The master's epoch.
+        /// The epoch of the master.
         epoch: Epoch,
         /// The session.
         session: SessionId,
         /// All attempts held: running, or ended and not yet judged.
         held: Vec<Held>,
-        /// The highest fence dispatched since the last hello: what is below it and not held was lost on the way or is gone.
+        /// The highest fence dispatched since the last hello. A grant with a lower fence that is not in `held` was lost
+        /// on the way or has ended here.
         seen: Fence,
-        /// When it was sent, by the worker's clock.
+        /// The time of sending, by the worker's clock.
         sent: Nanos,
     },
-    /// "This attempt ended so." Lost: sent again every renewal period, and to every new master. Repeated: judged once.
+    /// Reports the result of an attempt. Lost: sent again every renewal period, and to every new master. Repeated:
+    /// judged once.
     Finish {
         /// The task.
         task: TaskId,
-        /// The grant.
+        /// The fence of the grant.
         fence: Fence,
-        /// How it ended.
+        /// The result of the attempt.
         outcome: Outcome,
     },
-    /// "I do not run this: take it back." Sent when draining or full, and for what ended here without a result and is
-    /// dispatched again. Lost: dispatched again after the next report.
+    /// Hands a grant back to the master. Sent if the worker is draining or full, or if an attempt that ended here
+    /// without a result is dispatched again. Lost: dispatched again after the next report.
     HandBack {
         /// The task.
         task: TaskId,
-        /// The grant.
+        /// The fence of the grant.
         fence: Fence,
-        /// Whether it certainly never started here, and never will: then even what may run only once goes again.
+        /// True if the attempt certainly never started here, and never will. Then even an at-most-once task may go to
+        /// another worker.
         never_started: bool,
     },
-    /// "I go. Of what I was granted I had begun this; the rest never began here, and never will." Lost: the session expires.
+    /// Leave message. Of all attempts granted under this session, only those in `begun` may have started here. The
+    /// others never will. Lost: the session expires.
     Goodbye {
         /// The session.
         session: SessionId,
-        /// What may have begun under it and was not judged.
+        /// The attempts that may have started under the session and were not judged.
         begun: Begun,
     },
 }
 
-/// One attempt that a worker holds.
+/// An attempt that a worker holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Held {
-    /// Which run of which task.
+    /// The task and the number of the attempt.
     pub attempt: Attempt,
-    /// Its grant.
+    /// The fence of its grant.
     pub fence: Fence,
 }
 
-/// Who runs this worker.
+/// Settings of a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
-    /// The node.
+    /// This node.
     pub node: NodeId,
-    /// Its run.
+    /// The incarnation of this process.
     pub incarnation: Incarnation,
-    /// What it offers.
+    /// The task kinds, labels and slots that it offers.
     pub offer: Offer,
     /// The timers.
     pub profile: crate::Profile,

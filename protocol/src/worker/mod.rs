@@ -1,22 +1,27 @@
-//! The worker: which attempts run here, whether their fence is current, and when to stop by its own clock.
+//! The worker: the state machine that decides which task attempts run on this node, and when they must stop.
 //!
-//! A worker obeys the master of the highest epoch it has heard of. It asks for a session and renews it; while its own clock
-//! says that the session lives, its attempts run. What ended stays with the worker until the log has judged it, over any
-//! number of masters.
+//! 1. The worker follows the master of the highest epoch that it has heard of.
+//! 2. It asks this master for a session and renews it. Attempts run only while the session is valid by the worker's
+//!    clock.
+//! 3. It reports the result of each attempt until the log has judged it, that is, recorded or refused it. This may take
+//!    several masters.
 //!
 //! # Invariants
 //!
-//! * Nothing said in an epoch below the highest one seen is obeyed (F8).
-//! * An attempt starts at most once per fence: what was handed back, stopped or judged does not start again.
-//! * Nothing runs under a session that has ended by this clock, which is earlier than it ends in the state, as long as
-//!   clocks drift less than the bound.
-//! * A result is reported until it is judged.
+//! * Messages from an epoch below the highest one seen are ignored (F8).
+//! * An attempt starts at most once per fence. An attempt that was handed back, stopped or judged does not start again.
+//! * When the session ends by the worker's clock, its attempts are told to stop. The session ends later in the
+//!   replicated state, if clock rates differ by at most 10 % (F26).
+//! * A result is reported until it is judged, or until the worker leaves.
 
-mod holding;
+mod attempts;
 mod machine;
 mod message;
+mod shares;
 #[cfg(test)]
 mod tests;
 
-pub use machine::{GRACE, Worker};
+pub use machine::{GRACE, LAST_WORDS, Worker};
 pub use message::{AbortCause, Config, Held, Input, Run, ToMaster};
+pub(crate) use shares::Room;
+pub use shares::Share;

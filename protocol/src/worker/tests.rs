@@ -1,10 +1,10 @@
-//! One sentence per rule.
+//! Tests of the worker. The name of each test states one rule.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::holding::GONE_MAX;
+use super::attempts::GONE_MAX;
 use super::*;
 use crate::effects::{Effects, Event, Outgoing};
 use crate::master::{Grant, ToWorker};
@@ -20,7 +20,7 @@ const SESSION: SessionId = SessionId(7);
 const LAN: Profile = Profile::LAN;
 const RUN: Incarnation = Incarnation(2);
 
-/// A worker, what it said, and what its executor and its log heard, since last asked.
+/// A worker, and the messages and events that it has produced since the test last read them.
 struct Bench {
     worker: Worker,
     now: Nanos,
@@ -143,7 +143,8 @@ fn hand_back(fence: u64, never_started: bool) -> ToMaster {
     ToMaster::HandBack { task: TaskId(fence), fence: Fence(fence), never_started }
 }
 
-/// When a worker's session ends by its own clock: its handlers are gone when it ends by any clock within the bound.
+/// Returns the duration of a session by the worker's clock. It is short enough for handlers to return before the
+/// session ends by any clock within the bound.
 fn own_end() -> Duration {
     shortened(LAN.session) - GRACE
 }
@@ -195,7 +196,7 @@ fn a_worker_that_the_cluster_does_not_take_says_so_once() {
         Event::Note(line) => Some(line.clone()),
         _ => None,
     });
-    assert_eq!(notes, ["no work comes to this node: the cluster is full"]);
+    assert_eq!(notes, ["this node gets no tasks: the cluster is full"]);
     assert!(bench.said().iter().all(|said| matches!(said, ToMaster::Hello { .. })), "it goes on asking");
 }
 
@@ -392,8 +393,17 @@ fn an_attempt_that_runs_too_long_is_stopped_and_reported_as_failed() {
     let mut bench = Bench::welcome();
     bench.dispatch_in(1, Grant { timeout: Duration::from_millis(100), ..grant(9) });
     bench.after(Duration::from_millis(100));
+    assert_eq!(bench.aborted(), [], "it may say what it has come to");
+    bench.after(LAST_WORDS);
     assert_eq!(bench.aborted(), [(Fence(9), AbortCause::TimedOut)]);
-    assert!(matches!(bench.said()[..], [ToMaster::Finish { outcome: Outcome::Failed { retry: true, .. }, .. }]));
+    let reported = bench.said().into_iter().filter(|message| !matches!(message, ToMaster::Renew { .. }));
+    let mut reported: Vec<ToMaster> = reported.collect();
+    // The report is repeated until the master has answered.
+    reported.dedup();
+    assert!(
+        matches!(reported[..], [ToMaster::Finish { outcome: Outcome::Failed { retry: true, .. }, .. }]),
+        "{reported:?}"
+    );
     bench.finish(9, done());
     assert_eq!(bench.said(), [], "one attempt has one result");
 }
@@ -454,8 +464,12 @@ fn a_worker_that_is_told_to_stop_says_goodbye_when_its_handlers_have_returned() 
     bench.said();
     bench.step(Input::Stop);
     assert_eq!(bench.aborted(), [(Fence(8), AbortCause::Leaving), (Fence(9), AbortCause::Leaving)]);
+    bench.after(LAN.renewal);
+    assert_eq!(held(&bench.said()), [8, 9], "no other node may begin them yet");
     bench.finish(8, Outcome::Failed { message: "stopped".into(), retry: true, output: Bytes::new() });
     assert_eq!(bench.said(), [], "9 is still at work");
+    bench.after(LAN.renewal);
+    assert_eq!(held(&bench.said()), [9]);
     bench.finish(9, done());
     assert_eq!(bench.said(), [finish(9)], "what it reached is judged");
     bench.judge(9);
@@ -464,20 +478,23 @@ fn a_worker_that_is_told_to_stop_says_goodbye_when_its_handlers_have_returned() 
 }
 
 #[test]
-fn a_worker_that_is_told_to_stop_waits_for_no_handler_longer_than_an_election_timeout() {
+fn a_worker_that_is_told_to_stop_waits_for_no_handler_for_ever() {
     let mut bench = Bench::welcome();
     bench.dispatch(8);
     bench.step(Input::Stop);
-    bench.said();
-    let end = bench.now + LAN.election_timeout;
+    bench.aborted();
     bench.greet(1);
-    assert_eq!(bench.worker.next_deadline(), end);
+    bench.after(LAST_WORDS);
+    bench.greet(1);
     bench.after(LAN.election_timeout - Duration::from_millis(1));
     assert!(!bench.worker.is_drained());
     bench.said();
     bench.after(Duration::from_millis(1));
     assert_eq!(bench.said(), [goodbye(&[8])]);
+    assert_eq!(bench.aborted(), [(Fence(8), AbortCause::SessionLost)], "another node may begin it");
     assert!(bench.worker.is_drained());
+    bench.finish(8, Outcome::Failed { message: "stopped".into(), retry: true, output: Bytes::new() });
+    assert_eq!(bench.said(), []);
 }
 
 #[test]
@@ -504,7 +521,7 @@ fn no_run_takes_over_the_session_of_the_run_before() {
     bench.step(Input::LinkUp { node: MASTER });
     bench.hear(MASTER, ToWorker::Here { epoch: Epoch(1) });
     bench.said();
-    // The master had this in hand when the new run's link came up.
+    // The master was sending this when the link of the new process came up.
     let (epoch, session, ttl, sent) = (Epoch(1), SESSION, LAN.session, bench.now);
     let incarnation = Incarnation(RUN.0 - 1);
     bench.hear(MASTER, ToWorker::Welcome { epoch, incarnation, session, ttl, sent });
@@ -529,7 +546,7 @@ fn whoever_drains_answers_for_no_run_but_its_own() {
 #[test]
 fn a_worker_whose_own_node_has_just_stopped_to_lead_says_goodbye_to_the_next_master() {
     let mut bench = Bench::welcome();
-    // Its master has handed over, and nothing tells the worker: no link goes down.
+    // Its master has transferred leadership, and nothing tells the worker: no link goes down.
     bench.step(Input::Drain);
     match &bench.said()[..] {
         [ToMaster::Hello { offer, .. }] => assert_eq!(offer.slots, 0),
@@ -587,4 +604,43 @@ fn a_result_that_the_log_cannot_carry_is_a_failure_in_words() {
         }
         other => panic!("{other:?}"),
     }
+}
+
+fn resize(fence: u64) -> Grant {
+    Grant { kind: "resize".into(), ..grant(fence) }
+}
+
+/// A worker with two slots of its own, and one more for `resize`.
+fn shared() -> Bench {
+    let mut bench = Bench::welcome();
+    bench.step(Input::Shares(vec![Share { kinds: ["resize".to_owned()].into(), slots: 1 }]));
+    let said = bench.said();
+    let [ToMaster::Hello { offer, .. }] = &said[..] else { panic!("no new offer: {said:?}") };
+    assert_eq!((offer.slots, offer.kinds.contains("resize")), (3, true));
+    bench.greet(1);
+    bench.said();
+    bench
+}
+
+#[test]
+fn an_attempt_whose_outside_program_is_lost_is_handed_back_and_its_failure_is_not_reported() {
+    let mut bench = shared();
+    for (fence, may_have_started) in [(1, true), (2, false)] {
+        bench.dispatch_in(1, resize(fence));
+        assert_eq!(bench.started(), [Fence(fence)]);
+        bench.step(Input::Lost { fence: Fence(fence), may_have_started });
+        assert_eq!(bench.said(), [hand_back(fence, !may_have_started)]);
+        bench.finish(fence, Outcome::Failed { message: "lost".into(), retry: true, output: Bytes::new() });
+        assert_eq!(bench.said(), []);
+    }
+}
+
+#[test]
+fn a_grant_for_an_outside_program_that_has_left_is_handed_back() {
+    let mut bench = shared();
+    bench.step(Input::Shares(Vec::new()));
+    bench.greet(1);
+    bench.said();
+    bench.dispatch_in(1, resize(1));
+    assert_eq!((bench.started(), bench.said()), (Vec::new(), vec![hand_back(1, true)]));
 }

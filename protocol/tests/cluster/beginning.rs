@@ -1,18 +1,19 @@
-//! What goes wrong while a cluster begins: a node that is replaced at its address and goes on (F1 b), two founders that each
-//! believe to be the first (F1 c), join lists that differ.
+//! Faults while a cluster is created: a node that is replaced at its address but still runs, two founders that each
+//! consider themselves the first, and join lists that differ (F1).
 //!
 //! # Invariants
 //!
-//! * Fewer than a majority of the initial voters are replaced or lose their disks: more are promised nothing (F1).
-//! * A node that was replaced keeps its links and dials others, and no dial of its address reaches it any more.
-//! * When the world is calm, an operator has ended it.
+//! * Fewer than a majority of the initial voters are replaced or lose their disks. With more, nothing is guaranteed
+//!   (F1).
+//! * A replaced node keeps its links and can connect to others, but no new connection to its address reaches it.
+//! * When the faults have ended, an operator has stopped the replaced node.
 
 use crate::check::Verdict;
 use crate::host::Host;
 use crate::options::{MS, Options, SECOND};
 use crate::world::{Happening, World};
 
-/// Gives the hosts of a new world what their seed has for them. The last one is the replacement, if there shall be one.
+/// Prepares the hosts for the faults that the seed has drawn. The last host is the replacement, if there is one.
 pub fn prepare(hosts: &mut [Host], options: &Options) {
     if let (Some(replacement), Some(spare)) = (options.replaced_at_founding, hosts.last_mut()) {
         (spare.is_node, spare.home, spare.is_at_home) = (true, replacement.at, false);
@@ -23,19 +24,20 @@ pub fn prepare(hosts: &mut [Host], options: &Options) {
 }
 
 impl World {
-    /// What a new world has before it.
+    /// Schedules the faults for the creation of the cluster.
     pub fn plan_beginning(&mut self) {
         if let Some(replacement) = self.options.replaced_at_founding {
             self.queue.add(self.time + replacement.when, Happening::Replaced);
         }
         if self.options.exchanges_list.is_some() {
-            // Where each of the first two takes the other for the founder, nobody asks, and the operator must see by itself.
+            // If each of the first two nodes takes the other for the founder, no node asks. The operator must notice
+            // this without a message.
             let wait = self.dice.between(SECOND, 20 * SECOND);
             self.queue.add(self.time + wait, Happening::Corrected);
         }
     }
 
-    /// Starts another node at the address of one that is paused or cut off, or just goes on.
+    /// Starts another node at the address of an existing one. The old node may be paused, disconnected or just go on.
     pub fn replace(&mut self) {
         let Some(replacement) = self.options.replaced_at_founding else { return };
         let (at, spare) = (replacement.at, self.hosts.len() - 1);
@@ -58,12 +60,12 @@ impl World {
         self.restart_in(spare, wait);
     }
 
-    /// Whether a node ends because the lists of some nodes differ, as they do in this world.
+    /// Returns true if a node stops because join lists differ, in a run where they do.
     pub fn is_word_of_lists(&self, why: &str) -> bool {
-        self.options.exchanges_list.is_some() && why.contains("start all of them with the same")
+        self.options.exchanges_list.is_some() && why.contains("start all nodes with the same values")
     }
 
-    /// The operator has read why a founder ended, and starts whoever had another list again.
+    /// Restarts the nodes that had another join list, like an operator who has read why a founder stopped.
     pub fn correct_lists(&mut self) {
         for at in 0..self.hosts.len() {
             if std::mem::take(&mut self.hosts[at].exchanges_list) {
@@ -72,7 +74,7 @@ impl World {
         }
     }
 
-    /// A disk was synced: what genesis is on it, if there is one?
+    /// Checks the genesis on a disk after a sync, if there is one.
     pub fn note_genesis(&mut self, at: usize) {
         let verdict = self.judge_genesis(at);
         self.judge(verdict);

@@ -1,8 +1,9 @@
-//! What the keys must be, by the commands of the log alone: a map, and no index, draft or hash.
+//! A simple record of all keys, made only from the commands of the log. It is compared with the changes that the state
+//! reports.
 //!
 //! # Invariants
 //!
-//! * Versions of a key and changes of all keys are in the order of their revisions.
+//! * The versions of a key and the changes of all keys are in the order of their revisions.
 
 use std::collections::BTreeMap;
 
@@ -15,45 +16,45 @@ use protocol::{ClusterTime, Fence, Revision, SessionId};
 use crate::check::Verdict;
 use crate::oracle::token;
 
-/// The keys and their past.
+/// The keys and their history.
 #[derive(Default)]
 pub struct Book {
     keys: BTreeMap<String, Value>,
     versions: BTreeMap<String, Vec<Version>>,
     /// Every change of a key, in order.
     pub changes: Vec<KeyChange>,
-    /// Which write of a value took effect, and when.
+    /// The revision of each write that took effect, by its token.
     pub written: BTreeMap<u64, Revision>,
-    /// What transactions came to, by the revision they were answered with.
+    /// The results of transactions, by the revision in their answer.
     pub transactions: BTreeMap<Revision, Vec<Transacted>>,
 }
 
-/// What a key held from one revision on.
+/// The value of a key from one revision on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// Since.
+    /// The revision of the change.
     pub revision: Revision,
-    /// The token of the value, unless it was removed.
+    /// The token of the value, or `None` if the key was removed.
     pub value: Option<u64>,
 }
 
-/// What is known when a command is applied.
+/// The circumstances in which a command is applied.
 #[derive(Clone, Copy)]
 pub struct Moment<'a> {
     /// The time of the entry.
     pub time: ClusterTime,
-    /// The newest revision before.
+    /// The newest revision before the command.
     pub before: Revision,
-    /// Whether a client's session lives before.
+    /// Returns true if a client session existed before the command.
     pub lives: &'a dyn Fn(SessionId) -> bool,
-    /// Whether a result that comes now is recorded, because its attempt holds the task.
+    /// True if the command is the result of an attempt that holds its task, so that the result is recorded.
     pub records: bool,
-    /// Whether a grant of a right is live before.
+    /// Returns true if the right was held under this fence before the command.
     pub holds: &'a dyn Fn(&RightId, Fence) -> bool,
 }
 
 impl Book {
-    /// Follows a command of the log, and says whether the state did with the keys what it had to.
+    /// Follows a command of the log, and checks that the state has changed the keys correctly.
     pub fn follow(&mut self, command: &Command, answer: &Answer, changes: &[ClusterChange], at: Moment<'_>) -> Verdict {
         let told: Vec<&KeyChange> = changes.iter().filter_map(of_key).collect();
         let expected = self.expect(command, answer, changes, at)?;
@@ -63,24 +64,24 @@ impl Book {
         expected.into_iter().try_for_each(|change| self.note(change))
     }
 
-    /// A key's value.
+    /// Returns a key's value.
     pub fn value(&self, key: &str) -> Option<&Value> {
         self.keys.get(key)
     }
 
-    /// What a key held, oldest first.
+    /// Returns the versions of a key, oldest first.
     pub fn versions(&mut self, key: &str) -> &[Version] {
         self.versions.entry(key.into()).or_insert_with(|| vec![Version { revision: Revision(0), value: None }])
     }
 
-    /// The changes of keys with this prefix between two revisions.
+    /// Returns the changes of keys with this prefix between two revisions.
     pub fn between(&self, prefix: &str, after: Revision, until: Revision) -> Vec<&KeyChange> {
         let first = self.changes.partition_point(|change| change.revision <= after);
         let rest = self.changes[first..].iter().take_while(|change| change.revision <= until);
         rest.filter(|change| change.key.starts_with(prefix)).collect()
     }
 
-    /// The keys with this prefix at a revision, in order, and when each was written.
+    /// Returns the keys with this prefix at a revision, in order, each with the revision of its last write.
     pub fn keys_at(&self, prefix: &str, at: Revision) -> Vec<(String, Revision)> {
         let keys = self.versions.iter().filter(|(key, _)| key.starts_with(prefix));
         let last = keys.filter_map(|(key, versions)| {
@@ -117,7 +118,7 @@ impl Book {
             {
                 Ok(vec![gone(&delete.key, *revision, KeyEnd::Deleted)])
             }
-            // An answer of an older revision is that of a request that came twice.
+            // An answer with an older revision is the stored one of a repeated request.
             (Command::Client { operation: Operation::Transact(transaction), .. }, Answer::Transacted(done))
                 if done.revision > at.before || (done.revision == at.before && !has_written(done)) =>
             {
@@ -131,7 +132,7 @@ impl Book {
         }
     }
 
-    /// What the effects of a result do to the keys.
+    /// Returns the changes of keys that the effects of a result cause.
     fn effects(&self, effects: &[TaskEffect], revision: Revision, at: Moment<'_>) -> Vec<KeyChange> {
         let change = |effect: &TaskEffect| match effect {
             TaskEffect::Put { key, value } => Some(self.put(&Put::new(key.as_str(), value.clone()), revision, at)),
@@ -181,14 +182,15 @@ impl Book {
         Err(format!("I3 {transaction:?} came to {done:?}, and should have come to {should:?}"))
     }
 
-    /// I6: with a session go its keys and no others, under one revision; and a key with an end goes at its end.
+    /// Checks that a session ends together with exactly its own keys, under one revision, and that a key with a time
+    /// limit ends when the limit has passed (I6). Returns the expected changes.
     fn ended(&self, changes: &[ClusterChange], time: ClusterTime) -> Result<Vec<KeyChange>, String> {
         let mut expected = Vec::new();
         let mut told = changes.iter().filter_map(of_key).peekable();
         for change in changes {
             let ClusterChange::ClientEnded { session, .. } = change else { continue };
             let keys: Vec<_> = self.keys.iter().filter(|(_, value)| value.owner == Some(*session)).collect();
-            // Which revision it is follows from the first of them; that all have the same one is what is checked.
+            // The first change gives the revision. The check is that all have the same one.
             let revision = told.peek().map_or(Revision(0), |change| change.revision);
             told.by_ref().take(keys.len()).for_each(drop);
             expected.extend(keys.into_iter().map(|(key, _)| gone(key, revision, KeyEnd::SessionEnded)));

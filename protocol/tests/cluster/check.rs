@@ -1,15 +1,15 @@
-//! What must be true after every step, whatever happens: one function for each sentence.
+//! The invariants that are checked after every step, each in a function of its own.
 //!
-//! The checks are incremental: each looks at what the step touched and nothing else.
+//! The checks are incremental: each one looks only at the data that the step has changed.
 //!
 //! # Invariants
 //!
-//! * A check never changes what is checked.
+//! * A check never changes the state that it checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::consensus::{Consensus, Message};
-use protocol::durable::{ConfState, Entry, GENESIS, Genesis, HardState, Payload, Persist};
+use protocol::durable::{ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist};
 use protocol::effects::Role;
 use protocol::message::Body;
 use protocol::replica::Replica;
@@ -17,39 +17,41 @@ use protocol::state::Delivery;
 use protocol::worker::Run;
 use protocol::{ClusterId, Epoch, Fence, Index, LogId, Nanos, NodeId, Profile};
 
-use crate::oracle::Oracle;
+use crate::oracle::{Oracle, room};
 
-/// A sentence that is not true.
+/// The result of a check. The error describes the violation.
 pub type Verdict = Result<(), String>;
 
-/// All that was seen so far.
+/// The data that the checks keep during a run.
 pub struct Checker {
     /// The committed log and its meaning.
     pub oracle: Oracle,
     /// The cluster under whose genesis the first entry was committed.
     cluster: Option<ClusterId>,
-    /// Which initial voters have ever accepted a genesis, by the cluster that it begins.
+    /// For each cluster, the initial voters that have ever accepted its genesis.
     accepted: BTreeMap<ClusterId, BTreeSet<NodeId>>,
-    /// The committed entries, beginning with the first after the genesis.
+    /// The id and the hash of each committed entry, beginning with the first after the genesis.
     pub committed: Vec<(LogId, u64)>,
-    /// For each of them, the epoch of whoever committed it first.
+    /// For each committed entry, the epoch of the node that committed it first. It never decreases.
     committers: Vec<Epoch>,
-    /// Who was elected in which epoch.
+    /// The elected leader of each epoch.
     leaders: BTreeMap<Epoch, NodeId>,
-    /// Who voted for whom.
+    /// The vote of each node in each epoch.
     votes: BTreeMap<(NodeId, Epoch), NodeId>,
     /// Entries that were ever written anywhere, by index: epoch, content, epoch of the entry before.
     written: Vec<Vec<(Epoch, u64, Epoch)>>,
     /// Attempts that were started, anywhere.
     started: BTreeMap<Fence, NodeId>,
-    /// What is remembered of each host.
+    /// The epoch in which the disks of a cluster became slow, if that is its only fault.
+    steady: Option<Epoch>,
+    /// The data about each host.
     nodes: Vec<Seen>,
-    /// Whether clocks keep their bound.
+    /// True if clocks keep their bound.
     is_clock_bound_kept: bool,
     profile: Profile,
 }
 
-/// What was seen of one node.
+/// The data about one node.
 #[derive(Clone, Default)]
 struct Seen {
     commit: u64,
@@ -61,7 +63,7 @@ struct Seen {
 }
 
 impl Checker {
-    /// Nothing was seen yet.
+    /// Creates the checks for a new run.
     pub fn new(hosts: usize, is_clock_bound_kept: bool, profile: Profile) -> Self {
         Self {
             oracle: Oracle::default(),
@@ -73,34 +75,35 @@ impl Checker {
             votes: BTreeMap::new(),
             written: Vec::new(),
             started: BTreeMap::new(),
+            steady: None,
             nodes: vec![Seen::default(); hosts],
             is_clock_bound_kept,
             profile,
         }
     }
 
-    /// In how many epochs somebody led.
+    /// Returns the number of epochs with a leader.
     pub fn leaders(&self) -> usize {
         self.leaders.len()
     }
 
-    /// The cluster in which something was committed.
+    /// Returns the cluster with the first committed entry.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
-    /// A node crashed: what it knew is gone.
+    /// Forgets the data about a crashed node.
     pub fn forget(&mut self, at: usize) {
         self.nodes[at] = Seen::default();
     }
 
-    /// I2: on the disk, epoch and vote only grow, and a vote is never changed.
+    /// Checks that the epoch on a disk never decreases, and that a vote never changes within its epoch (I2).
     pub fn hard_state_only_grows(&self, old: HardState, new: HardState) -> Verdict {
         let grows = new.epoch > old.epoch || (new.epoch == old.epoch && (old.vote.is_none() || old.vote == new.vote));
         if grows { Ok(()) } else { Err(format!("I2 the disk went from {old:?} to {new:?}")) }
     }
 
-    /// I2: a node votes for one candidate in an epoch, over all of its runs.
+    /// Checks that a node votes for only one candidate per epoch, also after restarts (I2).
     pub fn a_node_votes_once(&mut self, from: NodeId, to: NodeId, body: &Body) -> Verdict {
         let (epoch, candidate) = match body {
             Body::Consensus(Message::VoteReply { epoch, granted: true }) => (*epoch, to),
@@ -114,7 +117,7 @@ impl Checker {
         Err(format!("I2 {from} voted in epoch {epoch} for {earlier} and for {candidate}"))
     }
 
-    /// Log matching: two entries of one index and epoch are equal, and so are all before them.
+    /// Checks log matching: two entries with the same index and epoch are equal, and so are all entries before them.
     pub fn logs_match(&mut self, core: &Consensus, batch: &Persist) -> Verdict {
         for entry in &batch.append {
             let LogId { epoch, index } = entry.id;
@@ -136,8 +139,9 @@ impl Checker {
         Ok(())
     }
 
-    /// I1: at most one leader per epoch; and it holds every entry that was committed in an earlier one (leader completeness).
-    /// One that wins an old epoch late, when a newer leader is at work already, need not have what that one committed.
+    /// Checks that there is at most one leader per epoch, and that it holds every entry that was committed in an
+    /// earlier epoch (I1). A leader that wins an old epoch late need not hold the entries that a newer leader has
+    /// committed.
     pub fn one_complete_leader_per_epoch(&mut self, at: usize, node: NodeId, now: Nanos, core: &Consensus) -> Verdict {
         let seen = &mut self.nodes[at];
         if core.role() != Role::Leader {
@@ -164,7 +168,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A peer answered: for [`Self::a_leader_alone_steps_down`].
+    /// Records an answer of a peer, for [`Self::a_leader_alone_steps_down`].
     pub fn note_contact(&mut self, at: usize, now: Nanos, from: NodeId, message: &Message) {
         let seen = &mut self.nodes[at];
         let is_answer = matches!(message, Message::AppendReply(_) | Message::SnapshotReply(_));
@@ -174,7 +178,8 @@ impl Checker {
         }
     }
 
-    /// I7: a leader that heard from no quorum for an election timeout leads no more after its next step.
+    /// Checks that a leader has stepped down after its next step if it heard from no quorum for an election timeout
+    /// (I7).
     pub fn a_leader_alone_steps_down(&self, at: usize, own: NodeId, now: Nanos, core: &Consensus) -> Verdict {
         let seen = &self.nodes[at];
         let Some(conf) = core.conf().filter(|_| core.role() == Role::Leader) else { return Ok(()) };
@@ -186,7 +191,17 @@ impl Checker {
         Err(format!("I7 a leader in epoch {} has not heard from a quorum of {conf:?}", core.epoch()))
     }
 
-    /// I7: at any instant at most one lease is valid, as long as clocks keep their bound. `until` is global time.
+    /// Checks that no new epoch begins, because slow disks are the only fault (E8).
+    pub fn slow_disks_lead_to_no_new_epoch(&mut self, node: NodeId, core: &Consensus) -> Verdict {
+        let newest = self.leaders.last_key_value().map_or(Epoch(0), |(epoch, _)| *epoch);
+        let steady = *self.steady.get_or_insert(newest);
+        if core.epoch() <= steady {
+            return Ok(());
+        }
+        Err(format!("E8 slow disks alone led {node} from epoch {steady} to {}", core.epoch()))
+    }
+
+    /// Checks that at most one lease is valid at any time, if clocks keep their bound (I7). `until` is in global time.
     pub fn one_valid_lease(&mut self, at: usize, time: u64, lease: Option<(Epoch, u64)>) -> Verdict {
         self.nodes[at].lease = lease;
         let Some((epoch, _)) = lease.filter(|_| self.is_clock_bound_kept) else { return Ok(()) };
@@ -202,7 +217,7 @@ impl Checker {
         Ok(())
     }
 
-    /// F1: of all geneses that are on disks, one at most ever reaches a majority of its voters.
+    /// Checks that at most one genesis ever reaches a majority of its voters (F1).
     pub fn one_genesis_has_a_majority(&mut self, node: NodeId, genesis: &Genesis) -> Verdict {
         if !genesis.voters.contains(&node) || !self.accepted.entry(genesis.cluster).or_default().insert(node) {
             return Ok(());
@@ -212,7 +227,7 @@ impl Checker {
         if chosen.len() <= 1 { Ok(()) } else { Err(format!("I1 two geneses have a majority: {chosen:?}")) }
     }
 
-    /// F1: entries are committed under one genesis only, whatever was lost while the cluster began.
+    /// Checks that entries are committed under only one genesis, whatever was lost while the cluster was created (F1).
     pub fn one_cluster(&mut self, replica: &Replica) -> Verdict {
         let Some(genesis) = replica.founding().genesis().filter(|_| replica.consensus().commit() > GENESIS.index)
         else {
@@ -229,8 +244,30 @@ impl Checker {
         }
     }
 
-    /// I7: what a node takes for committed is on the disks of a quorum; nobody commits anything else at that place.
-    /// `holds` says whether the disk of a node holds an entry.
+    /// Records that a node was recovered. All entries that it `held` count as committed, and the log of the new cluster
+    /// continues after them.
+    pub fn recovered(&mut self, held: &[Entry], new: &Durable) -> Verdict {
+        let is_new = |entry: &&Entry| entry.id.index.0 >= self.committed.len() as u64 + 2;
+        let uncommitted: Vec<&Entry> = held.iter().filter(is_new).collect();
+        for entry in uncommitted {
+            self.committed.push((entry.id, fingerprint(entry)));
+            self.committers.push(entry.id.epoch);
+            self.oracle.apply(entry)?;
+        }
+        let snapshot = new.snapshot.as_ref().ok_or("I1 a recovered node holds no state")?;
+        let last = snapshot.meta.last;
+        if last.index.0 != self.committed.len() as u64 + 2 {
+            return Err(format!("I1 the recovered log ends with {last}, and {} were committed", self.committed.len()));
+        }
+        self.committed.push((last, 0));
+        self.committers.push(last.epoch);
+        self.cluster = Some(new.cluster());
+        self.accepted.clear();
+        self.oracle.succeed(snapshot)
+    }
+
+    /// Checks that an entry which a node holds to be committed is on the disks of a quorum, and that no node commits
+    /// another entry at the same index (I7). `holds` returns true if the disk of a node holds an entry.
     pub fn commits_are_durable_and_agree(
         &mut self,
         at: usize,
@@ -270,7 +307,8 @@ impl Checker {
         Err(format!("I7 {last} is committed, but not on the disks of a quorum of {conf:?}"))
     }
 
-    /// I9, I12: replicas that have applied the same entries have the same state, and replaying the log gives it too.
+    /// Checks that replicas with the same applied entries have the same state, which is also the result of a replay of
+    /// the log (I9, I12).
     pub fn equal_state_at_equal_index(&mut self, at: usize, replica: &Replica) -> Verdict {
         let applied = replica.consensus().applied().0;
         let seen = &mut self.nodes[at].applied;
@@ -286,14 +324,18 @@ impl Checker {
             return Err(format!("I9 applied {applied}, which is not committed"));
         };
         let found = replica.state().digest();
+        let (room, expected_room) = (room(replica.state()), self.oracle.rooms[place as usize]);
+        if found == expected && room != expected_room {
+            return Err(format!("I9 the state at {applied} has {room:?}, and by the log {expected_room:?}"));
+        }
         if found == expected {
             return Ok(());
         }
         Err(format!("I9 the state at {applied} has digest {found:x}, the log means {expected:x}"))
     }
 
-    /// I5: an attempt is started once, after its grant is committed, under the fence of that grant; and what may run once
-    /// is started once in the whole cluster.
+    /// Checks that an attempt is started once, after its grant is committed and with the fence of that grant. An
+    /// at-most-once task is started once in the whole cluster (I5).
     pub fn an_attempt_starts_once(&mut self, node: NodeId, run: &Run) -> Verdict {
         let (attempt, fence) = (run.grant.attempt, run.grant.fence);
         if let Some(other) = self.started.insert(fence, node) {
@@ -312,7 +354,7 @@ impl Checker {
     }
 }
 
-/// The hash of an entry's content.
+/// Returns the hash of an entry's content.
 pub fn fingerprint(entry: &Entry) -> u64 {
     let payload = match &entry.payload {
         Payload::Commands(bytes) => {
@@ -332,17 +374,17 @@ pub fn fingerprint(entry: &Entry) -> u64 {
     mix(mix(payload, entry.id.epoch.0), entry.time.0)
 }
 
-/// Stirs a number into a hash.
+/// Adds a number to a hash.
 pub fn mix(sum: u64, number: u64) -> u64 {
     let mixed = (sum ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed ^ (mixed >> 29)
 }
 
-/// Says whether most voters agree, in both halves of a joint configuration.
+/// Returns true if a majority of the voters agrees. A joint configuration needs a majority in both halves.
 pub fn has_quorum(conf: &ConfState, agrees: impl Fn(NodeId) -> bool) -> bool {
     let is_most = |voters: &[NodeId]| voters.iter().filter(|node| agrees(**node)).count() * 2 > voters.len();
     is_most(&conf.voters) && (conf.outgoing.is_empty() || is_most(&conf.outgoing))
 }
 
-/// Rounding between clocks.
+/// Tolerance for rounding between clocks.
 const SLACK: std::time::Duration = std::time::Duration::from_micros(10);

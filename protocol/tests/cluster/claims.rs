@@ -1,4 +1,4 @@
-//! What clients do with rights and counters, and whether what they are told is true.
+//! Random client calls about rights and counters, and the checks of their answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,45 +14,45 @@ use crate::check::Verdict;
 use crate::dice::Dice;
 use crate::oracle::Oracle;
 
-/// What all clients know of rights.
+/// The knowledge of all clients about rights.
 #[derive(Default)]
 pub struct Claims {
     /// Claims that were acknowledged, newest last.
     made: Vec<(RightId, ClaimId)>,
-    /// Grants that somebody was told of, newest last.
+    /// Grants that a client was told of, newest last.
     granted: Vec<(RightId, Fence)>,
-    /// The newest revision of each right that anybody was shown.
+    /// The newest revision of each right that a client has seen.
     shown: BTreeMap<RightId, Revision>,
-    /// Additions that were acknowledged.
+    /// Revisions of acknowledged additions.
     added: BTreeSet<Revision>,
 }
 
-/// What was asked, as far as the answer must be judged by it.
+/// The content of a call, as far as the check of its answer needs it.
 #[derive(Clone)]
 pub enum Asked {
-    /// For a right.
+    /// A claim to a right.
     Claim(Claim),
-    /// To give one back.
+    /// The release of a claim.
     Release {
-        /// Which.
+        /// The right.
         right: RightId,
-        /// Whose claim.
+        /// The claim.
         claim: ClaimId,
     },
-    /// For something that changes a right, or for an addition of which another may have been the first.
+    /// Another change of a right, or an addition with a mark, which an earlier call may have made.
     Other,
-    /// For an addition.
+    /// An addition without a mark.
     Add,
-    /// To wait for a claim.
+    /// A wait for the grant of a claim.
     Await(RightId, ClaimId),
-    /// Which claims of a session are over.
+    /// A wait for the end of any of these claims of a session.
     AwaitEnd(SessionId, Vec<ClaimId>),
-    /// For a right as it is now.
+    /// A read of a right. The revision is the newest one that a client had seen before.
     View(RightId, Revision),
 }
 
 impl Asked {
-    /// The right that it is about, if it is about one.
+    /// Returns the right that the call is about, if there is one.
     pub fn right(&self) -> Option<&RightId> {
         match self {
             Self::Claim(claim) => Some(&claim.right),
@@ -63,8 +63,7 @@ impl Asked {
 }
 
 impl Claims {
-    /// Draws the next call.
-    /// `own` are the sessions on which the application of the caller relies.
+    /// Draws the next call. `own` are the sessions on which the caller's application relies.
     pub fn draw(&mut self, call: u64, own: &BTreeSet<SessionId>, oracle: &Oracle, dice: &mut Dice) -> (Asked, Work) {
         let right = RightId::new(dice.pick(&KINDS), format!("r{}", dice.between(1, 2)));
         let known = self.made.len() as u64;
@@ -119,13 +118,13 @@ impl Claims {
         (Asked::Other, Work::Write(Operation::Right(operation)))
     }
 
-    /// A grant that may be live, or may have been.
+    /// Returns a recent grant, which may have ended.
     pub fn grant(&self, dice: &mut Dice) -> Option<(RightId, Fence)> {
         let last = self.granted.len().checked_sub(1)?;
         Some(self.granted[dice.between(last.saturating_sub(4) as u64, last as u64) as usize].clone())
     }
 
-    /// Judges an answer.
+    /// Checks an answer.
     pub fn judge(&mut self, asked: Asked, answer: &Answer, oracle: &mut Oracle, is_read_safe: bool) -> Verdict {
         let rights = &oracle.rights;
         match (asked, answer) {
@@ -147,7 +146,7 @@ impl Claims {
                         rights.grant(claim) == Some(Some(grant.fence))
                     }
                     ClaimState::Settled(_) => rights.was_settled(&right),
-                    // A claim that was guessed before there were any may stand by now, to something else.
+                    // The call may have guessed the id of a claim that was made later, for another right.
                     ClaimState::Gone => {
                         !rights.stands(claim) || rights.right(claim).as_ref() != Some(&right) || !is_read_safe
                     }
@@ -220,7 +219,7 @@ fn pick<T: Copy>(of: &BTreeSet<T>, dice: &mut Dice) -> Option<T> {
     of.iter().nth(place as usize).copied()
 }
 
-/// The kinds of rights that are drawn; locks twice as often as others.
+/// The kinds of rights for random calls. Locks are twice as likely as others.
 const KINDS: [RightKind; 8] = [
     RightKind::Lock,
     RightKind::Lock,

@@ -1,12 +1,13 @@
-//! What goes wrong: crashes, pauses, cuts, and what peers hear of them.
+//! Random faults: crashes, pauses, disconnections and lost disks, and what the peers learn of them.
 //!
 //! # Invariants
 //!
-//! * Only a crash is seen by peers at once; a pause and a cut are silent (D5).
-//! * When the world is calm, nothing strikes and everything that was broken is whole.
+//! * Peers notice only a crash at once. They are not told of a pause or of a cut connection (D5).
+//! * After the faults have ended, no new one begins, and everything that was broken is repaired.
 
 use protocol::effects::Local;
-use protocol::{NodeId, replica, worker};
+use protocol::replica::Successor;
+use protocol::{ClusterId, NodeId, replica, worker};
 
 use crate::host::Part;
 use crate::options::{MS, SECOND};
@@ -14,7 +15,7 @@ use crate::travel::{identity, place};
 use crate::world::{Happening, World};
 
 impl World {
-    /// Kills a host. Its peers see the connection close and, mostly, a new dial refused.
+    /// Kills a host. Its peers see that the connection closes, and in most cases that a new one is refused.
     pub fn crash(&mut self, at: usize) {
         if self.hosts[at].machines.is_none() {
             return;
@@ -55,7 +56,7 @@ impl World {
         }
     }
 
-    /// Kills a node and its disk. Somebody else comes back at its address, with nothing.
+    /// Kills a node and destroys its disk. A node with another identity and no data starts at its address.
     pub fn lose_disk(&mut self, at: usize) {
         if self.is_calm || !self.can_bear_loss(at) {
             return;
@@ -71,14 +72,29 @@ impl World {
         self.hosts[at].replace_disk(id);
     }
 
-    /// Whether fewer than a majority of the voters have lost their disks when this one has too: more are promised nothing.
+    /// Recovers the data of this node, like an operator. All nodes are down, and all other disks are lost.
+    pub fn recover(&mut self, at: usize) {
+        for other in (0..self.hosts.len()).filter(|other| *other != at) {
+            assert!(!self.hosts[other].is_node || self.hosts[other].machines.is_none(), "they are gone for good");
+            if self.hosts[other].is_node {
+                self.empty_disk(other);
+            }
+        }
+        let node = identity(at, self.hosts[at].lost.len() as u64 + 1);
+        let held = self.hosts[at].recover(Successor { cluster: ClusterId(u128::MAX), node });
+        let verdict = self.check.recovered(&held, &self.hosts[at].disk.durable);
+        self.judge(verdict);
+    }
+
+    /// Returns true if this node may lose its disk, because fewer than a majority of the voters are lost then. With
+    /// more, nothing is guaranteed.
     pub fn can_bear_loss(&self, at: usize) -> bool {
         if !self.hosts[at].is_at_home {
             return false;
         }
         let replaced = || self.hosts.iter().filter(|host| host.is_replaced());
         let Some(conf) = &self.check.oracle.conf else {
-            // While the cluster begins, whoever is listed may become a voter (F1).
+            // While the cluster is created, every node in the join list may become a voter (F1).
             let losses: usize = self.hosts.iter().map(|host| host.lost.len()).sum();
             let voters = self.options.voters.map_or(self.options.nodes, usize::from).min(self.options.nodes);
             return losses + replaced().count() < (voters - 1) / 2;
@@ -86,16 +102,16 @@ impl World {
         let is_settled =
             |leader: usize| self.hosts[leader].replica().and_then(|it| it.consensus().conf()) == Some(conf);
         let is_lost = |node: &&NodeId| **node == self.hosts[at].id || self.is_gone(**node);
-        // A learner may get the seat of a voter at any moment.
+        // A learner may become a voter at any time.
         let lost = conf.voters.iter().chain(&conf.learners).filter(is_lost).count();
-        // A founder that was replaced at its address still founds from those who lose their disks.
+        // A founder that was replaced at its address can still create a cluster with nodes that lose their disks.
         let rivals = replaced().filter(|host| !conf.voters.contains(&host.id) && !conf.learners.contains(&host.id));
         self.leader().is_some_and(is_settled)
             && conf.outgoing.is_empty()
             && lost + rivals.count() <= (conf.voters.len() - 1) / 2
     }
 
-    /// Whether a node has lost its disk, or its address to another one: it does not come back for good.
+    /// Returns true if a node never comes back, because it has lost its disk or its address.
     pub fn is_gone(&self, node: NodeId) -> bool {
         let host = &self.hosts[place(node)];
         host.id != node || host.is_replaced()
@@ -106,7 +122,7 @@ impl World {
         self.queue.add(self.time + wait, Happening::Start { at });
     }
 
-    /// Stops a host for a while: nothing is handled, time goes on.
+    /// Pauses a host. It handles nothing, but time passes.
     pub fn pause(&mut self, at: usize, span: u64) {
         let host = &mut self.hosts[at];
         if host.machines.is_none() || host.paused_until > self.time + span {
@@ -126,7 +142,7 @@ impl World {
         }
     }
 
-    /// Handles what waited for the end of a pause, in its order.
+    /// Handles the events that waited for the end of a pause, in order.
     pub fn wake_up(&mut self, at: usize) {
         if self.hosts[at].paused_until > self.time {
             return;
@@ -139,7 +155,8 @@ impl World {
         }
     }
 
-    /// Lets nothing pass in one direction. Nobody is told; the link breaks when its receiver has heard nothing for long.
+    /// Cuts the connection in one direction. No host is told. The link breaks when its receiver has heard nothing for
+    /// too long.
     pub fn cut(&mut self, from: usize, to: usize) {
         if from == to || self.net.side(from, to).cut.is_some() {
             return;
@@ -152,7 +169,7 @@ impl World {
         }
     }
 
-    /// Lets everything pass again.
+    /// Restores all connections.
     pub fn heal(&mut self) {
         for from in 0..self.hosts.len() {
             for to in 0..self.hosts.len() {
@@ -164,7 +181,7 @@ impl World {
                 }
                 let (one, other) = (self.net.side(from, to).link, self.net.side(to, from).link);
                 if one.is_some() != other.is_some() {
-                    // The end that closed says so now.
+                    // The end that has closed the link can tell the other one now.
                     let (at, peer) = if one.is_some() { (from, to) } else { (to, from) };
                     let generation = one.or(other).expect("one of them is there").generation;
                     self.queue.add(self.time + MS, Happening::Broken { at, peer, generation });
@@ -173,13 +190,13 @@ impl World {
         }
     }
 
-    /// From here on nothing goes wrong.
+    /// Ends all faults.
     pub fn calm(&mut self) {
         self.is_calm = true;
         self.heal();
         for at in 0..self.hosts.len() {
             self.resume(at);
-            // An operator ends whoever runs where another node belongs.
+            // An operator stops every node that was replaced at its address.
             if self.hosts[at].is_leaving || self.hosts[at].is_replaced() {
                 self.crash(at);
             }
@@ -187,14 +204,16 @@ impl World {
                 self.restart_in(at, 0);
             }
         }
+        self.finish_upgrades();
         for host in &mut self.hosts {
             (host.disk.slow_until, host.disk.fails_next) = (0, false);
         }
         let options = &mut self.options;
         (options.delay, options.slow_hop, options.slow_sync) = ((MS / 20, MS), 0, 0);
+        (options.slow_disks, options.starvation) = (None, None);
     }
 
-    /// What chance does to the world, every now and then.
+    /// Begins random faults, and schedules the next strike.
     pub fn strike(&mut self) {
         if self.is_calm {
             return;
@@ -239,6 +258,9 @@ impl World {
         if self.options.crash_all > 0 && self.dice.happens(self.options.crash_all) {
             (0..nodes).for_each(|at| self.crash_for_a_while(at));
         }
+        if self.options.upgrade > 0 && self.dice.happens(self.options.upgrade) {
+            self.upgrade();
+        }
         if self.options.cut > 0 && self.dice.happens(self.options.cut) {
             self.cut_somewhere();
         }
@@ -268,14 +290,15 @@ impl World {
     pub fn crash_for_a_while(&mut self, at: usize) {
         if self.hosts[at].machines.is_some() {
             self.crash(at);
-            // What a disk had begun to fail at may end after the faults.
+            // A failure of the disk may end after the faults. The restart is then soon.
             let longest = if self.is_calm { 100 * MS } else { self.dice.pick(&[100, 1_000, 6_000]) * MS };
             let wait = self.dice.between(MS, longest);
             self.restart_in(at, wait);
         }
     }
 
-    /// One node away from all, one direction, one pair, two camps, or two camps with one node between them.
+    /// Cuts connections in a random pattern: one node from all others, one direction, one pair, two groups, or two
+    /// groups with one node that reaches both.
     pub fn cut_somewhere(&mut self) {
         let count = self.hosts.len();
         let one = self.dice.between(0, count as u64 - 1) as usize;

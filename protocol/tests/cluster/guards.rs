@@ -1,23 +1,26 @@
-//! Work under rights, as applications do it: every step begins when `Guarding` allows it, and is judged by what `Guard` promises.
+//! Simulated work under rights. A step of the work begins only when `GuardPolicy` allows it.
 //!
-//! * By its own clock, whatever that shows, a step that takes no longer than the margin has ended before its session; also when work or its
-//!   timer wake up late, out of a pause, or out of a sleep of the machine in which timers stood still.
-//! * While clocks keep their bound, no step begins or goes on when the log has let its session expire, and no work is left by then that
-//!   was not frozen. So nobody else holds a right that excludes it (`rights`), unless somebody took the right away: gave the claim back
-//!   in its name, ended its session, or had evidence of death where the session allows that.
-//! * No step begins of whoever was told that its claim, or session, is over; and everybody is told (I11).
-//! * Whatever clocks do, a sink that looks at fences never refuses whoever holds the right by the log, and what is written under
-//!   `held` is written in the order of fences.
+//! These checks are the guarantees of `Guard`:
+//!
+//! * By the node's own clock, a step that takes no longer than the margin ends before its session. This also holds if
+//!   the work or its timer wakes up late, after a pause, or after a sleep of the machine in which timers stood still.
+//! * If clocks keep their bound, no step begins or continues after the log has let its session expire, and only frozen
+//!   work is left at that time. So no other session holds a conflicting right (`rights`). There are exceptions: another
+//!   client released the claim or ended the session, or there was evidence of death and the session allows it.
+//! * No step begins after the application was told that its claim or its session has ended, and it is always told
+//!   (I11).
+//! * Whatever the clocks show, an external system that checks fences never refuses the session that holds the right.
+//!   Keys that are written under the condition `held` are written in the order of fences.
 //!
 //! # Invariants
 //!
-//! * Work waits for one thing at a time: the earlier one of its timer and of what it waits for itself.
+//! * Work waits for one event at a time: its timer or another event, whichever is earlier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{CallError, Consistency, Guarding, Standing, Work};
+use protocol::client::{CallError, Consistency, GuardPolicy, Validity, Work};
 use protocol::state::{
     Answer, Claim, ClaimState, Condition, KeyOperation, Mode, Operation, Put, Query, RightId, RightKind,
     RightOperation, Transaction,
@@ -31,16 +34,16 @@ use crate::options::MS;
 use crate::work::{History, Kind, value};
 use crate::world::{Happening, World};
 
-/// What the application of a host knows of its rights.
+/// The rights of a host's application, as far as it knows them.
 #[derive(Default)]
 pub struct Guards {
-    /// How its sessions stand, as its client said last.
-    standing: BTreeMap<SessionId, Standing>,
-    /// Claims that stand in line.
+    /// The state of its sessions, as its client reported it last.
+    validity: BTreeMap<SessionId, Validity>,
+    /// Claims that wait for their grant.
     wishes: BTreeMap<ClaimId, Wish>,
     /// Work under rights that were granted.
     works: BTreeMap<ClaimId, Guarded>,
-    /// The question which claims of a session have ended.
+    /// For each session, the pending call that returns its ended claims.
     asked: BTreeMap<SessionId, u64>,
 }
 
@@ -49,7 +52,7 @@ pub struct Guards {
 struct Wish {
     right: RightId,
     session: SessionId,
-    /// Whoever holds it holds it alone.
+    /// True if only one session can hold the right at a time.
     is_exclusive: bool,
 }
 
@@ -57,23 +60,23 @@ struct Wish {
 struct Guarded {
     wish: Wish,
     fence: Fence,
-    /// The cluster said that the claim is over.
+    /// True if the cluster has reported the end of the claim.
     has_ended: bool,
-    /// When it wakes up next.
+    /// The time of its next wake-up.
     due: u64,
-    /// It wakes up later than its margin allows for.
+    /// True if it wakes up later than the margin allows for.
     is_late: bool,
-    /// Its last step takes until then.
+    /// The end of its latest step.
     busy_until: u64,
 }
 
 impl Guards {
-    /// A session stands like this from now on.
-    pub fn note(&mut self, session: SessionId, standing: Standing) {
-        self.standing.insert(session, standing);
+    /// Records the state of a session.
+    pub fn note(&mut self, session: SessionId, validity: Validity) {
+        self.validity.insert(session, validity);
     }
 
-    /// The process stands still from now on: nothing is promised of the steps that are under way.
+    /// Records that the process is paused. Nothing is guaranteed for the steps that have begun.
     pub fn freeze(&mut self) {
         self.works.values_mut().for_each(|work| work.busy_until = 0);
     }
@@ -83,17 +86,17 @@ impl Guards {
     }
 
     fn lives(&self, session: SessionId) -> bool {
-        matches!(self.standing.get(&session), Some(Standing::Until(_)))
+        matches!(self.validity.get(&session), Some(Validity::Until(_)))
     }
 
     fn step(&self, work: &Guarded, now: Nanos) -> Option<Nanos> {
-        let standing = self.standing.get(&work.wish.session)?.of_claim(work.has_ended);
-        Guarding::WORK.step(standing, now).ok()
+        let validity = self.validity.get(&work.wish.session)?.of_claim(work.has_ended);
+        GuardPolicy::WORK.step(validity, now).ok()
     }
 }
 
 impl World {
-    /// An application hears what became of a call about rights.
+    /// Handles the result of a call about rights.
     pub(crate) fn heed(&mut self, at: usize, call: u64, asked: Asked, result: &Result<Answer, CallError>) {
         let guards = &mut self.hosts[at].guards;
         match (asked, result) {
@@ -132,20 +135,21 @@ impl World {
         }
     }
 
-    /// All work under a session wakes up: its client said that it is over.
+    /// Wakes up all work under a session, because the client has reported its end.
     pub(crate) fn wake_works(&mut self, at: usize, session: SessionId) {
         let claims: Vec<ClaimId> = self.hosts[at].guards.of(session).map(|(claim, _)| claim).collect();
         claims.into_iter().for_each(|claim| self.step_under(at, claim));
     }
 
-    /// Work wakes up, if nothing has woken it before.
+    /// Wakes up work, if this wake-up is still the next one.
     pub(crate) fn work(&mut self, at: usize, claim: ClaimId, due: u64) {
         if self.hosts[at].guards.works.get(&claim).is_some_and(|work| work.due == due) {
             self.step_under(at, claim);
         }
     }
 
-    /// A machine slept so long: its timers stood still. Some work has something else to wake it.
+    /// Delays the timers of all work by the time that the machine has slept. Some work is woken earlier by another
+    /// event.
     pub(crate) fn timers_stood_still(&mut self, at: usize, span: u64) {
         let claims: Vec<(ClaimId, u64)> =
             self.hosts[at].guards.works.iter().map(|(claim, work)| (*claim, work.due)).collect();
@@ -156,7 +160,7 @@ impl World {
         }
     }
 
-    /// D5, F10: whoever works under a session that the log lets expire has stopped, unless it is frozen or its timer is late.
+    /// Checks that work under an expired session has stopped, unless it is frozen or its timer is late (D5, F10).
     pub(crate) fn no_work_outlives_its_session(&self, session: SessionId) -> Verdict {
         for (at, host) in self.hosts.iter().enumerate() {
             let is_frozen = host.paused_until > self.time || !self.asleep[at].is_empty();
@@ -169,7 +173,7 @@ impl World {
         Ok(())
     }
 
-    /// I11: nobody works under a claim for ever that is over.
+    /// Checks that no work goes on for ever under a claim that has ended (I11).
     pub(crate) fn all_work_is_under_rights(&self) -> Verdict {
         for host in &self.hosts {
             if let Some((claim, work)) =
@@ -203,7 +207,7 @@ impl World {
         }
     }
 
-    /// Asks which claims of a session are over, in place of the question that was asked before.
+    /// Asks which claims of a session have ended. This call replaces the previous one.
     fn ask_for_ends(&mut self, at: usize, session: SessionId) {
         let works = self.hosts[at].guards.of(session);
         let claims: Vec<ClaimId> = works.filter(|(_, work)| !work.has_ended).map(|(claim, _)| claim).collect();
@@ -215,7 +219,7 @@ impl World {
         }
     }
 
-    /// Work under a right begins its next step, or stops.
+    /// Begins the next step of work under a right, or stops the work.
     fn step_under(&mut self, at: usize, claim: ClaimId) {
         let (time, host) = (self.time, &mut self.hosts[at]);
         let now = host.local(time);
@@ -234,7 +238,7 @@ impl World {
         if !self.act(at, claim) {
             return;
         }
-        let takes = Duration::from_nanos(self.dice.between(0, Guarding::WORK.margin.as_nanos() as u64));
+        let takes = Duration::from_nanos(self.dice.between(0, GuardPolicy::WORK.margin.as_nanos() as u64));
         let host = &mut self.hosts[at];
         let busy_until = host.global(now + takes);
         if let Some(work) = host.guards.works.get_mut(&claim) {
@@ -267,7 +271,7 @@ impl World {
         let Some(&until) = host.kept.get(session) else {
             return Err(format!("{}, and was told that this has ended", works()));
         };
-        let end = host.global(host.local(self.time) + Guarding::WORK.margin);
+        let end = host.global(host.local(self.time) + GuardPolicy::WORK.margin);
         if end > until {
             let late = (end - until) / 1_000;
             return Err(format!("{}, and by its own clock it may be at it for {late} us too long", works()));
@@ -278,7 +282,7 @@ impl World {
         Ok(())
     }
 
-    /// Every step is shown to a sink that looks at fences.
+    /// Shows the fence of a step to a simulated external system that checks fences.
     fn show_fence(&mut self, at: usize, claim: ClaimId) -> Verdict {
         let Guarded { wish: Wish { right, is_exclusive, .. }, fence, .. } = &self.hosts[at].guards.works[&claim];
         if !is_exclusive {
@@ -292,7 +296,7 @@ impl World {
         Ok(())
     }
 
-    /// What a step does: it writes under its right, or is the last one. Says whether there is another one.
+    /// Performs a step. It may write under the right, or release it. Returns false if this was the last step.
     fn act(&mut self, at: usize, claim: ClaimId) -> bool {
         let host = &mut self.hosts[at];
         let is_busy = is_busy(host);
@@ -301,7 +305,7 @@ impl World {
         match self.dice.between(0, 999) {
             _ if is_busy => true,
             0..8 => {
-                // Whoever gives it back works no more.
+                // The work ends with the release of the right.
                 host.guards.works.remove(&claim);
                 let asked = Asked::Release { right: right.clone(), claim };
                 let operation = Operation::Right(RightOperation::Release { right, session, claim });
@@ -326,7 +330,7 @@ impl World {
 }
 
 impl History {
-    /// A write that is done only while this grant is live.
+    /// Creates a write that has an effect only while this grant is held.
     fn write_under(&mut self, (at, begin): (usize, u64), right: &RightId, fence: Fence) -> (u64, Work, Duration) {
         let call = self.number();
         let when = vec![Condition::Held { right: right.clone(), fence }];
@@ -340,7 +344,7 @@ impl History {
     }
 }
 
-/// Under which fence something was written under a right.
+/// Returns the fence under which a key was written, if it was written under a right.
 pub fn fence_of(key: &str, value: &[u8]) -> Option<Fence> {
     let fence = value.get(8..)?.first_chunk().filter(|_| key.starts_with(WRITTEN))?;
     Some(Fence(u64::from_be_bytes(*fence)))
@@ -350,5 +354,5 @@ fn is_busy(host: &Host) -> bool {
     host.machines.as_ref().is_none_or(|machines| machines.client.under_way() > 16)
 }
 
-/// Where everything is written under a right that one alone can hold.
+/// Prefix of the keys that are written under an exclusive right.
 const WRITTEN: &str = "under/";

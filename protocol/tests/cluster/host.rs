@@ -1,30 +1,32 @@
-//! One process of the virtual cluster: its machines, clock, disk and handlers.
+//! One process of the simulated cluster, with its state machines, clock, disk and handlers.
 //!
 //! # Invariants
 //!
-//! * A crash loses the machines, the handlers and what was not synced; of what was written, a prefix of whole batches may
-//!   have reached the disk.
-//! * The machines are composed as the actors compose them: everything between two of them takes a hop.
+//! * A crash loses the state machines, the handlers and the data that was not synced. Of the written batches, the first
+//!   few may have reached the disk, each as a whole.
+//! * The state machines are connected like those of the actors: every message between two of them takes some time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::durable::{Durable, Persist, SnapMeta};
+use protocol::durable::{Durable, Entry, Persist, SnapMeta};
 use protocol::effects::{Effects, Local};
 use protocol::gate::Gate;
 use protocol::image::{Done, Work};
 use protocol::master::Mastership;
-use protocol::replica::Replica;
+use protocol::replica::{Remembered, Replica, Successor};
 use protocol::state::{Offer, Outcome, State, TaskEffect};
+use protocol::version::{Build, Version};
 use protocol::worker::Worker;
 use protocol::{
     Attempt, ClusterId, Fence, Incarnation, LogId, Nanos, NodeId, Profile, SessionId, TaskId, client, replica, worker,
 };
 
+use crate::backlog::PARKED;
 use crate::guards::Guards;
 use crate::travel::place;
 
-/// Which machine of a host, or what else can hand something to one.
+/// A state machine of a host, or another source of inputs for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// Consensus and state.
@@ -35,7 +37,7 @@ pub enum Part {
     Worker,
     /// The client.
     Client,
-    /// The way in from links.
+    /// The receiver of messages from links.
     Gateway,
     /// The thread that syncs.
     Store,
@@ -43,51 +45,54 @@ pub enum Part {
     Application,
 }
 
-/// One process.
+/// One simulated process.
 pub struct Host {
-    /// Who it is.
+    /// Its identity.
     pub id: NodeId,
-    /// Whether it is a node; otherwise an outside client.
+    /// True for a node, false for a client outside the cluster.
     pub is_node: bool,
-    /// Whose address in the join list it was started for.
+    /// The index of its address in the join list.
     pub home: usize,
-    /// Whether a dial of that address reaches it: not before it begins, and not when another node was started there.
+    /// True if connections to that address reach it. False for a replacement before its start, and for a node that was
+    /// replaced.
     pub is_at_home: bool,
-    /// It is started with the first two places of the join list exchanged.
+    /// True if it is started with the first two addresses of the join list exchanged.
     pub exchanges_list: bool,
-    /// Which run of it this is, or was; the incarnation.
+    /// The number of its present or latest process, which is the incarnation.
     pub run: u64,
-    /// The machines, unless it is down.
+    /// The newest cluster version that its build speaks.
+    pub speaks: Version,
+    /// The state machines, unless the process is down.
     pub machines: Option<Machines>,
     /// The disk.
     pub disk: Disk,
-    /// Those it had before, under other names: what was on them was acknowledged once.
+    /// Its earlier disks, each with the identity that it belonged to. Their data was acknowledged once.
     pub lost: Vec<(NodeId, Disk)>,
-    /// Handlers at work, and the session under which each was granted.
+    /// Running handlers, each with the session of its grant.
     pub running: BTreeMap<Fence, SessionId>,
-    /// The sessions on which its application relies, and until when in global time.
+    /// The sessions on which its application relies, each with its end in global time.
     pub kept: BTreeMap<SessionId, u64>,
-    /// What its application does under rights.
+    /// The application's work under rights.
     pub guards: Guards,
-    /// It was asked to drain.
+    /// True if it was asked to drain.
     pub is_leaving: bool,
-    /// Nothing is handled before.
+    /// The process is paused until this time.
     pub paused_until: u64,
-    /// It does not only stand still: its machine sleeps, since then.
+    /// The time since which the whole machine sleeps, if it does. A pause alone stops only the process.
     pub asleep_since: Option<u64>,
     /// Clock rate in parts per million.
     pub rate: u64,
-    /// Where the clock stood at global time zero.
+    /// The value of its clock at global time zero.
     pub offset: u64,
-    /// What leaves this part takes this long to reach another one.
+    /// A part of the host whose messages are delayed, and the delay in nanoseconds.
     pub held_up: Option<(Part, u64)>,
-    /// When each machine is woken next.
+    /// The next wake-up of each state machine.
     pub wakes: [u64; 4],
-    /// When the last thing on the way from a part to a machine arrives.
+    /// For each part and each state machine, the arrival time of the latest input from one to the other.
     hops: [[u64; 4]; 7],
 }
 
-/// The machines of one process.
+/// The state machines of one process.
 pub struct Machines {
     /// Consensus and state, on a node.
     pub replica: Option<Replica>,
@@ -97,36 +102,37 @@ pub struct Machines {
     pub worker: Option<Worker>,
     /// The client.
     pub client: client::Client,
-    /// Holds back what is not durable.
+    /// Holds back messages until the data that they depend on is durable.
     pub gate: Gate,
 }
 
-/// A disk with a queue before it: all that waits when a sync begins is synced together.
+/// A disk with a queue. All batches that wait when a sync begins are synced together.
 pub struct Disk {
-    /// What survives.
+    /// The synced data.
     pub durable: Durable,
-    /// What was written, oldest first.
+    /// Batches that were written but not synced, oldest first.
     pub waiting: VecDeque<Persist>,
-    /// How many of these the sync under way covers.
+    /// Number of these batches that the present sync covers.
     pub syncing: usize,
     /// Every sync is slow before this time.
     pub slow_until: u64,
-    /// The next sync fails.
+    /// True if the next sync fails.
     pub fails_next: bool,
-    /// A sync has failed in this run.
+    /// True if a sync has failed in this process.
     pub has_failed: bool,
-    /// Work on images, each behind the batch that was written before it.
+    /// Pending operations on snapshots, each with the last batch that was written before it.
     pub images: VecDeque<(u64, Work)>,
-    /// The last batch written, and the last one synced in this run.
+    /// The last batch that this process has written, and the last one that is synced.
     pub batches: (u64, u64),
-    /// Whether the first of `images` is under way.
+    /// True if the first operation in `images` has begun.
     pub is_imaging: bool,
-    /// Snapshots of its own whose chunks nobody has looked at. Most never are looked at, and making them is a fifth of a run.
+    /// The node's own snapshots that are not encoded yet. Most are never read, and to encode them all would take a
+    /// fifth of the time of a run.
     unseen: VecDeque<(SnapMeta, Box<State>)>,
 }
 
 impl Disk {
-    /// The disk of a node that never ran.
+    /// Creates the disk of a node that has never run.
     fn empty(id: NodeId) -> Self {
         Self {
             durable: Durable::fresh(id, Incarnation(0)),
@@ -142,13 +148,13 @@ impl Disk {
         }
     }
 
-    /// Does a piece of work on images.
+    /// Performs an operation on a snapshot.
     pub fn perform(&mut self, work: Work) -> Option<Done> {
         match work {
             Work::Save { meta, state } => {
                 let last = meta.last;
                 self.unseen.push_back((meta, state));
-                // The newest and the one before it can be asked for.
+                // Only the two newest snapshots can be requested.
                 if self.unseen.len() > 2 {
                     self.unseen.pop_front();
                 }
@@ -158,6 +164,7 @@ impl Disk {
                 self.forget(last);
                 None
             }
+            Work::Version(_) => None,
             Work::Read { .. } | Work::Stage { .. } => {
                 self.look();
                 self.durable.perform(work)
@@ -165,7 +172,7 @@ impl Disk {
         }
     }
 
-    /// Forgets the snapshot before the newest, wherever it is.
+    /// Removes the older snapshot, encoded or not, if it ends at `last`.
     fn forget(&mut self, last: LogId) {
         let is_meant = |meta: &SnapMeta| meta.last == last;
         match self.unseen.len() {
@@ -175,7 +182,7 @@ impl Disk {
         }
     }
 
-    /// Makes the first batches that wait durable, at most so many; says which was the last.
+    /// Makes at most `count` waiting batches durable. Returns the number of the last one.
     pub fn sync(&mut self, count: usize) -> Option<u64> {
         let mut last = None;
         for _ in 0..count.min(self.waiting.len()) {
@@ -189,14 +196,14 @@ impl Disk {
         last
     }
 
-    /// Somebody looks at the snapshots.
+    /// Encodes the node's own snapshots, because one of them may be read.
     fn look(&mut self) {
         for (meta, state) in self.unseen.drain(..) {
             self.durable.keep(meta, || state.image().collect());
         }
     }
 
-    /// Says whether the log on it holds this entry, or a snapshot that stands for it does.
+    /// Returns true if the log on the disk holds this entry, or if a snapshot has replaced it.
     pub fn holds(&self, id: LogId) -> bool {
         let Durable { base, entries, .. } = &self.durable;
         let place = id.index.0.checked_sub(base.index.0 + 1);
@@ -207,24 +214,26 @@ impl Disk {
     }
 }
 
-/// What every node of a world is started with.
+/// The settings of every node in a world.
 pub struct Setup {
     /// The join list.
     pub join: Vec<String>,
     /// The timers.
     pub profile: Profile,
-    /// How many shall vote.
+    /// The wanted number of voters.
     pub voters: Option<u8>,
-    /// How long a voter may be silent.
+    /// Time after which a silent voter is replaced.
     pub replace_after: Duration,
-    /// Attempts at once.
+    /// Number of attempts that a worker runs at the same time.
     pub slots: u32,
-    /// When snapshots are written.
+    /// The thresholds for snapshots.
     pub compaction: replica::Compaction,
+    /// True if workers offer what the tasks of a large backlog need.
+    pub has_backlog: bool,
 }
 
 impl Host {
-    /// A process that has never run.
+    /// Creates a process that has never run.
     pub fn new(id: NodeId, is_node: bool, rate: u64, offset: u64) -> Self {
         Self {
             id,
@@ -233,6 +242,7 @@ impl Host {
             is_at_home: true,
             exchanges_list: false,
             run: 0,
+            speaks: Version::NEWEST,
             machines: None,
             disk: Disk::empty(id),
             lost: Vec::new(),
@@ -250,7 +260,7 @@ impl Host {
         }
     }
 
-    /// Starts it from its disk.
+    /// Starts the process from its disk.
     pub fn start(&mut self, setup: &Setup, time: u64, seed: u64) {
         self.run += 1;
         self.disk.durable.incarnation = Incarnation(self.run);
@@ -277,13 +287,22 @@ impl Host {
                     replace_after: setup.replace_after,
                     is_forgetful: false,
                     compaction: setup.compaction,
+                    speaks: self.speaks,
                 },
                 self.disk.durable.clone(),
                 now,
             ));
             machines.mastership = Some(Mastership::new(node, setup.profile));
-            let labels = BTreeMap::from([("at".to_owned(), format!("n{}", node.0))]);
-            let kinds = KINDS.iter().map(|kind| (*kind).to_owned()).collect();
+            let mut labels = BTreeMap::from([("at".to_owned(), format!("n{}", node.0))]);
+            let mut kinds: BTreeSet<String> = KINDS.iter().map(|kind| (*kind).to_owned()).collect();
+            if setup.has_backlog {
+                labels.insert("zone".to_owned(), (self.home % 2).to_string());
+                kinds.insert(PARKED[0].to_owned());
+            }
+            if self.speaks > Version::FIRST {
+                let build = Build { speaks: self.speaks, release: "simulated".into() };
+                labels.insert(Build::LABEL.to_owned(), build.to_label());
+            }
             let offer = Offer { label: format!("n{node}"), slots: setup.slots, kinds, labels };
             let incarnation = Incarnation(self.run);
             let config = worker::Config { node, incarnation, offer, profile: setup.profile };
@@ -296,7 +315,7 @@ impl Host {
         self.is_leaving = false;
     }
 
-    /// Kills it. Of what was written and not synced, the first `survivors` batches reached the disk.
+    /// Kills the process. The first `survivors` of its unsynced batches reach the disk.
     pub fn crash(&mut self, survivors: usize) {
         self.machines = None;
         self.is_leaving = false;
@@ -312,13 +331,22 @@ impl Host {
         (self.disk.fails_next, self.disk.has_failed) = (false, false);
     }
 
-    /// Gives it an empty disk, and so another identity (F2).
+    /// Gives the node an empty disk, and therefore another identity (F2).
     pub fn replace_disk(&mut self, id: NodeId) {
         let old = std::mem::replace(&mut self.disk, Disk::empty(id));
         self.lost.push((std::mem::replace(&mut self.id, id), old));
     }
 
-    /// The join list that it is started with.
+    /// Recovers the node's data as a new node, the only voter of a new cluster. Returns the log that the old node held.
+    pub fn recover(&mut self, new: Successor) -> Vec<Entry> {
+        self.disk.look();
+        let remembered = Remembered::of(&self.disk.durable).expect("a node that voted holds a log");
+        self.replace_disk(new.node);
+        self.disk.durable = remembered.succeeded_by(new);
+        self.lost.last().expect("it has just lost one").1.durable.entries.clone()
+    }
+
+    /// Returns the join list with which this node is started.
     fn join(&self, setup: &Setup) -> Vec<String> {
         let mut join = setup.join.clone();
         if self.exchanges_list {
@@ -327,28 +355,28 @@ impl Host {
         join
     }
 
-    /// Where the address of a place stands in the list that it is started with.
+    /// Returns the index of an address in the join list of this node.
     pub fn listed(&self, home: usize) -> usize {
         if self.exchanges_list && home < 2 { 1 - home } else { home }
     }
 
-    /// Whether another node was started at its address.
+    /// Returns true if another node was started at its address.
     pub fn is_replaced(&self) -> bool {
         self.run > 0 && !self.is_at_home
     }
 
-    /// The cluster in which its disk says that it is.
+    /// Returns the cluster that its disk names.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.disk.durable.genesis.as_ref().map(|genesis| genesis.cluster)
     }
 
-    /// Says whether an entry is or was on the disk of this node.
+    /// Returns true if an entry is or was on the disk of this node.
     pub fn held(&self, node: NodeId, id: LogId) -> bool {
         let is_on = |(owner, disk): &(NodeId, Disk)| *owner == node && disk.holds(id);
         self.id == node && self.disk.holds(id) || self.lost.iter().any(is_on)
     }
 
-    /// Gives one machine an input; says whether it is there.
+    /// Gives an input to a state machine. Returns false if the host does not have it or is down.
     pub fn step(&mut self, time: u64, input: Local, effects: &mut Effects) -> bool {
         let now = self.local(time);
         let Some(machines) = &mut self.machines else { return false };
@@ -364,7 +392,7 @@ impl Host {
         .is_some()
     }
 
-    /// When a machine wants to be woken, by the host's clock.
+    /// Returns the next deadline of a state machine, on the host's clock.
     pub fn deadline(&self, part: Part) -> Nanos {
         let Some(machines) = &self.machines else { return Nanos::NEVER };
         match part {
@@ -375,37 +403,38 @@ impl Host {
         }
     }
 
-    /// When something that leaves `from` now and takes `delay` reaches `to`: never before what left earlier.
+    /// Returns the arrival time of an input from `from` to `to` with this delay. It never arrives before an earlier
+    /// one.
     pub fn hop(&mut self, time: u64, from: Part, to: Part, delay: u64) -> u64 {
         let last = &mut self.hops[from as usize][to as usize];
         *last = (time + delay).max(*last);
         *last
     }
 
-    /// Says whether nothing that left `from` earlier is still on its way to `to`.
+    /// Returns true if no earlier input from `from` to `to` is still in flight.
     pub fn is_hop_clear(&self, time: u64, from: Part, to: Part) -> bool {
         self.hops[from as usize][to as usize] < time
     }
 
-    /// The replica, if the host is a node that is up.
+    /// Returns the replica, if the host is a node that is up.
     pub fn replica(&self) -> Option<&Replica> {
         self.machines.as_ref().and_then(|machines| machines.replica.as_ref())
     }
 
-    /// The worker, if the host is a node that is up.
+    /// Returns the worker, if the host is a node that is up.
     pub fn worker(&self) -> Option<&Worker> {
         self.machines.as_ref().and_then(|machines| machines.worker.as_ref())
     }
 
-    /// Its clock at a global time.
+    /// Returns the time on its clock at a global time.
     pub fn local(&self, time: u64) -> Nanos {
         Nanos(self.offset + time * self.rate / 1_000_000)
     }
 
-    /// The first global time at which its clock shows `local`.
+    /// Returns the first global time at which its clock shows `local`.
     pub fn global(&self, local: Nanos) -> u64 {
         let ahead = local.0.saturating_sub(self.offset);
-        // Later than any run lasts; and the product below stays within its type.
+        // This is later than the end of any run. It also keeps the product below from overflowing.
         if ahead > u64::MAX / 2_000_000 {
             return u64::MAX;
         }
@@ -413,7 +442,7 @@ impl Host {
     }
 }
 
-/// The machine that an input is for.
+/// Returns the state machine that an input is for.
 pub fn target(local: &Local) -> Part {
     match local {
         Local::Replica(_) => Part::Replica,
@@ -423,7 +452,7 @@ pub fn target(local: &Local) -> Part {
     }
 }
 
-/// How a handler of this kind of task ends, and when.
+/// Returns the duration and the outcome of a handler for this kind of task, or `None` if it never ends.
 pub fn behaviour(kind: &str, attempt: Attempt, fence: Fence, random: u64) -> Option<(Duration, Outcome)> {
     let failed = |retry| Outcome::Failed { message: "it went wrong".into(), retry, output: bytes::Bytes::new() };
     let done = || result(attempt.task, fence);
@@ -437,7 +466,8 @@ pub fn behaviour(kind: &str, attempt: Attempt, fence: Fence, random: u64) -> Opt
     }
 }
 
-/// What an attempt reports that ran to its end: its fence, written to a key of the task too, and one more result counted.
+/// Returns the result of a successful attempt. The output is its fence. The effects write the fence to a key of the
+/// task, delete the key of an older task, and add one to a counter.
 pub fn result(task: TaskId, fence: Fence) -> Outcome {
     let token = (EFFECT | fence.0).to_be_bytes();
     let effects = vec![
@@ -448,8 +478,8 @@ pub fn result(task: TaskId, fence: Fence) -> Outcome {
     Outcome::Done { output: bytes::Bytes::copy_from_slice(&fence.0.to_be_bytes()), effects }
 }
 
-/// Sets what tasks write apart from what clients write.
+/// A bit that distinguishes the values that tasks write from those of clients.
 const EFFECT: u64 = 1 << 63;
 
-/// The kinds of task that every node runs; the last one never ends by itself.
+/// The kinds of task that every node runs. A task of the last kind never ends by itself.
 pub const KINDS: [&str; 4] = ["quick", "flaky", "slow", "hanging"];

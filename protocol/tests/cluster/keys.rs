@@ -1,35 +1,38 @@
-//! Transactions, keys of sessions, sequences and watches, as simulated clients use them.
+//! Transactions, keys with an owner or an end, sequences and watches: random calls and the checks of their answers.
 //!
-//! A transaction is strictly serializable: what it answered stands in the log at its revision, and that is not before anything
-//! that was answered before it began. A watch is told what the log changed between two revisions, all of it, in order.
+//! A transaction is strictly serializable. The log has its result at its revision, and this revision is not older than
+//! any that was answered before the transaction began. A watch returns all changes between two revisions, in order.
 
 use std::time::Duration;
 
 use protocol::client::{Consistency, Work};
+use protocol::replica::Compaction;
 use protocol::state::{
     Answer, Changes, Condition, Delete, Expect, KeyOperation, KeyPage, List, Operation, Put, Query, Refused,
     Transacted, Transaction, Watch,
 };
-use protocol::{Revision, SessionId};
+use protocol::{Profile, Revision, SessionId, wire};
 
 use crate::book::Version;
 use crate::check::Verdict;
 use crate::dice::Dice;
-use crate::options::Options;
+use crate::options::{Options, SECOND};
 use crate::oracle::{Oracle, token};
 use crate::work::{History, Kind, value};
+use crate::world::World;
 
-/// Somebody who watches, from one answer to the next.
+/// A client that watches keys, from one answer to the next.
 #[derive(Clone, Debug, Default)]
 pub struct Watcher {
-    /// What was told last is complete up to here.
+    /// The watcher has all changes up to this revision.
     pub after: Revision,
-    /// A question is under way.
+    /// True if a call of the watcher is pending.
     pub is_asking: bool,
 }
 
 impl History {
-    /// A write that goes by itself, a transaction or a list, on keys that nobody else writes: those judge keys by plain writes.
+    /// Draws a temporary write, a transaction or a list. They use keys of their own, because the checks of plain writes
+    /// allow no other writes to their keys.
     pub(crate) fn key_work(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, Work) {
         match dice.between(0, 9) {
             0..4 => self.transaction(call, options, dice),
@@ -51,7 +54,7 @@ impl History {
         (Kind::Temporary { key, token: call << 16 }, Work::Write(Operation::Put(put)))
     }
 
-    /// Some conditions, and in either branch some reads and writes.
+    /// Draws a transaction with some conditions, and with some reads and writes in either branch.
     fn transaction(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, Work) {
         let when = (0..dice.between(0, 2)).map(|_| self.condition(options, dice)).collect();
         let then = self.branch(call, 0, options, dice);
@@ -61,7 +64,7 @@ impl History {
         (Kind::Transaction { tokens, after: self.frontier }, Work::Write(Operation::Transact(transaction)))
     }
 
-    /// The next question of a host's watcher, unless it waits for an answer.
+    /// Returns the next call of a host's watcher, unless one is pending.
     pub(crate) fn watch(&mut self, host: usize, dice: &mut Dice) -> Option<(Kind, Work)> {
         let prefix = if host.is_multiple_of(2) { String::new() } else { dice.pick(&["m", "k1", "m1"]).into() };
         let watcher = self.watchers.entry(host).or_default();
@@ -73,7 +76,7 @@ impl History {
         Some((Kind::Watch { host, prefix, after }, Work::Read(Query::Watch(watch), Consistency::Stale)))
     }
 
-    /// Where a host's watcher is; for a question at the end of a run.
+    /// Creates a watch from a given revision, for the end of a run.
     pub(crate) fn watch_from(
         &mut self,
         (host, begin): (usize, u64),
@@ -86,7 +89,7 @@ impl History {
         (call, Work::Read(Query::Watch(watch), Consistency::Stale), Duration::from_secs(20))
     }
 
-    /// What was told is what happened, no more and no less.
+    /// Checks that a watch returned exactly the changes that happened.
     pub(crate) fn judge_watch(
         &mut self,
         host: usize,
@@ -117,7 +120,7 @@ impl History {
         }
     }
 
-    /// What a transaction came to stands in the log, where it can.
+    /// Checks that the log has the result of a transaction, at a revision that is possible.
     pub(crate) fn judge_transaction(
         &mut self,
         tokens: [Vec<u64>; 2],
@@ -139,7 +142,7 @@ impl History {
         Ok(())
     }
 
-    /// What was written stands in the log at the revision that was answered, under the name that was answered.
+    /// Checks that the log has this write, at the revision and under the key of the answer.
     pub(crate) fn judge_temporary(&mut self, key: &str, token: u64, answer: &Answer, oracle: &mut Oracle) -> Verdict {
         let (key, revision) = match answer {
             Answer::Written(revision) => (key, *revision),
@@ -157,7 +160,7 @@ impl History {
         Err(format!("I3 the log has no {token} in {key} at {revision}"))
     }
 
-    /// A list shows what the keys were at its revision, which is not before what was told before it was asked for.
+    /// Checks that a list has the keys as of its revision. This revision must not be older than `bound`.
     pub(crate) fn judge_list(
         &mut self,
         prefix: &str,
@@ -186,7 +189,7 @@ impl History {
         }
     }
 
-    /// Up to four steps on different keys; a key that is written may be read before and after.
+    /// Draws the operations of one branch, on different keys. A key that is written is also read after the write.
     fn branch(&mut self, call: u64, place: u64, options: &Options, dice: &mut Dice) -> Vec<KeyOperation> {
         let mut steps = Vec::new();
         for (at, name) in (1..=options.keys.min(3)).map(|number| format!("m{number}")).enumerate() {
@@ -205,7 +208,7 @@ impl History {
         steps
     }
 
-    /// A session that was opened lately, and may have ended since.
+    /// Returns a session that was opened recently. It may have ended since.
     fn owner(&self, dice: &mut Dice) -> Option<SessionId> {
         let last = self.sessions.len().checked_sub(1)?;
         let first = last.saturating_sub(3);
@@ -213,7 +216,7 @@ impl History {
     }
 }
 
-/// One of the keys that only these calls write.
+/// Returns a random key that only these calls write.
 fn key(options: &Options, dice: &mut Dice) -> String {
     format!("m{}", dice.between(1, options.keys))
 }
@@ -224,4 +227,43 @@ fn tokens(branch: &[KeyOperation]) -> Vec<u64> {
         _ => None,
     });
     written.collect()
+}
+
+/// Writes a value of this size and waits until the write is answered.
+fn write(world: &mut World, key: &str, size: usize) {
+    let (call, work) = world.history.scripted(0, world.time, |call| {
+        let mut bytes = value(call, 0).to_vec();
+        bytes.resize(size, 7);
+        Work::Write(Operation::Put(Put::new(key, bytes)))
+    });
+    world.call(0, call, work, Duration::from_secs(2));
+    let until = world.time + 2 * SECOND;
+    let is_answered = world.run_while(until, |world| !world.history.is_pending(call)).expect("no invariant is broken");
+    assert!(is_answered && !world.history.is_given_up(call), "{key} is written");
+}
+
+/// The random runs write too little for this: a replica holds 8 MiB of changes.
+#[test]
+fn waiting_watches_are_told_their_change_after_more_than_the_histories_hold() {
+    // An installed snapshot would end the waits, so no replica writes one.
+    let compaction = Compaction { bytes: 1 << 30, ..Compaction::default() };
+    let mut world = World::new(27, Options { compaction, ..Options::calm(3) }, Profile::LAN);
+    world.is_idle = true;
+    world.start_all();
+    world.run_until(8 * SECOND).expect("no invariant is broken");
+    write(&mut world, "k1", 8);
+    let begin = world.check.oracle.state.revision();
+    let mut watches = Vec::new();
+    for at in 0..3 {
+        let (call, work, timeout) = world.history.watch_from((at, world.time), "quiet", begin);
+        world.call(at, call, work, timeout);
+        watches.push(call);
+    }
+    (0..10).for_each(|_| write(&mut world, "k1", wire::MAX_VALUE));
+    assert!(watches.iter().all(|call| world.history.is_pending(*call)), "nothing has happened there");
+    write(&mut world, "quiet", 8);
+    let until = world.time + SECOND;
+    let are_told = |world: &World| watches.iter().all(|call| !world.history.is_pending(*call));
+    assert!(world.run_while(until, are_told).expect("no invariant is broken"), "all watches are answered");
+    assert_eq!(world.history.told_changes, 3, "each with the change, and none is told to begin anew");
 }

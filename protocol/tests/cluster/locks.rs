@@ -1,31 +1,33 @@
-//! What anybody outside could have written down about locks, for a judge who knows no log (`protocol::history::Lock`).
+//! A record of everything that clients can see of locks, for a check that does not use the log
+//! (`protocol::linearizability::Lock`).
 //!
-//! A grant to one while another one relies on what it holds has no place in any order: mutual exclusion by the clocks of those who hold.
+//! If a lock is granted to one session while another still relies on it, no order of the calls is valid. So the check
+//! covers mutual exclusion by the clocks of the holders.
 //!
 //! # Invariants
 //!
-//! * A session may have ended from the moment on at which nobody relied on it, or somebody asked for its end; one on which nobody ever
-//!   relied may have ended at any time.
+//! * A session may have ended from the time on at which its application no longer relied on it, or a client asked for
+//!   its end. A session on which no application ever relied may have ended at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::history::{History, Lock, LockAct, Timed};
+use protocol::linearizability::{History, Lock, LockAct, Timed};
 use protocol::state::{Answer, Claim, ClaimState, Mode, Refused, RightId, RightKind};
 use protocol::{ClaimId, Fence, SessionId};
 
 use crate::claims::Asked;
 
-/// All that was seen of locks.
+/// The record of a run.
 #[derive(Default)]
 pub struct Locks {
     acts: History<String, LockAct>,
     claims: BTreeMap<ClaimId, Seen>,
-    /// Claims of which nobody was told the name.
+    /// Claims whose id no client was told.
     unnamed: Vec<Seen>,
-    /// Claims that may have been given back, and since when.
+    /// Claims that may have been released, each with the earliest time of the release.
     given_back: Vec<(ClaimId, u64)>,
     relied_on: BTreeSet<SessionId>,
-    /// Since when a session may be over.
+    /// The earliest possible end of each session.
     over: BTreeMap<SessionId, u64>,
 }
 
@@ -34,14 +36,14 @@ struct Seen {
     name: String,
     session: SessionId,
     is_shared: bool,
-    /// When it was asked for, or a little earlier.
+    /// The time of the call that made the claim, or a little earlier.
     begin: u64,
-    /// Its fence, and when somebody knew of it first.
+    /// Its fence, and the time at which a client first knew it.
     granted: Option<(Fence, u64)>,
 }
 
 impl Locks {
-    /// A call was answered. `is_read_safe` says whether a read may show nothing older than what was acknowledged.
+    /// Records an answered call. `is_read_safe` is true if a read must include everything that was acknowledged before.
     pub fn answered(&mut self, (begin, end): (u64, u64), asked: &Asked, answer: &Answer, is_read_safe: bool) {
         if asked.right().is_none_or(|right| right.kind != RightKind::Lock) {
             return;
@@ -86,7 +88,7 @@ impl Locks {
         }
     }
 
-    /// A call may have been done, and may still be.
+    /// Records a call of unknown outcome. It may have been done, or may still be.
     pub fn in_doubt(&mut self, begin: u64, asked: &Asked) {
         match asked {
             Asked::Claim(claim) if claim.right.kind == RightKind::Lock => self.unnamed.push(Seen::of(claim, begin)),
@@ -95,24 +97,24 @@ impl Locks {
         }
     }
 
-    /// Somebody relies on a session from now on.
+    /// Records that an application relies on a session.
     pub fn is_relied_on(&mut self, session: SessionId) {
         self.relied_on.insert(session);
     }
 
-    /// A session may be over from now on.
+    /// Records that a session may have ended at this time or later.
     pub fn may_be_over(&mut self, session: SessionId, since: u64) {
         let known = self.over.entry(session).or_insert(since);
         *known = since.min(*known);
     }
 
-    /// How many grants somebody was told of.
+    /// Returns the number of grants that a client was told of.
     pub fn grants(&self) -> usize {
         self.claims.values().filter(|seen| seen.granted.is_some()).count()
     }
 
-    /// One lock per name could have answered so. Says how many histories were too hard to judge. Without a bound on clocks, any session
-    /// may have ended at any time.
+    /// Checks that one lock per name could have given all answers. Returns the number of histories that were too
+    /// complex to check. Without a bound on clocks, any session may have ended at any time.
     pub fn unjudged(&mut self, is_clock_bound_kept: bool) -> Result<usize, String> {
         let mut acts = self.acts.clone();
         let names = (0..).map(|number| ClaimId(u64::MAX - number));

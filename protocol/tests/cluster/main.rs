@@ -1,13 +1,14 @@
-//! Whole nodes in a virtual world: every machine, the real routing, and all the weather that a network, a disk and a clock
-//! can make, with every invariant checked after every step.
+//! Simulation of whole nodes: every state machine, the real routing, and faults of the network, the disks and the
+//! clocks. All invariants are checked after every step.
 //!
-//! `TENURE_SEEDS=500 cargo test -p tenure-protocol --test cluster swarm -- --nocapture` runs that many seeds, and
-//! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster replay -- --nocapture` tells the story of one.
-//! With `TENURE_TRACE=1` the story has every heartbeat.
+//! `TENURE_SEEDS=500 cargo test -p tenure-protocol --test cluster swarm -- --nocapture` runs that many seeds.
+//! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster replay -- --nocapture` prints the events of one seed.
+//! With `TENURE_TRACE=1` the output includes every heartbeat.
 
-#![allow(clippy::disallowed_methods)] // The machines have no environment and no threads; their test has both.
-#![allow(dead_code)] // Parts of the shared dice are for other tests.
+#![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
+#![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
 
+mod backlog;
 mod beginning;
 mod book;
 mod check;
@@ -18,12 +19,15 @@ mod faults;
 mod guards;
 mod host;
 mod keys;
+mod load;
 mod locks;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod net;
 mod options;
 mod oracle;
+mod orders;
+mod plans;
 mod queue;
 mod rights;
 mod run;
@@ -31,6 +35,8 @@ mod script;
 mod sessions;
 mod swarm;
 mod travel;
+mod undo;
+mod upgrades;
 mod witness;
 mod work;
 mod world;

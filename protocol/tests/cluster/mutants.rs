@@ -1,25 +1,29 @@
-//! Deliberate bugs in the machines: the swarm must find every one of them, else it would not find the next real one either.
+//! Checks that the swarm finds every deliberate bug. If it misses one, it could also miss a real bug.
 //!
-//! `cargo test -p tenure-protocol --features mutants --test cluster every_deliberate_bug -- --nocapture`; with
-//! `TENURE_BUG=StartsTwice` it looks for that one only.
+//! `cargo test -p tenure-protocol --features mutants --test cluster every_deliberate_bug -- --nocapture`
+//! With `TENURE_BUG=StartsTwice` it looks only for this bug.
 
 use std::panic;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use protocol::mutants::{Bug, set};
+use protocol::version::Version;
 
-use crate::options::Options;
+use crate::options::{Options, SECOND};
 use crate::run::run;
 use crate::swarm::cpu_seconds;
 
 #[test]
 fn every_deliberate_bug_is_found() {
-    panic::set_hook(Box::new(|_| {})); // Each is expected to break something; the words are printed below.
-    // A founder that is outbid by one that is no more is too rare for chance: the search beside `founding` finds it.
-    let is_for_chance = |bug: &Bug| *bug != Bug::StaysOutbid;
-    let bugs = asked().map_or_else(|| Bug::ALL.into_iter().filter(is_for_chance).collect(), |bug| vec![bug]);
-    // Seeds that a bug may survive before the swarm counts as blind to it: a minute of processor time, in the `sim` profile.
+    panic::set_hook(Box::new(|_| {})); // Panics are expected here. Their messages are printed below.
+    // Other tests find these bugs. `StaysOutbid` needs a founder that is outbid by a node that no longer exists. Random
+    // runs rarely have this case, but the search in `founding` finds it. The two bugs of task placement break no
+    // invariant here, because tasks and nodes fail at random anyway. `protocol/tests/machines` has worlds for them.
+    let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether];
+    let is_for_chance = |bug: &Bug| !elsewhere.contains(bug);
+    let bugs = asked().map_or_else(|| Bug::ALL.iter().copied().filter(is_for_chance).collect(), |bug| vec![bug]);
+    // Number of seeds in which the swarm must find a bug: about a minute of processor time in the profile `sim`.
     let seeds = crate::number("TENURE_SEEDS").unwrap_or(1_400);
     let next = AtomicUsize::new(0);
     let survivors = Mutex::new(Vec::new());
@@ -29,7 +33,8 @@ fn every_deliberate_bug_is_found() {
                 while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
                     set(Some(bug));
                     let before = cpu_seconds();
-                    match (0..seeds).find_map(|seed| run(seed, Options::draw(seed), false).err().map(|why| (seed, why)))
+                    match (0..seeds * patience(bug))
+                        .find_map(|seed| run(seed, options(bug, seed), false).err().map(|why| (seed, why)))
                     {
                         Some((seed, why)) => {
                             println!("{bug:?}: {:.1} CPU-seconds, seed {seed} {why}", cpu_seconds() - before);
@@ -45,9 +50,41 @@ fn every_deliberate_bug_is_found() {
     assert!(survivors.is_empty(), "not found: {survivors:?}");
 }
 
-/// The one bug that was asked for.
+/// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
+/// need a cluster that has some.
+fn options(bug: Bug, seed: u64) -> Options {
+    let drawn = Options::draw(seed);
+    match bug {
+        Bug::RaisesForOldRuns | Bug::AdmitsOldBuilds => {
+            Options { upgrade: 40, crash: 4, replace_after: 4 * SECOND, has_only_slow_disks: false, ..drawn }
+        }
+        // Few seeds draw plans, and not all of their clusters have them from the beginning.
+        Bug::StartsEarly
+        | Bug::TicksTwice
+        | Bug::ChangeLosesTicks
+        | Bug::FailureReleases
+        | Bug::KeepsPermits
+        | Bug::CountsRunningOnly
+        | Bug::WindowNeverEnds
+        | Bug::SharesKeys
+        | Bug::GrantsPausedKinds
+        | Bug::GrantsToDrained
+        | Bug::AcceptsWhileDraining
+        | Bug::RunsBesideUndo
+        | Bug::UndoesResults
+        | Bug::UndoesForwards => Options { plans: 300, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn },
+        _ => drawn,
+    }
+}
+
+/// Returns how many times as many seeds as for other bugs may be needed.
+fn patience(bug: Bug) -> u64 {
+    if matches!(bug, Bug::RaisesForOldRuns | Bug::AdmitsOldBuilds) { 4 } else { 1 }
+}
+
+/// Returns the bug that `TENURE_BUG` names.
 pub fn asked() -> Option<Bug> {
     let name = std::env::var("TENURE_BUG").ok()?;
-    let bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
+    let bug = Bug::ALL.iter().copied().find(|bug| format!("{bug:?}") == name);
     Some(bug.unwrap_or_else(|| panic!("there is no bug {name}")))
 }

@@ -1,32 +1,32 @@
-//! Links between processes, and how messages travel on them.
+//! The links between processes.
 //!
 //! # Invariants
 //!
-//! * What a master and a worker say to each other keeps its order on a link and dies with it (F8).
-//! * A cut is silent: nobody is told, and the link breaks only by its own deadline.
+//! * Messages between a master and a worker keep their order on a link, and are lost with it (F8).
+//! * If the connection is cut, no process is told. The link breaks only by its own deadline.
 
 use std::collections::VecDeque;
 
 use protocol::NodeId;
 use protocol::message::Body;
 
-/// All links of a world.
+/// The links of a world.
 pub struct Net {
     hosts: usize,
     sides: Vec<Side>,
     generation: u64,
 }
 
-/// One direction between two processes, as its sender sees it.
+/// One direction between two processes, from the sender's view.
 #[derive(Clone, Default)]
 pub struct Side {
-    /// The link this side believes in.
+    /// The link that this side knows.
     pub link: Option<Link>,
-    /// Since when nothing passes in this direction.
+    /// The time since which no message passes in this direction.
     pub cut: Option<u64>,
-    /// A try to connect is scheduled.
+    /// True if an attempt to connect is scheduled.
     pub is_connecting: bool,
-    /// When the last ordered message arrives.
+    /// Arrival time of the last ordered message.
     pub last: u64,
     /// Ordered messages that wait for the end of a cut.
     pub stuck: VecDeque<Body>,
@@ -37,40 +37,40 @@ pub struct Side {
 pub struct Link {
     /// Grows with every new link anywhere.
     pub generation: u64,
-    /// Who the peer is.
+    /// The peer's identity.
     pub peer: NodeId,
-    /// The run of the peer.
+    /// The incarnation of the peer.
     pub peer_run: u64,
 }
 
 impl Net {
-    /// No links.
+    /// Creates a network without links.
     pub fn new(hosts: usize) -> Self {
         Self { hosts, sides: vec![Side::default(); hosts * hosts], generation: 0 }
     }
 
-    /// The direction from one host to another.
+    /// Returns the direction from one host to another.
     pub fn side(&self, from: usize, to: usize) -> &Side {
         &self.sides[from * self.hosts + to]
     }
 
-    /// The same, to be changed.
+    /// Returns the direction from one host to another, to change it.
     pub fn side_mut(&mut self, from: usize, to: usize) -> &mut Side {
         &mut self.sides[from * self.hosts + to]
     }
 
-    /// Says whether nothing passes in at least one direction.
+    /// Returns true if no message passes in at least one direction.
     pub fn is_cut(&self, a: usize, b: usize) -> bool {
         self.side(a, b).cut.is_some() || self.side(b, a).cut.is_some()
     }
 
-    /// Says whether both sides believe in one link.
+    /// Returns true if both sides know the same link.
     pub fn is_linked(&self, a: usize, b: usize) -> bool {
         let (one, other) = (self.side(a, b).link, self.side(b, a).link);
         one.is_some_and(|one| other.is_some_and(|other| one.generation == other.generation))
     }
 
-    /// A new link: both sides believe in it from now on.
+    /// Creates a link that both sides know. Returns its generation.
     pub fn connect(&mut self, a: (usize, NodeId, u64), b: (usize, NodeId, u64)) -> u64 {
         self.generation += 1;
         let generation = self.generation;
@@ -83,7 +83,7 @@ impl Net {
         generation
     }
 
-    /// One side gives its link up.
+    /// Removes the link on one side, and returns it.
     pub fn drop_side(&mut self, from: usize, to: usize) -> Option<Link> {
         let side = self.side_mut(from, to);
         side.stuck.clear();

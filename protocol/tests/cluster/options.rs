@@ -1,12 +1,15 @@
-//! What a seed draws: every run has a world of its own, so that no fixed mix of faults hides a bug.
+//! The settings of a run, drawn from the seed. Every run has its own mix of faults, because a fixed mix could hide some
+//! bugs.
 //!
 //! # Invariants
 //!
-//! * All that is drawn here follows from the seed alone.
+//! * All settings follow from the seed alone.
 
 use protocol::replica::Compaction;
+use protocol::version::Version;
 
 use crate::dice::Dice;
+use crate::load::{Backlog, SlowDisks, Starvation};
 
 /// One millisecond.
 pub const MS: u64 = 1_000_000;
@@ -14,55 +17,57 @@ pub const MS: u64 = 1_000_000;
 /// One second.
 pub const SECOND: u64 = 1_000 * MS;
 
-/// A node that is started at the address of another one, which goes on: paused or cut off at first, and with all that it knows.
+/// A fault: another node is started at the address of an existing one. The old node keeps its data and still runs,
+/// perhaps after a pause or a disconnection.
 #[derive(Clone, Copy, Debug)]
 pub struct Replacement {
-    /// Whose address.
+    /// The node that is replaced.
     pub at: usize,
-    /// When.
+    /// The time of the replacement.
     pub when: u64,
-    /// For how long the old one is paused.
+    /// Duration of a pause of the old node.
     pub pause: u64,
-    /// Nothing reaches or leaves the old one at first.
+    /// True if the old node is disconnected at first.
     pub is_cut: bool,
 }
 
-/// The world of one seed. Times in nanoseconds, chances in parts per thousand unless a name says otherwise.
+/// The settings of one run. Times are in nanoseconds, and rates are in parts per thousand unless a comment says
+/// otherwise.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Nodes, all of them on the join list.
+    /// Number of nodes. All are in the join list.
     pub nodes: usize,
-    /// How many of them shall vote; as many as can if nothing is said.
+    /// The wanted number of voters. `None` means as many as possible.
     pub voters: Option<u8>,
-    /// Clients without a replica.
+    /// Number of clients outside the cluster.
     pub outside: usize,
-    /// Messages that may be lost are.
+    /// Lost messages, of those that may be lost.
     pub loss: u64,
-    /// Messages that may be repeated are.
+    /// Repeated messages, of those that may be repeated.
     pub twice: u64,
-    /// The usual way takes from and to.
+    /// Minimum and maximum of the usual message delay.
     pub delay: (u64, u64),
-    /// Messages that take the slow path.
+    /// Messages with a long delay.
     pub slow: u64,
-    /// The longest slow path.
+    /// Maximum of the long message delay.
     pub slow_delay: u64,
-    /// Messages of masters and workers that find their window full.
+    /// Messages of masters and workers that find a full send window.
     pub busy: u64,
-    /// Hops inside a node that take longer.
+    /// Inputs between parts of a node that take longer.
     pub slow_hop: u64,
-    /// The longest of these.
+    /// Maximum delay of these inputs.
     pub slow_hop_delay: u64,
     /// Syncs that take longer.
     pub slow_sync: u64,
-    /// The longest of these.
+    /// Maximum duration of these syncs.
     pub slow_sync_delay: u64,
-    /// How often chance strikes.
+    /// Time between two strikes. At a strike, random faults begin.
     pub strike: u64,
     /// At a strike, for every node that is up: it crashes.
     pub crash: u64,
     /// At a strike: all nodes crash together.
     pub crash_all: u64,
-    /// At a strike, for every node: it stops for a while.
+    /// At a strike, for every node: it is paused.
     pub pause: u64,
     /// At a strike: links are cut.
     pub cut: u64,
@@ -76,58 +81,73 @@ pub struct Options {
     pub disk_fails: u64,
     /// At a strike, for every node: its disk takes up to half a second for every sync, for some seconds.
     pub slow_disk: u64,
-    /// At a strike, for every node: it loses its disk, if the cluster can bear it.
+    /// At a strike, for every node: it loses its disk, if the cluster tolerates the loss.
     pub disk_loss: u64,
-    /// How long a voter may be silent before another node takes its seat.
+    /// Time after which a silent voter is replaced.
     pub replace_after: u64,
-    /// Calls that change who shall vote.
+    /// Calls that change the roster.
     pub roster: u64,
     /// Calls that open and end sessions.
     pub sessions: u64,
     /// Calls about rights and counters.
     pub rights: u64,
-    /// A disk that is lost while the cluster begins: whose, and when.
+    /// A node that loses its disk while the cluster is created, and the time of the loss.
     pub lost_at_founding: Option<(usize, u64)>,
-    /// A node that is replaced at its address while the cluster begins.
+    /// A node that is replaced at its address while the cluster is created.
     pub replaced_at_founding: Option<Replacement>,
     /// A node that is started with the first two places of the join list exchanged.
     pub exchanges_list: Option<usize>,
-    /// The longest way of what founders and the founded say.
+    /// Maximum delay of the messages that create the cluster.
     pub slow_founding: u64,
-    /// Starts after which the clock shows another time: clocks are told from nothing but their rate.
+    /// Starts after which the node's clock shows another time. Only the rate of a clock may matter.
     pub reboot: u64,
-    /// At a strike: the leader is asked to hand over, to anybody or to somebody.
+    /// At a strike: the leader is asked to transfer its leadership, to a certain node or to any.
     pub transfer: u64,
-    /// Whether the clocks keep the bound on their rates. Where not, what rests on clocks is not checked (F26).
+    /// True if the clock rates keep their bound. Otherwise nothing that depends on clocks is checked (F26).
     pub is_clock_bound_kept: bool,
-    /// The slowest and the fastest clock, in parts per million.
+    /// Lowest and highest clock rate, in parts per million.
     pub rates: (u64, u64),
-    /// The pause of a client between two calls.
+    /// Average time between two calls of a client.
     pub pace: u64,
-    /// The most tasks in one submission.
+    /// Maximum number of tasks in one submission.
     pub batch: u64,
-    /// How many keys there are.
+    /// Number of keys.
     pub keys: u64,
-    /// Tasks that may run once.
+    /// Tasks with at-most-once delivery.
     pub at_most_once: u64,
-    /// Handlers that fail, are slow, hang.
+    /// Handlers that fail, that are slow, and that hang.
     pub handlers: [u64; 3],
-    /// How long an attempt may take that has a limit: one of these, in milliseconds.
+    /// Possible time limits of an attempt, in milliseconds.
     pub limits: [u64; 2],
-    /// Attempts that a node runs at once.
+    /// Number of attempts that a node runs at the same time.
     pub slots: u32,
-    /// When snapshots are written: soon, so that every run has some.
+    /// The thresholds for snapshots. They are low, so that every run has some.
     pub compaction: Compaction,
-    /// How long work on an image takes at most.
+    /// Maximum duration of an operation on a snapshot.
     pub slow_image: u64,
-    /// Until when faults go on.
+    /// The newest cluster version that the builds speak at the beginning.
+    pub speaks: Version,
+    /// At a strike: an operator starts another build on one node.
+    pub upgrade: u64,
+    /// Disks that are slow for long.
+    pub slow_disks: Option<SlowDisks>,
+    /// True if they are the only fault. No new epoch may begin then.
+    pub has_only_slow_disks: bool,
+    /// Nodes that rarely get the processor.
+    pub starvation: Option<Starvation>,
+    /// Submissions of more tasks than the workers take.
+    pub backlog: Option<Backlog>,
+    /// Calls about tasks that wait for a time, for others or for limits, about schedules, and orders of operators. With
+    /// them, handlers also add undo records.
+    pub plans: u64,
+    /// The end of the faults.
     pub faults: u64,
-    /// When the run ends.
+    /// The end of the run.
     pub end: u64,
 }
 
 impl Options {
-    /// A world without faults.
+    /// Returns settings without faults.
     pub fn calm(nodes: usize) -> Self {
         Self {
             nodes,
@@ -175,12 +195,19 @@ impl Options {
             slots: 4,
             compaction: Compaction { entries: 50, bytes: 1 << 20, trailing: 10 },
             slow_image: 5 * MS,
+            speaks: Version::NEWEST,
+            upgrade: 0,
+            slow_disks: None,
+            has_only_slow_disks: false,
+            starvation: None,
+            backlog: None,
+            plans: 0,
             faults: 10 * SECOND,
             end: 40 * SECOND,
         }
     }
 
-    /// The world of `seed`.
+    /// Draws the settings of `seed`.
     pub fn draw(seed: u64) -> Self {
         let mut dice = Dice(seed ^ 0x5eed_0f07_1500_0000);
         let is_clock_bound_kept = !dice.happens(150);
@@ -239,11 +266,16 @@ impl Options {
             end: 120 * SECOND,
             ..Self::calm(nodes)
         };
-        drawn.draw_beginning(&mut dice).draw_long_attempts(&mut dice)
+        drawn
+            .draw_beginning(&mut dice)
+            .draw_long_attempts(&mut dice)
+            .draw_upgrades(&mut dice)
+            .draw_loads(seed)
+            .draw_plans(seed)
     }
 
-    /// Attempts that take longer than a session lasts, and cuts that last as long: a worker that nobody hears must stop by its own
-    /// clock (D5).
+    /// For some seeds, draws attempts and disconnections that last longer than a session. A disconnected worker must
+    /// stop by its own clock (D5).
     fn draw_long_attempts(mut self, dice: &mut Dice) -> Self {
         if self.nodes > 2 && dice.happens(80) {
             (self.handlers, self.limits, self.slots) = ([100, 100, 300], [2_000, 5_000], 8);
@@ -253,7 +285,15 @@ impl Options {
         self
     }
 
-    /// What goes wrong while the cluster begins, beside a lost disk. Drawn last, so that older seeds keep their weather.
+    /// Draws the builds that the nodes begin with, and how often an operator starts others.
+    fn draw_upgrades(mut self, dice: &mut Dice) -> Self {
+        self.speaks = dice.pick(&[Version::FIRST, Version::FIRST, Version::NEWEST]);
+        self.upgrade = dice.pick(&[2, 5, 20]);
+        self
+    }
+
+    /// Draws faults for the creation of the cluster, in addition to a lost disk. They are drawn late, so that older
+    /// seeds keep the faults that they had.
     fn draw_beginning(mut self, dice: &mut Dice) -> Self {
         let last = self.nodes as u64 - 1;
         if self.nodes > 1 && dice.happens(200) {

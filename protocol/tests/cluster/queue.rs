@@ -1,13 +1,13 @@
-//! What will happen, ordered by time and then by age.
+//! The queue of future events, ordered by time and then by age.
 //!
 //! # Invariants
 //!
-//! * Two happenings at one time come in the order in which they were added, so that a seed replays exactly.
+//! * Events with the same time come in the order in which they were added, so that a seed replays exactly.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Happenings to come. They lie still in a slab while only their times are sorted.
+/// The queue. The events stay in a slab, and only their times are sorted.
 pub struct Queue<T> {
     heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
     slab: Vec<Option<T>>,
@@ -16,12 +16,12 @@ pub struct Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Nothing will happen.
+    /// Creates an empty queue.
     pub fn new() -> Self {
         Self { heap: BinaryHeap::new(), slab: Vec::new(), free: Vec::new(), added: 0 }
     }
 
-    /// `what` will happen at `at`.
+    /// Adds an event at the time `at`.
     pub fn add(&mut self, at: u64, what: T) {
         let place = match self.free.pop() {
             Some(place) => place,
@@ -35,7 +35,7 @@ impl<T> Queue<T> {
         self.heap.push(Reverse((at, self.added, place)));
     }
 
-    /// The next happening, if it comes no later than `until`.
+    /// Removes and returns the next event, if it is not later than `until`.
     pub fn next(&mut self, until: u64) -> Option<(u64, T)> {
         let &Reverse((at, _, place)) = self.heap.peek()?;
         if at > until {

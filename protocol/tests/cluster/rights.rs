@@ -1,8 +1,8 @@
-//! Who holds which right by the log, in books that know nothing of the state but commands, answers and changes.
+//! A record of all rights, made only from the commands, answers and changes of the log. It is compared with the state.
 //!
 //! # Invariants
 //!
-//! * A claim is entered once, and leaves when it is said to have ended.
+//! * A claim is added once, and removed when a change reports its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,20 +14,20 @@ use protocol::{ClaimId, Fence, Revision, SessionId};
 
 use crate::guards::fence_of;
 
-/// All that the log said about rights.
+/// The record of all rights.
 #[derive(Default)]
 pub struct Rights {
     /// Client sessions that live.
     pub sessions: BTreeSet<SessionId>,
     /// Claims that have not ended.
     claims: BTreeMap<ClaimId, Entry>,
-    /// Every claim ever made, with its grant.
+    /// All claims ever made, with the right and the fence of the grant.
     grants: BTreeMap<ClaimId, (RightId, Option<Fence>)>,
-    /// What was ever settled.
+    /// Rights that were ever settled.
     settled: BTreeSet<RightId>,
-    /// Claims that ended because the time of their session was over, or its process.
+    /// Claims that ended because their session expired or its process was proven dead.
     expired: BTreeSet<ClaimId>,
-    /// The fence under which each key was written last that is written under a right.
+    /// For each key that is written under a right, the fence of the latest write.
     written: BTreeMap<String, Fence>,
     last_fence: Fence,
 }
@@ -40,7 +40,7 @@ struct Entry {
 }
 
 impl Rights {
-    /// Follows a command that was applied to a state which stood at revision `before`.
+    /// Follows a command that was applied to a state at revision `before`.
     pub fn follow(
         &mut self,
         command: &Command,
@@ -80,42 +80,42 @@ impl Rights {
         Ok(())
     }
 
-    /// The grant of a claim that was ever made.
+    /// Returns the grant of a claim that was ever made.
     pub fn grant(&self, claim: ClaimId) -> Option<Option<Fence>> {
         self.grants.get(&claim).map(|(_, fence)| *fence)
     }
 
-    /// The right of a claim that was ever made.
+    /// Returns the right of a claim that was ever made.
     pub fn right(&self, claim: ClaimId) -> Option<RightId> {
         self.grants.get(&claim).map(|(right, _)| right.clone())
     }
 
-    /// Says whether a grant is live.
+    /// Returns true if this fence holds the right.
     pub fn holds(&self, right: &RightId, fence: Fence) -> bool {
         self.claims.values().any(|entry| entry.right == *right && entry.fence == Some(fence))
     }
 
-    /// Whose claim this is, if it stands.
+    /// Returns the session of a claim that has not ended.
     pub fn owner(&self, claim: ClaimId) -> Option<SessionId> {
         self.claims.get(&claim).map(|entry| entry.session)
     }
 
-    /// Says whether a claim stands.
+    /// Returns true if a claim has not ended.
     pub fn stands(&self, claim: ClaimId) -> bool {
         self.claims.contains_key(&claim)
     }
 
-    /// Says whether a right was ever settled.
+    /// Returns true if a right was ever settled.
     pub fn was_settled(&self, right: &RightId) -> bool {
         self.settled.contains(right)
     }
 
-    /// Says whether a claim ended because the time of its session was over, or its process.
+    /// Returns true if a claim ended because its session expired or its process was proven dead.
     pub fn has_expired(&self, claim: ClaimId) -> bool {
         self.expired.contains(&claim)
     }
 
-    /// I5: what is written under a right that one alone can hold is written in the order of fences.
+    /// Checks that keys under an exclusive right are written in the order of fences (I5).
     pub fn follow_write(&mut self, change: &KeyChange) -> Result<(), String> {
         let KeyEvent::Put(value) = &change.what else { return Ok(()) };
         let Some(fence) = fence_of(&change.key, &value.value) else { return Ok(()) };
@@ -146,7 +146,7 @@ impl Rights {
             {
                 self.holds_by(right, *session, *claim)?;
             }
-            // The remembered answer of a request that came twice speaks of a claim that is gone.
+            // A repeated request gets the stored answer, although the claim has already ended.
             (RightOperation::Release { right, session, claim }, Answer::Ok) => match self.owner(*claim) {
                 Some(owner) if owner != *session => {
                     return Err(format!("I5 {session} released the claim {claim} of {owner} to the {right}"));
@@ -158,7 +158,7 @@ impl Rights {
         Ok(())
     }
 
-    /// Whoever changes or settles a right holds it.
+    /// Checks that a claim that changes or settles a right holds it.
     fn holds_by(&self, right: &RightId, session: SessionId, claim: ClaimId) -> Result<(), String> {
         let is_held = self
             .claims
@@ -197,7 +197,8 @@ impl Rights {
             }
             self.fits(right, *claim)?;
             let entry = self.claims.get_mut(claim).expect("seen above");
-            // Several sessions may end in one command, and one of them may have been granted what the one before it left.
+            // Several sessions may end in one command. One of them may first be granted the right that another one has
+            // lost.
             let ends = |change: &ClusterChange| matches!(change, ClusterChange::ClientEnded { session, .. } if *session == entry.session);
             if !self.sessions.contains(&entry.session) && !all.iter().any(ends) {
                 return Err(format!("I6 the {right} was granted to {}, which does not live", entry.session));
@@ -208,7 +209,7 @@ impl Rights {
         Ok(())
     }
 
-    /// Whoever is granted a right may hold it together with those who do.
+    /// Checks that a new grant is compatible with the present holders.
     fn fits(&self, right: &RightId, claim: ClaimId) -> Result<(), String> {
         let holders = || self.claims.values().filter(|entry| entry.right == *right && entry.fence.is_some());
         let permits = |entry: &Entry| if let Mode::Permits { count, .. } = entry.mode { u64::from(count) } else { 0 };
@@ -222,7 +223,7 @@ impl Rights {
         if fits { Ok(()) } else { Err(format!("I5 {claim} was granted the {right} beside others that exclude it")) }
     }
 
-    /// The state shows the holders that are in the books.
+    /// Checks that the state has the same holders as this record.
     fn compare(&self, right: &RightId, state: &State) -> Result<(), String> {
         let Answer::Right(view) = state.query(&Query::Right { right: right.clone(), after: Fence(0) }) else {
             return Err(format!("I12 the {right} is not shown"));

@@ -1,4 +1,4 @@
-//! One seed from beginning to end: faults, then peace, then the question whether all is well.
+//! Runs one seed: first with faults, then without, and then checks that the cluster has recovered.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -9,14 +9,14 @@ use crate::host::Host;
 use crate::options::{Options, SECOND};
 use crate::world::World;
 
-/// What a run came to.
+/// The totals of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Simulated time.
     pub nanos: u64,
-    /// Steps of machines.
+    /// Steps of state machines.
     pub steps: u64,
-    /// The hash over all that happened.
+    /// The hash of everything that happened.
     pub trace: u64,
     /// Entries committed.
     pub committed: usize,
@@ -30,19 +30,23 @@ pub struct Report {
     pub lost: usize,
     /// Calls answered.
     pub answered: u64,
-    /// Calls given up.
+    /// Calls without an answer.
     pub unanswered: u64,
-    /// Histories of a key or task that were too hard to judge.
+    /// Histories of a key, a task or a lock that were too complex to check.
     pub unjudged: usize,
-    /// Grants of locks that somebody was told of.
+    /// Grants of locks that a client was told of.
     pub grants: usize,
     /// Steps of work under rights.
     pub worked: u64,
-    /// Changes of keys that watches were told.
+    /// Changes of keys that watches have returned.
     pub watched: usize,
+    /// Tasks that were removed by purges.
+    pub purged: u64,
+    /// Runs in which an operator filled the cluster.
+    pub filled: usize,
 }
 
-/// Runs one seed. A panic of a machine is a violation like any other.
+/// Runs one seed. A panic of a state machine counts as a violation.
 pub fn run(seed: u64, options: Options, is_told: bool) -> Result<Report, String> {
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(seed, options, Profile::LAN);
@@ -63,6 +67,8 @@ pub fn run(seed: u64, options: Options, is_told: bool) -> Result<Report, String>
             grants: world.history.witness.locks.grants(),
             worked: world.worked,
             watched: world.history.told_changes,
+            purged: world.check.oracle.purged.values().sum(),
+            filled: usize::from(world.is_filled),
         };
         verdict.map(|_| report).map_err(|why| format!("at {:.4} s: {why}", world.time as f64 / SECOND as f64))
     }));
@@ -77,15 +83,27 @@ fn live(world: &mut World) -> Verdict {
     let (faults, end) = (world.options.faults, world.options.end);
     world.start_all();
     world.run_until(faults)?;
+    world.one_slow_disk_delays_no_write()?;
     world.calm();
     world.run_until(faults + 5 * SECOND)?;
-    // A hand-over that was asked for before may be under way in this very moment.
+    // A leadership transfer that was requested before may still be in progress.
     world.run_while(faults + 6 * SECOND, |world| one_leader_soon_after_the_faults(world).is_ok())?;
     one_leader_soon_after_the_faults(world)?;
     world.is_idle = true;
+    let operator = served(world)[0];
+    world.fill_the_cluster(operator)?;
     a_fresh_write_is_served(world)?;
     every_watch_is_told(world)?;
-    world.run_until(end)?;
+    world.purge_the_parked(operator)?;
+    world.resume_everything(operator)?;
+    world.tasks_are_taken_again(operator)?;
+    world.tell_a_late_date(operator)?;
+    world.let_tasks_pass_one_by_one(operator)?;
+    world.run_until(end.max(world.time))?;
+    // A submission or an order that had been given up may have been recorded since then.
+    world.purge_the_parked(operator)?;
+    world.resume_everything(operator)?;
+    world.tell_a_late_date(operator)?;
     run_while_tasks_end(world)?;
     all_tasks_end_and_logs_are_equal(world)?;
     every_seat_is_taken(world)?;
@@ -94,7 +112,8 @@ fn live(world: &mut World) -> Verdict {
     world.history.certainly_not_done_is_not_done(&world.check.oracle)
 }
 
-/// What was seen from outside has an order.
+/// Checks that the calls and answers of the clients have a valid order. Returns the number of histories that were too
+/// complex.
 fn judge_histories(world: &mut World) -> Result<usize, String> {
     for at in 0..world.hosts.len() {
         world.note_relied_on(at, false);
@@ -102,7 +121,8 @@ fn judge_histories(world: &mut World) -> Result<usize, String> {
     world.history.witness.unjudged(world.options.is_clock_bound_kept)
 }
 
-/// I11: ten election timeouts after the faults stopped, one node leads and nobody else believes to.
+/// Checks that one node leads soon after the faults, that no other node considers itself leader, and that the leader is
+/// ready as master (I11).
 fn one_leader_soon_after_the_faults(world: &World) -> Verdict {
     let leaders: Vec<_> = world.leaders().collect();
     let [(leader, _)] = leaders[..] else { return Err(format!("I11 after the faults, leaders are {leaders:?}")) };
@@ -111,7 +131,7 @@ fn one_leader_soon_after_the_faults(world: &World) -> Verdict {
     if is_master { Ok(()) } else { Err(format!("I11 n{} leads, but is no master", leader + 1)) }
 }
 
-/// I11: every client's fresh write is answered.
+/// Checks that a new write of every client is answered (I11).
 fn a_fresh_write_is_served(world: &mut World) -> Verdict {
     let until = world.time + 6 * SECOND;
     let calls: Vec<u64> = served(world)
@@ -130,7 +150,7 @@ fn a_fresh_write_is_served(world: &mut World) -> Verdict {
     Err(format!("I11 a fresh write was not served; {} calls failed", world.history.unanswered() - before))
 }
 
-/// I11: on every host a watch is told of these writes, or that they are forgotten there.
+/// Checks that on every host a watch returns these writes, or reports that this host has forgotten them (I11).
 fn every_watch_is_told(world: &mut World) -> Verdict {
     let until = world.time + 15 * SECOND;
     let first = world.check.oracle.versions("fresh")[1].revision;
@@ -149,20 +169,20 @@ fn every_watch_is_told(world: &mut World) -> Verdict {
     Err(String::from("I11 a watch was not told what happened"))
 }
 
-/// All hosts but those that belong to it no more: a removed node is told to end, and one without an address was ended.
+/// Returns all hosts except those that must stop: removed nodes, and nodes that were replaced at their address.
 fn served(world: &World) -> Vec<usize> {
     let removed = &world.check.oracle.state.roster().removed;
     let is_served = |host: &Host| host.is_at_home && !removed.contains(&host.id);
     (0..world.hosts.len()).filter(|at| is_served(&world.hosts[*at])).collect()
 }
 
-/// F27: whoever lost its disk for good has no seat any more, and no change is left half done.
+/// Checks that no node without its disk is still a voter, and that no voter change is incomplete (F27).
 fn every_seat_is_taken(world: &World) -> Verdict {
     let Some(conf) = &world.check.oracle.conf else { return Err("I11 nobody votes".into()) };
     let excluded = &world.check.oracle.state.roster().excluded;
     let may_vote = |id: NodeId| !conf.voters.contains(&id) && !excluded.contains(&id);
     let is_wanted = world.hosts.iter().any(|host| host.is_node && host.is_at_home && may_vote(host.id));
-    // A leader that has restarted does not know where a lost voter was: its patience must end (F27).
+    // A leader that has restarted does not know the address of a lost voter. So `replace_after` must have passed (F27).
     if !is_wanted || world.options.replace_after > world.options.end - world.options.faults - 10 * SECOND {
         return Ok(());
     }
@@ -173,17 +193,18 @@ fn every_seat_is_taken(world: &World) -> Verdict {
     }
 }
 
-/// A single slot may have more to do than half a minute: there is time as long as tasks end.
+/// Gives the cluster more time as long as tasks end. A node with a single slot may need more than half a minute for
+/// all. One task that waits for a better worker may hold up others for that long, if a limit lets them pass one by one.
 fn run_while_tasks_end(world: &mut World) -> Verdict {
     let mut before = usize::MAX;
     while (1..before).contains(&world.check.oracle.unfinished) {
         before = world.check.oracle.unfinished;
-        world.run_while(world.time + 30 * SECOND, |world| world.check.oracle.unfinished == 0)?;
+        world.run_while(world.time + 60 * SECOND, |world| world.check.oracle.unfinished == 0)?;
     }
     Ok(())
 }
 
-/// I4, I11: all tasks have ended, and all replicas have applied the same log.
+/// Checks that all tasks have ended, and that all voters have applied the same log (I4, I11).
 fn all_tasks_end_and_logs_are_equal(world: &mut World) -> Verdict {
     let oracle = &world.check.oracle;
     if let Some(place) = oracle.tasks.iter().position(|task| !task.is_ended) {
@@ -199,7 +220,8 @@ fn all_tasks_end_and_logs_are_equal(world: &mut World) -> Verdict {
     if let Some(task) = world.history.acknowledged.iter().find(|task| oracle.tasks.len() < task.0 as usize) {
         return Err(format!("I4 {task} was acknowledged and is lost"));
     }
-    // Sessions are renewed for ever, so the log goes on: whoever is behind now has what is committed now a second later.
+    // The log never ends, because sessions are renewed. So every voter gets one second to apply what is committed at
+    // this time.
     let committed = world.check.committed.len() as u64 + 1;
     let until = world.time + SECOND;
     world.run_until(until)?;

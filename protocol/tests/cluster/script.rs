@@ -1,8 +1,9 @@
-//! Golden scripts: one rule each, told in the words of the product, with the evidence below.
+//! Golden scripts: text files in `scripts/`, each of which shows one rule with the behaviour of whole nodes.
 //!
-//! A script is a rule in its first line, then steps. A step is some commands, a line `---`, and what must be seen then,
-//! line by line. The hosts are called by what they are when the script begins: `m` the master, `x`, `y`, ... the other
-//! nodes, `c` the client outside. `TENURE_BLESS=1` writes down what is seen, for a human to judge.
+//! The first line of a script is the rule. Steps follow: some commands, a line `---`, and the expected output. The
+//! hosts are named after their roles when the script begins: `m` is the master, `x`, `y`, ... are the other nodes, and
+//! `c` is the client outside the cluster. `TENURE_BLESS=1` replaces the expected output by the actual one. Check every
+//! change by hand.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,6 +19,7 @@ use protocol::state::{
     TaskSpec, TaskState,
 };
 use protocol::types::{Attempt, NodeId, TaskId};
+use protocol::version::Version;
 use protocol::{Incarnation, Profile, founding, replica, worker};
 
 use crate::host::Part;
@@ -46,7 +48,7 @@ fn every_script_says_what_is_so() {
     assert!(wrong.is_empty(), "these scripts saw something else:\n{wrong}");
 }
 
-/// Plays a script and writes it down with what was seen.
+/// Runs a script and returns its text with the actual output.
 fn play(text: &str) -> String {
     let mut stage: Option<Stage> = None;
     let mut found = String::new();
@@ -73,7 +75,7 @@ fn play(text: &str) -> String {
     found
 }
 
-/// The words of a command: names, and values by name.
+/// The words of a command: plain words, and values by name.
 struct Words<'a> {
     plain: Vec<&'a str>,
     named: BTreeMap<&'a str, &'a str>,
@@ -91,27 +93,29 @@ impl<'a> Words<'a> {
     }
 }
 
-/// A world, and the names of what is in it.
+/// A simulated cluster, and the names that a script uses.
 struct Stage {
     world: World,
-    /// Host by name.
+    /// The hosts by name.
     hosts: BTreeMap<String, usize>,
     tasks: BTreeMap<TaskId, String>,
     calls: BTreeMap<u64, (String, Vec<String>)>,
-    /// Whether grants are told.
+    /// True if grants are part of the output.
     tells_grants: bool,
 }
 
 impl Stage {
     fn new(words: &Words) -> Self {
         let nodes = words.number("nodes", 3) as usize;
-        // Another node that a later command starts at the address of this one.
+        // A later command starts another node at the address of this one.
         let replaced = words.named.get("replaced").map(|name| name[1..].parse::<usize>().expect("a number") - 1);
         let options = Options {
             replaced_at_founding: replaced.map(|at| Replacement { at, when: 0, pause: 0, is_cut: false }),
             slots: words.number("slots", 4) as u32,
             voters: words.named.get("voters").map(|text| text.parse().expect("a number")),
             replace_after: words.number("replace-after", 300) * SECOND,
+            // The messages of a rise would change the output of every script.
+            speaks: Version(words.number("speaks", Version::FIRST.0.into()) as u16),
             ..Options::calm(nodes)
         };
         let mut world = World::new(words.number("seed", 27), options, Profile::LAN);
@@ -144,6 +148,12 @@ impl Stage {
             "advance" => self.advance(span(words.plain[0])),
             "start" => all().iter().for_each(|name| self.world.restart_in(self.host(name), 0)),
             "kill" => all().iter().for_each(|name| self.world.crash(self.host(name))),
+            "build" => {
+                let at = self.host(words.plain[0]);
+                self.world.hosts[at].speaks = Version(words.plain[1].parse().expect("a version"));
+                self.world.crash(at);
+                self.world.restart_in(at, 100 * MS);
+            }
             "pause" => self.world.pause(self.host(words.plain[0]), span(words.plain[1])),
             "isolate" => all().iter().for_each(|name| self.isolate(self.host(name))),
             "cut" => {
@@ -201,6 +211,7 @@ impl Stage {
             }
             "replace" => self.world.replace(),
             "wipe" => all().iter().for_each(|name| self.world.lose_disk(self.host(name))),
+            "recover" => self.world.recover(self.host(words.plain[0])),
             "tell" if words.plain == ["grants"] => self.tells_grants = true,
             "promote" | "demote" | "remove" => {
                 let node = self.world.hosts[self.host(words.plain[1])].id;
@@ -256,7 +267,8 @@ impl Stage {
         }
     }
 
-    /// Says how many grants and fences there are for these tasks, or how many versions of a key.
+    /// Adds a count to the output: by default the grants and fences of these tasks, otherwise the versions of a key,
+    /// the voters, the promises, the replicas or the cluster version.
     fn count(&mut self, words: &Words) {
         let line = match words.plain[0] {
             "versions" => {
@@ -265,6 +277,7 @@ impl Stage {
             }
             "voters" => self.voters(),
             "promises" => self.promises(),
+            "version" => self.version(),
             "replicas" => {
                 let digests: Vec<u64> =
                     self.world.hosts.iter().filter_map(|host| Some(host.replica()?.state().digest())).collect();
@@ -285,7 +298,8 @@ impl Stage {
         self.calls.insert(u64::MAX - self.calls.len() as u64, (line, Vec::new()));
     }
 
-    /// Who votes, by what they are; whoever lost its disk still votes under its old name until somebody takes the seat.
+    /// Returns the voters and learners by name. A node that has lost its disk is still a voter under its old identity
+    /// until another one replaces it.
     fn voters(&self) -> String {
         let conf = self.world.check.oracle.conf.as_ref().expect("a cluster began");
         let names = |nodes: &[NodeId]| {
@@ -302,7 +316,15 @@ impl Stage {
         format!("votes: {}{learners}", names(&conf.voters))
     }
 
-    /// What is on the disks of nodes that begin.
+    /// Returns the version of the cluster, and the newest one that each running node speaks.
+    fn version(&self) -> String {
+        let is_running = |(_, at): &(&String, &usize)| self.world.hosts[**at].replica().is_some();
+        let nodes = self.hosts.iter().filter(is_running);
+        let nodes: Vec<_> = nodes.map(|(name, at)| format!("{name} speaks {}", self.world.hosts[*at].speaks)).collect();
+        format!("version {}; {}", self.world.check.oracle.version(), nodes.join(", "))
+    }
+
+    /// Returns the promise and the genesis on the disk of each running node.
     fn promises(&self) -> String {
         let hosts = self.world.hosts.iter().filter(|host| host.machines.is_some() && host.is_node);
         let told = hosts.map(|host| {
@@ -380,7 +402,7 @@ impl Stage {
 
     // ---- telling ----
 
-    /// What was seen since this was asked last.
+    /// Returns the output since the last call.
     fn seen(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         for seen in self.world.seen.replace(Vec::new()).unwrap_or_default() {
@@ -390,7 +412,7 @@ impl Stage {
             };
             lines.extend(line);
         }
-        // Counts stand at the end, as the last command of their step.
+        // Counts come last, like their command in the step.
         let counts = self.calls.split_off(&(u64::MAX / 2));
         lines.extend(counts.into_values().rev().map(|(line, _)| line));
         lines
@@ -463,7 +485,8 @@ impl Stage {
         format!("{}#{}", self.task(attempt.task), attempt.number)
     }
 
-    /// Tasks are named when their submission is answered; one that starts before that has its number only.
+    /// Returns the name of a task. A task gets its name when the submission is answered; before that, the number is
+    /// shown.
     fn task(&self, task: TaskId) -> String {
         self.tasks.get(&task).cloned().unwrap_or_else(|| task.to_string())
     }

@@ -1,13 +1,13 @@
-//! Sessions of applications: none ends for the log before it has ended for its application, unless by proof or by somebody's
-//! wish (I6).
+//! Checks of the sessions of applications. A session ends in the log only after it has ended for its application,
+//! except by proof or on request (I6).
 //!
 //! # Invariants
 //!
-//! * What an application believes is what its client told it last; a process that crashed believes nothing.
+//! * An application relies on what its client reported last. A crashed process relies on nothing.
 
 use std::collections::BTreeMap;
 
-use protocol::client::{Loss, Standing};
+use protocol::client::{Loss, Validity};
 use protocol::state::{About, Answer, ClientEnd, ClusterChange, Command, Operation};
 use protocol::{Nanos, SessionId};
 
@@ -15,19 +15,19 @@ use crate::check::Verdict;
 use crate::travel::place;
 use crate::world::World;
 
-/// What the log says of the sessions that own things.
+/// The client sessions in the log.
 #[derive(Default)]
 pub struct Owners {
-    /// What each said of itself.
+    /// The description of each session.
     about: BTreeMap<SessionId, About>,
-    /// Which call opened which.
+    /// The session that each call has opened, by label.
     opened: BTreeMap<String, SessionId>,
-    /// Those that ended since somebody looked.
+    /// Sessions that have ended since the last check, with the cause.
     pub ended: Vec<(SessionId, ClientEnd)>,
 }
 
 impl Owners {
-    /// Takes note of a command of the log.
+    /// Follows a command of the log.
     pub fn follow(&mut self, command: &Command, answer: &Answer, changes: &[ClusterChange]) -> Verdict {
         if let (Command::Client { operation: Operation::OpenSession(opening), .. }, &Answer::Registered(session)) =
             (command, answer)
@@ -47,19 +47,20 @@ impl Owners {
         Ok(())
     }
 
-    /// The session that was opened under this label.
+    /// Returns the session that was opened with this label.
     pub fn named(&self, label: &str) -> Option<SessionId> {
         self.opened.get(label).copied()
     }
 
-    /// The label of a session that owns things.
+    /// Returns the label of a session.
     pub fn label(&self, session: SessionId) -> Option<&str> {
         self.about.get(&session).map(|about| about.label.as_str())
     }
 }
 
 impl World {
-    /// I6, F12: what ended in the log since we looked was over for its application, or had another good reason.
+    /// Checks the sessions that have ended in the log since the last call. Each had ended for its application before,
+    /// or had another good reason (I6, F12).
     pub(crate) fn sessions_end_with_a_reason(&mut self) -> Verdict {
         for (session, cause) in std::mem::take(&mut self.check.oracle.owners.ended) {
             let about = self.check.oracle.owners.about.get(&session);
@@ -78,7 +79,7 @@ impl World {
         Ok(())
     }
 
-    /// F10: whoever owned something under this session knew of its end before, by its own clock.
+    /// Checks that no application relies on this expired session any more, by its own clock (F10).
     fn is_over(&self, session: SessionId) -> Verdict {
         for host in &self.hosts {
             if let Some(&until) = host.kept.get(&session)
@@ -91,7 +92,7 @@ impl World {
         Ok(())
     }
 
-    /// F12: the process of a session that was proven dead is dead.
+    /// Checks that the process of a session is dead if the session ended by proof (F12).
     fn is_proven(&self, session: SessionId, about: Option<&About>) -> Verdict {
         let Some(run) = about.and_then(|about| about.host) else {
             return Err(format!("I6 {session} has no host that could have died"));
@@ -101,20 +102,21 @@ impl World {
         if lives { Err(format!("I6 {session} was proven dead, and its process lives")) } else { Ok(()) }
     }
 
-    /// An application hears that its session lives until then.
+    /// Records that an application may rely on its session until this time.
     pub(crate) fn note_kept(&mut self, at: usize, session: SessionId, until: Nanos) {
         let host = &mut self.hosts[at];
         host.kept.insert(session, host.global(until));
-        host.guards.note(session, Standing::Until(until));
+        host.guards.note(session, Validity::Until(until));
         self.history.witness.locks.is_relied_on(session);
     }
 
-    /// An application hears that its session is over: if the cluster says so, it is true.
+    /// Records that an application was told the end of its session. If the cluster is the source, the session must have
+    /// ended.
     pub(crate) fn note_ended(&mut self, at: usize, session: SessionId, why: Loss) -> Verdict {
         if let Some(until) = self.hosts[at].kept.remove(&session) {
             self.history.witness.locks.may_be_over(session, until.min(self.time));
         }
-        self.hosts[at].guards.note(session, Standing::Ended(why));
+        self.hosts[at].guards.note(session, Validity::Ended(why));
         self.wake_works(at, session);
         if why == Loss::Gone && self.check.oracle.state.has_session(session) {
             return Err(format!("I6 {session} lives, and n{} was told that it ended", at + 1));
@@ -122,7 +124,7 @@ impl World {
         Ok(())
     }
 
-    /// What a host relies on may be over: it crashes, or the time of some of it has passed and it has not looked.
+    /// Records that sessions of a host may have ended: all if it crashes, otherwise those whose time has passed.
     pub(crate) fn note_relied_on(&mut self, at: usize, crashes: bool) {
         for (&session, &until) in &self.hosts[at].kept {
             if crashes || until <= self.time {
@@ -131,7 +133,8 @@ impl World {
         }
     }
 
-    /// I11: long after the faults, applications rely on nothing that has ended, and nothing outlives its process.
+    /// Checks that, long after the faults, no application relies on an ended session, and no session has outlived its
+    /// process (I11).
     pub fn sessions_live_with_their_owners(&self) -> Verdict {
         let state = &self.check.oracle.state;
         for host in &self.hosts {

@@ -1,4 +1,4 @@
-//! Many seeds on all cores.
+//! Runs many seeds in parallel.
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::options::Options;
 use crate::run::{Report, run};
 
-/// Runs all seeds, prints what they came to, and fails if one of them did.
+/// Runs all seeds and prints the totals. Panics if a seed has failed.
 pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
     let next = AtomicU64::new(seeds.start);
     let all = Mutex::new((Report::default(), Vec::new()));
@@ -49,18 +49,18 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
 }
 
-/// The line that tells the story of a seed.
+/// Returns the command that prints the events of a seed.
 pub fn replay(seed: u64) -> String {
     format!("TENURE_SEED={seed} cargo test -p tenure-protocol --test cluster replay -- --nocapture")
 }
 
-/// For how long this thread has run.
+/// Returns the processor time of this thread, in seconds.
 #[cfg(feature = "mutants")]
 pub fn cpu_seconds() -> f64 {
     cpu_nanos() as f64 / 1e9
 }
 
-/// For how long this thread has run; zero where the system does not say.
+/// Returns the processor time of this thread, in nanoseconds, or zero if the system does not report it.
 fn cpu_nanos() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     text.split(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0)
@@ -82,5 +82,7 @@ impl Report {
         self.grants += other.grants;
         self.worked += other.worked;
         self.watched += other.watched;
+        self.purged += other.purged;
+        self.filled += other.filled;
     }
 }

@@ -1,9 +1,9 @@
-//! What lies between hosts: messages on their way, links that come up and break.
+//! Communication between hosts: messages in flight, and links that are made and broken.
 //!
 //! # Invariants
 //!
-//! * What a master and a worker say to each other keeps its order, is never repeated, and dies with its link (F8).
-//! * A request is never repeated: no answer could be certain of what the other copy does (D9).
+//! * Messages between a master and a worker keep their order, are never repeated, and are lost with their link (F8).
+//! * A request is never repeated. Otherwise no answer could be certain about the effect of the other copy (D9).
 
 use std::net::SocketAddr;
 
@@ -18,7 +18,7 @@ use crate::options::MS;
 use crate::world::{Happening, World};
 
 impl World {
-    /// Sends a message on its way, if there is one.
+    /// Sends a message, if there is a link.
     pub fn transmit(&mut self, from: usize, node: NodeId, body: Body) {
         let verdict = self.check.a_node_votes_once(self.hosts[from].id, node, &body);
         self.judge(verdict);
@@ -28,7 +28,7 @@ impl World {
             let part = source(&body);
             return self.hand_on(from, part, route::receive(id, Incarnation(run), id, body));
         }
-        // Whoever had lost its disk has another name: what is meant for the old one has no link (F8).
+        // A node that has lost its disk has a new identity. Messages to the old one have no link (F8).
         if self.net.side(from, to).link.is_none_or(|link| link.peer != node) || (self.lose)(from, to, &body) {
             return;
         }
@@ -44,7 +44,7 @@ impl World {
         if self.net.side(from, to).cut.is_some() || (!self.is_calm && self.dice.happens(self.options.loss)) {
             return;
         }
-        // A request is never repeated by a link: no answer could be certain of what the other copy does (D9).
+        // Links never repeat a request. Otherwise no answer could be certain about the effect of the other copy (D9).
         let may_repeat = !self.is_calm && !matches!(body, Body::Request(_));
         if may_repeat && self.options.twice > 0 && self.dice.happens(self.options.twice) {
             let due = self.time + self.way_of(&body);
@@ -54,7 +54,8 @@ impl World {
         self.fly(from, to, due, body);
     }
 
-    /// A message is not sent, and its sender is told so where that matters. After a while there is room again, unless nobody says so.
+    /// Drops a message because the send window is full, and tells the sender if that matters. After a while the window
+    /// has room again. In some cases the sender is not told that.
     fn find_no_room(&mut self, from: usize, node: NodeId, body: &Body) {
         let Some(unsent) = route::unsent(node, body) else { return };
         self.hand_on(from, source(body), unsent);
@@ -64,7 +65,7 @@ impl World {
         }
     }
 
-    /// Sends a message behind all that went this way before.
+    /// Sends a message so that it arrives after all earlier ones in this direction.
     pub fn transmit_in_order(&mut self, from: usize, to: usize, body: Body) {
         let arrival = self.time + self.way();
         let side = self.net.side_mut(from, to);
@@ -73,7 +74,7 @@ impl World {
         self.fly(from, to, due, body);
     }
 
-    /// A message will reach the other end at `due`.
+    /// Schedules the arrival of a message at the time `due`.
     pub fn fly(&mut self, from: usize, to: usize, due: u64, body: Body) {
         let Some(link) = self.net.side(from, to).link else { return };
         let (node, from_run) = (self.hosts[from].id, self.hosts[from].run);
@@ -82,7 +83,7 @@ impl World {
         self.queue.add(due, Happening::Arrival { from, node, to, generation, from_run, to_run, cluster, body });
     }
 
-    /// How long this message travels.
+    /// Draws the delay of this message.
     fn way_of(&mut self, body: &Body) -> u64 {
         if self.options.slow_founding > 0 && !self.is_calm && matches!(body, Body::Founding(_)) {
             return self.dice.between(MS, self.options.slow_founding);
@@ -90,7 +91,7 @@ impl World {
         self.way()
     }
 
-    /// How long a message travels.
+    /// Draws the delay of a message.
     pub fn way(&mut self) -> u64 {
         let (least, most) = self.options.delay;
         if self.options.slow > 0 && !self.is_calm && self.dice.happens(self.options.slow) {
@@ -99,7 +100,7 @@ impl World {
         self.dice.between(least, most)
     }
 
-    /// Tries to connect two hosts a little later, unless that is under way already.
+    /// Schedules an attempt to connect two hosts, unless there is one already.
     pub fn redial(&mut self, a: usize, b: usize) {
         let (a, b) = (a.min(b), a.max(b));
         let is_pair = a != b && a < self.options.nodes;
@@ -111,12 +112,12 @@ impl World {
         self.queue.add(self.time + wait, Happening::Connect { a, b });
     }
 
-    /// Makes a link if both ends are there and anything passes.
+    /// Creates a link if both hosts are up and the connection is not cut.
     pub fn connect(&mut self, a: usize, b: usize) {
         self.net.side_mut(a, b).is_connecting = false;
         let are_up = self.hosts[a].machines.is_some() && self.hosts[b].machines.is_some();
         if !are_up || self.net.is_linked(a, b) {
-            return; // Whoever starts dials again.
+            return; // A host connects again when it starts.
         }
         if !are_compatible(self.hosts[a].cluster(), self.hosts[b].cluster()) {
             return;
@@ -141,7 +142,7 @@ impl World {
             if is_node {
                 self.gossip(at, node, true);
             }
-            // Where something is committed, the list is no matter any more.
+            // The join list does not matter after the first commit.
             let has_begun = |replica: &Replica| replica.consensus().commit() > GENESIS.index;
             if is_node && !self.hosts[at].replica().is_none_or(has_begun) {
                 self.resolve(at, peer);
@@ -149,7 +150,8 @@ impl World {
         }
     }
 
-    /// A host finds a peer behind an address of its list. Behind its own address it has found itself.
+    /// Tells a host which peer it has found at an address of its join list. A peer with the host's own address is left
+    /// out.
     fn resolve(&mut self, at: usize, peer: usize) {
         let Host { id: node, home, is_at_home, .. } = self.hosts[peer];
         if is_at_home && home != self.hosts[at].home {
@@ -158,7 +160,8 @@ impl World {
         }
     }
 
-    /// One end gives its link up, and says so to its machines and, if anything passes, to the other end.
+    /// Breaks a link at one end, and tells the state machines there. The other end is told too, if the connection is
+    /// not cut.
     pub fn break_side(&mut self, at: usize, peer: usize, generation: u64) {
         let Some(link) = self.net.side(at, peer).link.filter(|link| link.generation == generation) else { return };
         self.net.drop_side(at, peer);
@@ -170,7 +173,7 @@ impl World {
         for local in route::link_down(link.peer, Incarnation(link.peer_run), is_node) {
             self.hand_on(at, Part::Gateway, local);
         }
-        // Our end closes: the other hears of it if anything passes.
+        // This end closes the link. The other end learns it if the connection is not cut.
         if self.net.side(at, peer).cut.is_none() {
             let wait = self.dice.between(MS / 5, 3 * MS);
             self.queue.add(self.time + wait, Happening::Broken { at: peer, peer: at, generation });
@@ -185,16 +188,17 @@ impl World {
         }
     }
 
-    /// Gossip tells a node of a member.
+    /// Gives a node gossip about a member.
     pub fn gossip(&mut self, at: usize, node: NodeId, is_alive: bool) {
         if self.hosts[at].machines.is_some() && self.hosts[at].is_node {
-            let address = SocketAddr::from(([127, 0, 0, 1], 7400 + self.hosts[place(node)].home as u16));
-            let member = replica::Input::Member { node, address, is_alive, is_forgetful: false };
+            let home = self.hosts[place(node)].home;
+            let address = SocketAddr::from(([127, 0, 0, 1], 7400 + home as u16));
+            let member = replica::Input::Member { node, address, name: home as u64, is_alive, is_forgetful: false };
             self.hand_on(at, Part::Gateway, Local::Replica(member));
         }
     }
 
-    /// Tells a host that a run of a peer seems to be dead, truly or not.
+    /// Gives a host evidence that a process of a peer is dead. It may be false.
     pub fn tell_evidence(&mut self, at: usize, peer: usize, run: u64) {
         if self.hosts[at].machines.is_some() && self.hosts[at].is_node && self.hosts[peer].is_node {
             self.tell(at, || format!("evidence that n{} is dead", peer + 1));
@@ -205,30 +209,30 @@ impl World {
     }
 }
 
-/// Where the node with this identity lives, or lived: see [`identity`].
+/// Returns the index of the host with this identity, or of the one that had it; see [`identity`].
 pub fn place(node: NodeId) -> usize {
     (node.0 % LIVES) as usize - 1
 }
 
-/// The identity of the host at a place. Whoever loses its disk comes back as somebody else at the same address.
+/// Returns the identity of a host. After the loss of its disk, a host has another identity at the same address.
 pub fn identity(at: usize, disks_lost: u64) -> NodeId {
     NodeId(disks_lost * LIVES + at as u64 + 1)
 }
 
-/// More than there are hosts, so that identities show where they live.
+/// More than the number of hosts, so that an identity also gives the index of its host.
 const LIVES: u64 = 100;
 
-/// Says whether two nodes may speak to each other: a link refuses what comes from another cluster.
+/// Returns true if two nodes may have a link. Nodes of different clusters may not.
 pub fn are_compatible(one: Option<ClusterId>, other: Option<ClusterId>) -> bool {
     one.is_none() || other.is_none() || one == other
 }
 
-/// Says whether a message keeps its order on a link and dies with it (F8).
+/// Returns true if a message keeps its order on a link and is lost with it (F8).
 pub fn is_ordered(body: &Body) -> bool {
     matches!(body, Body::ToWorker(_) | Body::ToMaster(_))
 }
 
-/// The machine that says such a thing.
+/// Returns the state machine that sends this kind of message.
 fn source(body: &Body) -> Part {
     match body {
         Body::Consensus(_) | Body::Founding(_) | Body::Image(_) | Body::Response(_) => Part::Replica,

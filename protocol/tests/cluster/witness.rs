@@ -1,16 +1,17 @@
-//! What anybody outside could have written down: every call with its answer, and every start of an attempt.
+//! A record of everything that clients and workers can see: every call with its answer, and every start of an attempt.
 //!
-//! It knows nothing of the log. Whether one register per key and one task per id could have answered so is asked at the end of
-//! a run (`protocol::history`); a bug that all replicas share is found by this, and by nothing that asks a replica.
+//! The record does not use the log. At the end of a run, `protocol::linearizability` checks if one register per key and
+//! one task per id could have given these answers. So it finds bugs that all replicas share, which a comparison of
+//! replicas cannot find.
 //!
 //! # Invariants
 //!
-//! * A call is written down once: with its answer, or as one that may take effect at any later time.
+//! * A call is recorded once: with its answer, or as one that may take effect at any later time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::TaskId;
-use protocol::history::{
+use protocol::linearizability::{
     CancelAnswer, Ending, History, Register, RegisterAct, Standing, Task, TaskAct, Timed, WriteAnswer,
 };
 use protocol::state::{Answer, Delivery, Expect, Refused, TaskState, TaskView};
@@ -21,7 +22,7 @@ use crate::locks::Locks;
 use crate::oracle::token;
 use crate::work::Kind;
 
-/// All that was seen.
+/// The record of a run.
 #[derive(Default)]
 pub struct Witness {
     registers: History<String, RegisterAct>,
@@ -30,16 +31,16 @@ pub struct Witness {
     pub locks: Locks,
     /// Submissions of unknown outcome by their tokens.
     doubtful: Vec<(u64, Timed<TaskAct>)>,
-    /// The tasks that workers were given, by their tokens.
+    /// The tasks that workers have started, by their tokens.
     given: BTreeMap<u64, TaskId>,
 }
 
 impl Witness {
-    /// A call was answered.
+    /// Records an answered call.
     pub fn answered(&mut self, begin: u64, end: u64, kind: &Kind, answer: &Answer, is_read_safe: bool) {
         match (kind, answer) {
             (Kind::Right(asked), answer) => self.locks.answered((begin, end), asked, answer, is_read_safe),
-            // False evidence may end it although its owner lives.
+            // False evidence may end this session although its owner lives.
             (Kind::OpenSession { fast_release: true }, Answer::Registered(session)) => {
                 self.locks.may_be_over(*session, 0);
             }
@@ -73,7 +74,7 @@ impl Witness {
         }
     }
 
-    /// A call may have been done, and may still be.
+    /// Records a call of unknown outcome. It may have been done, or may still be.
     pub fn in_doubt(&mut self, begin: u64, kind: &Kind) {
         let maybe = |key: &String, value, expect: Expect| {
             let act = RegisterAct::Write { value, expect, answer: WriteAnswer::Unknown };
@@ -104,21 +105,30 @@ impl Witness {
             | Kind::Watch { .. }
             | Kind::OpenSession { .. }
             | Kind::EndSession
+            | Kind::Purge(_)
+            | Kind::Quota
+            | Kind::Order
+            | Kind::Room
+            | Kind::Find(..)
             | Kind::Roster => {}
             Kind::Right(asked) => self.locks.in_doubt(begin, asked),
         }
     }
 
-    /// A worker starts an attempt.
+    /// Records that a worker starts an attempt.
     pub fn started(&mut self, at: u64, run: &Run) {
         let (attempt, fence) = (run.grant.attempt, run.grant.fence);
+        // No client has submitted the tasks of schedules.
+        if run.grant.payload.is_empty() {
+            return;
+        }
         self.given.entry(token(&run.grant.payload)).or_insert(attempt.task);
         let act = TaskAct::Start { number: attempt.number, fence };
         self.tasks.add(attempt.task, Timed { begin: at, end: Some(at), act });
     }
 
-    /// I3, I5: one register per key, one task per id and one lock per name could have answered so. Says how many histories were too hard
-    /// to judge.
+    /// Checks that one register per key, one task per id and one lock per name could have given all answers (I3, I5).
+    /// Returns the number of histories that were too complex to check.
     pub fn unjudged(&mut self, is_clock_bound_kept: bool) -> Result<usize, String> {
         self.settle_doubtful_submissions();
         let registers =
@@ -127,8 +137,9 @@ impl Witness {
         Ok(registers + tasks + self.locks.unjudged(is_clock_bound_kept)?)
     }
 
-    /// A submission of unknown outcome made the task that a worker was given for it. A task that somebody knows and nobody was
-    /// given comes from any of the others.
+    /// Assigns the submissions of unknown outcome to tasks. If a worker has started a task with the token of a
+    /// submission, then the submission created this task. A known task without a submission may come from any of the
+    /// others.
     fn settle_doubtful_submissions(&mut self) {
         let is_submit = |act: &Timed<TaskAct>| matches!(act.act, TaskAct::Submit(_));
         let has_no_submit = |(_, acts): &(&TaskId, &[Timed<TaskAct>])| !acts.iter().any(is_submit);
@@ -160,7 +171,7 @@ impl Witness {
     }
 }
 
-/// A simulated handler's result is the fence under which it ran.
+/// Converts the state of a task. The output of a simulated handler is the fence of its attempt.
 fn standing(view: &TaskView) -> Standing {
     Standing::Ended(match &view.state {
         TaskState::Pending { .. } | TaskState::Assigned { .. } => return Standing::Live(view.attempts),

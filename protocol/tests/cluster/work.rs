@@ -1,12 +1,12 @@
-//! What clients do, and whether what they are told is true.
+//! Random client calls, and the checks of their answers.
 //!
-//! The log's order is the witness of linearizability: every answer names a version of its key in that order, and a call may
-//! neither answer with a version older than one that was seen before it began, nor with one that the log does not hold. What
-//! was seen is written down as well, for a judge who does not know the log (`witness`).
+//! The order of the log is the reference for linearizability. Each answer refers to a version of its key. The log must
+//! have this version, and it must not be older than one that was seen before the call began. The answers are also
+//! recorded for a check that does not use the log (`witness`).
 //!
 //! # Invariants
 //!
-//! * Every value and payload begins with the token of its call, so that each effect can be told from all others.
+//! * Every value and payload begins with the token of its call, so that each effect can be traced to one call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,11 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::client::{CallError, Consistency, Work};
 use protocol::state::{
-    self, About, Answer, ClientEnd, Delete, Delivery, Expect, OpenSession, Operation, Put, Query, Refused,
-    RosterChange, TaskSpec,
+    self, About, Answer, ClientEnd, Delete, Delivery, Expect, OpenSession, Operation, Purge, Put, Query, Refused,
+    RosterChange, ScheduleOperation, TaskFilter, TaskRange, TaskSpec,
 };
 use protocol::{Incarnation, Revision, SessionId, TaskId};
 
+use crate::backlog::judge_found;
 use crate::book::Version;
 use crate::check::Verdict;
 use crate::claims::{Asked, Claims};
@@ -30,47 +31,55 @@ use crate::oracle::{Oracle, token};
 use crate::travel::identity;
 use crate::witness::Witness;
 
-/// All calls of all clients.
+/// The calls of all clients.
 pub struct History {
     next: u64,
     /// Calls without an answer, by number.
     pending: BTreeMap<u64, Pending>,
-    /// For every key, how many versions are known to whoever was answered.
+    /// For every key, the index of the newest version that a client has seen.
     seen: BTreeMap<String, usize>,
-    /// The revisions that clients were told last.
+    /// For every key, the revision in the latest answer.
     told: BTreeMap<String, Revision>,
     /// Sessions that were opened.
     pub(crate) sessions: Vec<SessionId>,
-    /// Who watches on which host.
+    /// The watcher of each host.
     pub(crate) watchers: BTreeMap<usize, Watcher>,
-    /// How many changes watches were told.
+    /// Number of changes that watches have returned.
     pub told_changes: usize,
-    /// The newest revision that anybody was told by an answer that may miss nothing.
+    /// The newest revision in a linearizable answer.
     pub(crate) frontier: Revision,
     /// Tasks whose submission was acknowledged.
     pub acknowledged: Vec<TaskId>,
-    /// What is known of rights.
+    /// The calls about rights.
     pub(crate) claims: Claims,
     /// The tokens of writes that were certainly not done.
     pub(crate) undone: Vec<u64>,
-    /// All that was seen from outside.
+    /// The record that does not use the log.
     pub witness: Witness,
-    /// Calls that were answered.
+    /// Number of answered calls.
     pub answered: u64,
+    /// Purges that have visited only a part of the tasks, and continue here.
+    pub(crate) purges: Vec<Purge>,
+    /// The last proposal of ticks, which may come again.
+    pub(crate) proposed: Option<ScheduleOperation>,
+    /// The time from which on writes of keys are timed.
+    pub timed_from: u64,
+    /// The longest time that such a write took, in nanoseconds.
+    pub slowest: u64,
     /// Calls that were given up.
     given_up: BTreeSet<u64>,
 }
 
-/// A call under way.
+/// A call without an answer.
 struct Pending {
     host: usize,
     begin: u64,
     kind: Kind,
 }
 
-/// What was asked, as far as the answer must be judged by it.
+/// The content of a call, as far as the check of its answer needs it.
 pub enum Kind {
-    /// Tasks by the tokens of their payloads; with once keys it may name earlier ones.
+    /// Tasks are submitted, given by the tokens of their payloads. With once keys, the answer may name earlier tasks.
     Submit { tokens: Vec<u64>, deliveries: Vec<Delivery>, is_once: bool },
     /// A task is cancelled.
     Cancel(TaskId),
@@ -80,31 +89,43 @@ pub enum Kind {
     Delete { key: String, expect: Expect, floor: usize },
     /// A key is read.
     Get { key: String, floor: usize, is_stale: bool, after: Revision },
-    /// A task is looked at, at once or at its end.
+    /// A task is read, at once or when it has ended.
     Look { task: TaskId, is_awaited: bool },
-    /// A key is written that goes by itself, or takes its name from its revision.
+    /// A key is written that ends with a session or after a time, or that is named after its revision.
     Temporary { key: String, token: u64 },
-    /// Several keys are read and written, in either branch with these tokens, after what was told at this revision.
+    /// Several keys are read and written. Either branch has its own tokens. `after` is the newest revision that was
+    /// known before.
     Transaction { tokens: [Vec<u64>; 2], after: Revision },
     /// Keys are listed.
     List { prefix: String, after: Revision },
-    /// Somebody watches.
+    /// Changes of keys are watched.
     Watch { host: usize, prefix: String, after: Revision },
-    /// Who shall vote is changed.
+    /// Waiting tasks are removed.
+    Purge(Purge),
+    /// The quota is changed.
+    Quota,
+    /// An operation whose answer tells nothing but that it was executed: a date, a schedule, ticks, an order of an
+    /// operator, or an undo record.
+    Order,
+    /// The quota is read, and how much of it is taken.
+    Room,
+    /// Tasks are searched.
+    Find(TaskFilter, TaskRange),
+    /// The roster is changed.
     Roster,
     /// A session is opened.
     OpenSession {
-        /// Evidence of death may end it.
+        /// True if evidence of death may end the session.
         fast_release: bool,
     },
     /// A session is ended.
     EndSession,
-    /// Something about a right or a counter.
+    /// A call about a right or a counter.
     Right(Asked),
 }
 
 impl History {
-    /// Nothing was asked.
+    /// Creates an empty history.
     pub fn new() -> Self {
         Self {
             next: 1,
@@ -120,11 +141,15 @@ impl History {
             undone: Vec::new(),
             witness: Witness::default(),
             answered: 0,
+            purges: Vec::new(),
+            proposed: None,
+            timed_from: u64::MAX,
+            slowest: 0,
             given_up: BTreeSet::new(),
         }
     }
 
-    /// Draws the next call of the client of `host` at `begin`. `is_full` asks for no more tasks.
+    /// Draws the next call of the client of `host` at the time `begin`. If `is_full` is true, it submits no tasks.
     pub fn draw(
         &mut self,
         (host, begin): (usize, u64),
@@ -135,7 +160,7 @@ impl History {
         let call = self.number();
         if options.roster > 0 && dice.happens(options.roster) {
             let node = identity(dice.between(0, options.nodes as u64 - 1) as usize, dice.pick(&[0, 0, 0, 1]));
-            // Fewer voters bear fewer losses: a seat that is given up while a disk dies is one loss too many.
+            // Fewer voters tolerate fewer lost disks, so voters are removed only in runs without such losses.
             let may_shrink =
                 options.disk_loss == 0 && options.lost_at_founding.is_none() && options.replaced_at_founding.is_none();
             let fewer = dice.pick(&[RosterChange::Demote(node), RosterChange::Remove(node)]);
@@ -187,7 +212,7 @@ impl History {
         (call, work, Duration::from_millis(dice.pick(&[300, 2_000, 10_000])))
     }
 
-    /// Draws a call about sessions: opens one while the application has few, else ends one, its own or another's.
+    /// Draws a call about sessions. It opens one if the application has few, and otherwise ends one of any application.
     pub fn draw_session(&mut self, (at, begin): (usize, u64), host: &Host, dice: &mut Dice) -> (u64, Work, Duration) {
         let call = self.number();
         let timeout = Duration::from_millis(dice.pick(&[300, 2_000, 10_000]));
@@ -210,7 +235,7 @@ impl History {
         (call, Work::Keep(OpenSession { ttl, about }), timeout)
     }
 
-    /// Draws the next call of a client that has to do with rights or counters.
+    /// Draws a call about rights or counters.
     pub fn draw_right(
         &mut self,
         (at, begin): (usize, u64),
@@ -225,7 +250,7 @@ impl History {
         (call, work, Duration::from_millis(dice.pick(&[300, 2_000, 10_000])))
     }
 
-    /// A write of a value to a key of its own.
+    /// Creates a write to the key `fresh`, which only these calls use.
     pub fn fresh_write(&mut self, host: usize, begin: u64) -> (u64, Work, Duration) {
         let (call, key) = (self.number(), String::from("fresh"));
         let expect = Expect::Any;
@@ -235,7 +260,7 @@ impl History {
         (call, Work::Write(operation), Duration::from_secs(5))
     }
 
-    /// A call of a script: its number, after `judge` was told what kind of call it is.
+    /// Registers a call of a script, so that its answer can be checked. Returns its number and the work.
     pub fn scripted(&mut self, host: usize, begin: u64, work: impl FnOnce(u64) -> Work) -> (u64, Work) {
         let call = self.number();
         let work = work(call);
@@ -265,12 +290,12 @@ impl History {
         (call, work)
     }
 
-    /// A call that is judged by this when its answer comes.
+    /// Registers a call, so that its answer can be checked.
     pub(crate) fn expect_answer(&mut self, call: u64, (host, begin): (usize, u64), kind: Kind) {
         self.pending.insert(call, Pending { host, begin, kind });
     }
 
-    /// What a call without an answer asked about rights.
+    /// Returns the question about rights of a pending call.
     pub(crate) fn asked(&self, call: u64) -> Option<Asked> {
         match &self.pending.get(&call)?.kind {
             Kind::Right(asked) => Some(asked.clone()),
@@ -278,27 +303,27 @@ impl History {
         }
     }
 
-    /// A call that was made lately.
+    /// Returns the number of a recent call.
     pub(crate) fn recent_call(&self, dice: &mut Dice) -> u64 {
         self.next.saturating_sub(dice.between(0, 20))
     }
 
-    /// Says whether a call waits for its answer.
+    /// Returns true if a call waits for its answer.
     pub fn is_pending(&self, call: u64) -> bool {
         self.pending.contains_key(&call)
     }
 
-    /// How many calls ended without an answer.
+    /// Returns the number of calls that ended without an answer.
     pub fn unanswered(&self) -> u64 {
         self.given_up.len() as u64
     }
 
-    /// Says whether a call ended without an answer.
+    /// Returns true if a call ended without an answer.
     pub fn is_given_up(&self, call: u64) -> bool {
         self.given_up.contains(&call)
     }
 
-    /// A host crashed: nobody will hear the answers to its calls.
+    /// Records that a host has crashed. Its calls get no answer.
     pub fn forget(&mut self, host: usize) {
         for (_, call) in self.pending.extract_if(.., |_, call| call.host == host) {
             self.witness.in_doubt(call.begin, &call.kind);
@@ -308,7 +333,8 @@ impl History {
         }
     }
 
-    /// I3: judges an answer that came at `end`. `is_read_safe` says whether clocks keep their bound, on which lease reads rest.
+    /// Checks an answer that arrived at the time `end` (I3). `is_read_safe` is true if clocks keep their bound, which
+    /// lease reads need.
     pub fn complete(
         &mut self,
         (call, end): (u64, u64),
@@ -341,6 +367,9 @@ impl History {
             }
         };
         self.answered += 1;
+        if begin >= self.timed_from && matches!(kind, Kind::Put { .. }) {
+            self.slowest = self.slowest.max(end - begin);
+        }
         if kind.is_bound(is_read_safe) {
             self.witness.answered(begin, end, &kind, answer, is_read_safe);
         }
@@ -367,6 +396,14 @@ impl History {
             }
             (Kind::Cancel(_), Answer::Refused(Refused::Ended)) => Ok(()),
             (Kind::Look { .. }, Answer::Refused(Refused::NotFound)) if !is_read_safe => Ok(()),
+            (Kind::Cancel(task) | Kind::Look { task, .. }, Answer::Refused(Refused::NotFound))
+                if oracle.task(task).is_some_and(|task| task.is_purged) =>
+            {
+                Ok(())
+            }
+            (Kind::Purge(purge), &Answer::Purged { count, next }) => self.judge_purge(purge, count, next, oracle),
+            (Kind::Find(filter, range), Answer::Found { tasks, .. }) => judge_found(&filter, range, tasks),
+            (Kind::Room, Answer::Room(room)) if oracle.rooms.iter().rev().any(|known| known == room) => Ok(()),
             (Kind::Cancel(task) | Kind::Look { task, .. }, answer) => Err(format!("I4 {task} is lost: {answer:?}")),
             (Kind::Watch { host, prefix, after }, answer) => self.judge_watch(host, &prefix, after, answer, oracle),
             (Kind::Transaction { tokens, after }, Answer::Transacted(done)) => {
@@ -415,7 +452,8 @@ impl History {
                 self.sessions.push(*session);
                 Ok(())
             }
-            (Kind::Roster | Kind::EndSession, Answer::Ok) => Ok(()),
+            (Kind::Roster | Kind::Quota | Kind::EndSession | Kind::Order, Answer::Ok) => Ok(()),
+            (Kind::Order, Answer::Submitted(_)) => Ok(()),
             (Kind::Right(asked), answer) => self.claims.judge(asked, answer, oracle, is_read_safe),
             (kind, Answer::Refused(_)) => {
                 self.is_undone(&kind);
@@ -425,7 +463,7 @@ impl History {
         }
     }
 
-    /// D9, F30: what was said to be certainly not done is not in the log.
+    /// Checks that the log has no call that was reported as certainly not done (D9, F30).
     pub fn certainly_not_done_is_not_done(&self, oracle: &Oracle) -> Verdict {
         let is_done = |token: &&u64| oracle.book.written.contains_key(token) || oracle.tokens.contains_key(token);
         match self.undone.iter().find(is_done) {
@@ -478,7 +516,7 @@ impl History {
         }
     }
 
-    /// Finds the version that an answer speaks of, not below `floor`, and remembers that it was seen.
+    /// Finds the version that an answer refers to, at index `floor` or later, and records that it was seen.
     fn note(
         &mut self,
         oracle: &mut Oracle,
@@ -517,7 +555,7 @@ impl History {
         self.seen.get(key).copied().unwrap_or_default()
     }
 
-    fn recent(&self, dice: &mut Dice) -> TaskId {
+    pub(crate) fn recent(&self, dice: &mut Dice) -> TaskId {
         let last = self.acknowledged.len();
         self.acknowledged[dice.between(last.saturating_sub(20) as u64, last as u64 - 1) as usize]
     }
@@ -529,8 +567,8 @@ impl History {
 }
 
 impl Kind {
-    /// Whether an answer may show nothing older than what was acknowledged before: not where it says that it may, and no read
-    /// where clocks break their bound.
+    /// Returns true if the answer must include everything that was acknowledged before. Stale reads need not, and no
+    /// read if clocks break their bound.
     fn is_bound(&self, is_read_safe: bool) -> bool {
         match self {
             Self::Get { is_stale, .. } => is_read_safe && !is_stale,
@@ -566,10 +604,10 @@ fn key(options: &Options, dice: &mut Dice) -> String {
     format!("k{}", dice.between(1, options.keys))
 }
 
-/// A value that begins with its token.
+/// Returns a value that consists of its token.
 pub fn value(call: u64, place: u64) -> Bytes {
     Bytes::copy_from_slice(&(call << 16 | place).to_be_bytes())
 }
 
-/// How many sessions an application opens before it ends some.
+/// Number of sessions that an application opens before it ends some.
 const KEPT_MAX: usize = 3;

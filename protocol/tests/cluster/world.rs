@@ -1,13 +1,13 @@
-//! A virtual cluster of whole nodes and the clients beside it.
+//! A simulated cluster of whole nodes, and the clients outside it.
 //!
-//! A node is what it is in a process: the same machines, routed by the same function, with everything between two of them
-//! on its way for a while. Only time, disk, network and handlers are made of chance.
+//! A node has the same state machines as a real process, and the same function routes the messages between them. Every
+//! message takes some time. Only time, disk, network and handlers are simulated, with random behaviour.
 //!
 //! # Invariants
 //!
-//! * Everything that happens is an event of one queue, and all chance comes from one seed, so a seed replays exactly.
-//! * Effects are carried out in the order of the actors: persist, send, hand on, publish.
-//! * Every check runs after every step that it is about; the first sentence that is not true ends the run.
+//! * Every event is in one queue, and all random numbers come from one seed, so a seed replays exactly.
+//! * Effects are carried out in the same order as by the actors: persist, send, deliver locally, publish.
+//! * Every check runs after every step that can affect it. The first violation ends the run.
 
 mod application;
 mod inside;
@@ -35,58 +35,60 @@ use crate::work::History;
 
 /// The cluster.
 pub struct World {
-    /// Global time.
+    /// Global time in nanoseconds.
     pub time: u64,
-    /// What the seed drew.
+    /// The settings that the seed has drawn.
     pub options: Options,
     /// Nodes first, then outside clients.
     pub hosts: Vec<Host>,
     /// The links.
     pub net: Net,
-    /// What was seen.
+    /// The checks and the data that they keep.
     pub check: Checker,
-    /// What was asked.
+    /// The calls of the clients.
     pub history: History,
-    /// The greatest fence that each thing outside has seen.
+    /// For each right, the greatest fence that was shown to an external system.
     pub sinks: BTreeMap<RightId, Fence>,
-    /// Steps of work under rights so far.
+    /// Number of steps of work under rights.
     pub worked: u64,
-    /// Chance.
+    /// Random numbers.
     pub dice: Dice,
-    /// Steps of machines so far.
+    /// Number of steps of all state machines.
     pub steps: u64,
-    /// A hash over all that happened.
+    /// A hash of everything that happened.
     pub trace: u64,
-    /// Whether to tell what happens.
+    /// True if events are printed.
     pub is_told: bool,
-    /// Nothing strikes any more.
+    /// True after the faults have ended.
     pub is_calm: bool,
-    /// Clients begin nothing new.
+    /// True after an operator has filled the cluster with tasks.
+    pub is_filled: bool,
+    /// If true, clients begin no new calls.
     pub is_idle: bool,
-    /// What the lines of a script may look at, until it is taken.
+    /// Events for the output of a script, until they are taken.
     pub seen: Option<Vec<Seen>>,
-    /// Messages that are lost on purpose, beside those that chance takes.
+    /// Returns true for a message that is lost on purpose. Its arguments are the sender, the receiver and the message.
     pub lose: fn(usize, usize, &Body) -> bool,
     pub(crate) setup: Setup,
     pub(crate) queue: Queue<Happening>,
-    /// What waits for the end of a host's pause, oldest first.
+    /// For each host, the events that wait for the end of its pause, oldest first.
     pub(crate) asleep: Vec<Vec<Happening>>,
     pub(crate) spare: Effects,
-    /// The first sentence that is not true.
+    /// The first violation.
     pub(crate) verdict: Verdict,
 }
 
-/// What a script shows.
+/// An event that a script may show.
 pub enum Seen {
-    /// What the application of a host hears.
+    /// An event that the application of a host receives.
     Said(usize, Event),
-    /// What the log decides.
+    /// A decision of the log.
     Decided(Decided),
 }
 
-/// What can happen.
+/// An event of the simulation.
 pub(crate) enum Happening {
-    /// A message reaches the gateway of `to`.
+    /// A message arrives at the host `to`.
     Arrival {
         from: usize,
         node: NodeId,
@@ -97,21 +99,21 @@ pub(crate) enum Happening {
         cluster: Option<ClusterId>,
         body: Body,
     },
-    /// An input reaches a machine.
+    /// An input arrives at a state machine.
     Input { at: usize, run: u64, local: Local },
-    /// A machine's deadline passes.
+    /// The deadline of a state machine passes.
     Wake { at: usize, run: u64, part: Part, due: u64 },
     /// A sync ends.
     Synced { at: usize, run: u64 },
-    /// A sync fails: final for this run of the host.
+    /// A sync fails, which is final for this process.
     DiskFails { at: usize, run: u64 },
     /// A host loses its disk.
     DiskIsLost { at: usize },
-    /// Another node is started at the address of one.
+    /// Another node is started at the address of an existing one.
     Replaced,
-    /// The operator starts all nodes with one join list.
+    /// The operator restarts the nodes that had another join list.
     Corrected,
-    /// Work on an image ends.
+    /// An operation on a snapshot ends.
     Imaged { at: usize, run: u64 },
     /// A handler ends.
     Handled { at: usize, run: u64, fence: Fence, outcome: Outcome },
@@ -119,11 +121,11 @@ pub(crate) enum Happening {
     Work { at: usize, run: u64, claim: ClaimId, due: u64 },
     /// One side notices that its link is gone.
     Broken { at: usize, peer: usize, generation: u64 },
-    /// One side has heard nothing for too long, if the cut of that time still lasts.
+    /// One side has heard nothing for too long. This counts only if the connection is still cut since that time.
     Silence { at: usize, peer: usize, generation: u64, cut: u64 },
-    /// A dial is refused: a peer that was seen to close is down.
+    /// A new connection to a peer is refused after the old one has closed, if the peer is still down.
     Refused { at: usize, peer: usize, run: u64 },
-    /// Gossip finds that a member is gone, if it still is.
+    /// Gossip reports that a member is down, if it still is.
     Gone { at: usize, node: NodeId },
     /// Two processes try to connect.
     Connect { a: usize, b: usize },
@@ -131,16 +133,18 @@ pub(crate) enum Happening {
     Start { at: usize },
     /// A drained node stops.
     Leave { at: usize, run: u64 },
-    /// A pause may be over.
+    /// A pause may have ended.
     Resume { at: usize },
-    /// Chance strikes.
+    /// A starved node loses the processor for a while.
+    Starve { at: usize },
+    /// Random faults begin.
     Strike,
-    /// A client thinks of something to do.
+    /// A client makes a call.
     Idea { at: usize, run: u64 },
 }
 
 impl World {
-    /// A world in which nothing has started yet.
+    /// Creates a world in which no host has started yet.
     pub fn new(seed: u64, options: Options, profile: Profile) -> Self {
         let mut dice = Dice(seed);
         let spare = usize::from(options.replaced_at_founding.is_some());
@@ -148,11 +152,13 @@ impl World {
         let (least, most) = options.rates;
         let mut hosts: Vec<Host> = (0..count)
             .map(|at| {
-                // Half of the clocks are as slow or as fast as they may be: what rests on the bound fails at its edge.
+                // Half of the clocks run at the lowest or highest allowed rate, because errors appear at the bound.
                 let is_at_edge = least < most && dice.happens(500);
                 let rate = if is_at_edge { dice.pick(&[least, most]) } else { dice.between(least, most) };
                 let offset = dice.between(SECOND, 3600 * SECOND);
-                Host::new(identity(at, 0), at < options.nodes, rate, offset)
+                let mut host = Host::new(identity(at, 0), at < options.nodes, rate, offset);
+                host.speaks = options.speaks;
+                host
             })
             .collect();
         beginning::prepare(&mut hosts, &options);
@@ -169,6 +175,7 @@ impl World {
             trace: 0,
             is_told: false,
             is_calm: false,
+            is_filled: false,
             is_idle: false,
             seen: None,
             lose: |_, _, _| false,
@@ -179,6 +186,7 @@ impl World {
                 replace_after: std::time::Duration::from_nanos(options.replace_after),
                 slots: options.slots,
                 compaction: options.compaction,
+                has_backlog: options.backlog.is_some(),
             },
             queue: Queue::new(),
             asleep: (0..count).map(|_| Vec::new()).collect(),
@@ -202,9 +210,10 @@ impl World {
             self.queue.add(self.time + wait, Happening::DiskIsLost { at });
         }
         self.plan_beginning();
+        self.plan_loads();
     }
 
-    /// Lets time pass.
+    /// Runs the simulation until this time.
     pub fn run_until(&mut self, until: u64) -> Verdict {
         while let Some((at, what)) = self.queue.next(until) {
             self.time = self.time.max(at);
@@ -215,7 +224,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets time pass until `is_reached`, at most up to `until`; says whether it was.
+    /// Runs the simulation until `is_reached` returns true, at most until this time. Returns true if it did.
     pub fn run_while(&mut self, until: u64, is_reached: impl Fn(&Self) -> bool) -> Result<bool, String> {
         while !is_reached(self) {
             let Some((at, what)) = self.queue.next(until) else {
@@ -253,7 +262,7 @@ impl World {
                 }
             }
             Happening::Wake { at, run, part, due } => {
-                // Only the one that was set last counts; an earlier one may still lie in the queue.
+                // Only the latest wake-up counts. An earlier one may still be in the queue.
                 if self.hosts[at].run == run && self.hosts[at].wakes[part as usize] == due {
                     self.wake(at, part);
                 }
@@ -264,7 +273,8 @@ impl World {
                 }
             }
             Happening::DiskFails { at, run } => {
-                // A process that is gone does not see how its last sync ended, and its successor begins a new one.
+                // A process that has ended does not see the result of its last sync. The next process begins its own
+                // sync.
                 if self.hosts[at].run == run && self.hosts[at].machines.is_some() {
                     self.hosts[at].disk.has_failed = true;
                     let why = String::from("the disk answers with an error");
@@ -316,6 +326,7 @@ impl World {
                 }
             }
             Happening::Resume { at } => self.wake_up(at),
+            Happening::Starve { at } => self.starve(at),
             Happening::Strike => self.strike(),
             Happening::Idea { at, run } => {
                 if self.hosts[at].run == run {
@@ -333,7 +344,7 @@ impl World {
         let local = route::receive(node, Incarnation(run), self.hosts[to].id, body);
         let slow = self.slow_hop(to, Part::Gateway);
         if slow.is_none() && self.hosts[to].is_hop_clear(self.time, Part::Gateway, target(&local)) {
-            // A short hop is part of the way that the message came: it needs no happening of its own.
+            // A short delay inside the host is part of the message's delay, so it needs no event of its own.
             return self.step(to, local);
         }
         self.hop(to, Part::Gateway, slow.unwrap_or(1_000), local);
@@ -374,7 +385,7 @@ impl World {
         self.queue.add(self.time + wait, Happening::Idea { at, run });
     }
 
-    /// Gives a machine an input and carries out what follows.
+    /// Gives an input to a state machine and carries out the effects.
     pub fn step(&mut self, at: usize, local: Local) {
         let part = target(&local);
         if self.steps > STEPS_MAX {
@@ -448,7 +459,7 @@ impl World {
     }
 
     fn check_replica(&mut self, at: usize, now: Nanos, is_for_core: bool) -> Verdict {
-        let Self { hosts, check, time, .. } = self;
+        let Self { hosts, check, time, options, .. } = self;
         let host = &hosts[at];
         let Some(replica) = host.replica() else { return Ok(()) };
         let core = replica.consensus();
@@ -458,6 +469,9 @@ impl World {
         check.one_complete_leader_per_epoch(at, host.id, now, core)?;
         if is_for_core {
             check.a_leader_alone_steps_down(at, host.id, now, core)?;
+        }
+        if options.has_only_slow_disks && options.slow_disks.is_some_and(|disks| disks.during.0 <= *time) {
+            check.slow_disks_lead_to_no_new_epoch(host.id, core)?;
         }
         check.equal_state_at_equal_index(at, replica)?;
         let lease = core.lease_until(now).map(|until| (core.epoch(), host.global(until)));
@@ -473,8 +487,9 @@ impl World {
         Ok(())
     }
 
-    /// D5: when a session ends because its time is over, its worker has stopped what ran under it, by its own clock. A worker
-    /// that has not looked at its clock yet (a pause, a slow hop) looks before it obeys or reports anything.
+    /// Checks that a worker has stopped the attempts under its session before this session expires in the log, by its
+    /// own clock (D5). A worker may be late because of a pause or a slow message. It then checks its clock before it
+    /// obeys or reports anything.
     fn no_attempt_outlives_its_session(&self) -> Verdict {
         if !self.options.is_clock_bound_kept {
             return Ok(());
@@ -495,12 +510,12 @@ impl World {
 
     // ---- books ----
 
-    /// The node that leads the highest epoch.
+    /// Returns the leader with the highest epoch.
     pub fn leader(&self) -> Option<usize> {
         self.leaders().max_by_key(|(_, epoch)| *epoch).map(|(at, _)| at)
     }
 
-    /// All nodes that believe to lead.
+    /// Returns all nodes that consider themselves leader, with their epochs.
     pub fn leaders(&self) -> impl Iterator<Item = (usize, Epoch)> + '_ {
         self.hosts.iter().enumerate().filter_map(|(at, host)| {
             let core = host.replica()?.consensus();
@@ -520,7 +535,7 @@ impl World {
         }
     }
 
-    /// Heartbeats and deadlines are not news.
+    /// Returns true if an input is printed. Heartbeats, syncs and deadlines are printed only with `TENURE_TRACE`.
     fn is_worth_telling(&self, local: &Local) -> bool {
         !matches!(
             local,
@@ -533,7 +548,7 @@ impl World {
 }
 
 impl Happening {
-    /// The process in which it happens, if one does.
+    /// Returns the host whose process handles the event, if there is one.
     fn host(&self) -> Option<usize> {
         match self {
             Self::Arrival { to: at, .. }
@@ -556,12 +571,13 @@ impl Happening {
             | Self::DiskIsLost { .. }
             | Self::Replaced
             | Self::Corrected
+            | Self::Starve { .. }
             | Self::Strike => None,
         }
     }
 }
 
-/// A point in time as a trace shows it.
+/// Formats a time for the output.
 fn stamp(time: u64) -> String {
     format!("{:>10.4}", time as f64 / SECOND as f64)
 }
@@ -575,5 +591,5 @@ fn tick(part: Part) -> Local {
     }
 }
 
-/// More steps than any run takes that does not chase its own tail.
+/// Maximum number of steps. Only a run with an endless loop has more.
 const STEPS_MAX: u64 = 1_000_000;

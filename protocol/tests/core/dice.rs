@@ -1,11 +1,11 @@
-//! Chance that can be repeated.
+//! Random numbers that a seed repeats.
 
-/// A small seeded generator (splitmix64).
+/// A small random number generator (SplitMix64).
 #[derive(Clone, Debug)]
 pub struct Dice(pub u64);
 
 impl Dice {
-    /// Any number.
+    /// Returns a random number.
     pub fn any(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -14,17 +14,17 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from `least` to `most`, both included.
+    /// Returns a number from `least` to `most`, both included.
     pub fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.any() % (most - least + 1)
     }
 
-    /// Whether something that happens `permille` times in a thousand happens now.
+    /// Returns true with a chance of `permille` in a thousand.
     pub fn happens(&mut self, permille: u64) -> bool {
         self.any() % 1000 < permille
     }
 
-    /// One of these.
+    /// Returns a random element.
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[(self.any() % of.len() as u64) as usize]
     }

@@ -1,4 +1,4 @@
-//! How a core comes into a cluster (F1): by a genesis, and by nothing else.
+//! Tests that a core becomes part of a cluster only by accepting a genesis (F1).
 
 use protocol::consensus::{Append, Config, Consensus, Effect, Input, Message};
 use protocol::durable::{Ballot, Durable, GENESIS, Genesis, HardState};

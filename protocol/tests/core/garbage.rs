@@ -1,4 +1,5 @@
-//! What a broken or hostile peer may say: a core answers, ignores or stops in words, but never panics.
+//! Random messages from a broken or hostile peer. A core answers them, ignores them or stops with a reason, but never
+//! panics.
 
 use protocol::consensus::{
     Append, AppendReply, Config, Consensus, Input, Message, ReadMode, Snapshot, SnapshotReply, Verdict,
@@ -9,7 +10,7 @@ use protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, 
 
 use crate::dice::Dice;
 
-/// Mostly numbers that mean something, some at the edges.
+/// Returns `about` or a number near it in most cases, and sometimes an extreme one.
 fn number(dice: &mut Dice, about: u64) -> u64 {
     match dice.between(0, 29) {
         0 => dice.pick(&[0, 1, u64::MAX, u64::MAX - 1, 1 << 62, (1 << 62) + 1]),
@@ -123,7 +124,8 @@ fn no_message_makes_a_core_panic() {
                 1 => Input::Persisted { seq: number(&mut dice, 5) },
                 2 => Input::Propose { context: 0, epoch: core.epoch(), payload: Default::default() },
                 3 => Input::Read { context: 0, mode: ReadMode::Quorum },
-                // An image is staged whatever its sender named; our own snapshots are honest.
+                // The metadata of a fetched snapshot comes from its sender and may be wrong. The node's own snapshots
+                // have the right one.
                 4 => Input::Staged { meta: meta(&mut dice, &core) },
                 5 => match core.snap_meta().filter(|_| !core.is_installing()) {
                     Some(meta) => Input::Saved { meta, trailing: dice.between(0, 2) },

@@ -1,6 +1,7 @@
-//! What must hold whatever happens, checked after every step.
+//! The safety properties of consensus, checked after every step of a simulation.
 //!
-//! Each law is one function with the name of the law; a broken one panics with that name, the time and the facts.
+//! Each property, called a law here, is one function with the name of the law. If a law is broken, the test panics with
+//! that name, the time and the facts.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +12,20 @@ use protocol::{Epoch, Index, LogId, NodeId};
 
 use crate::world::{Seen, World};
 
-/// What the checker remembers of a run.
+/// The data that the checks keep during a run.
 #[derive(Default)]
 pub struct Laws {
-    /// Clocks are outside the bound: leases and lease reads promise nothing.
+    /// True if clock rates are outside the bound ρ. Leases and lease reads guarantee nothing then.
     pub is_wild: bool,
-    /// Who was elected in each epoch.
+    /// The elected node of each epoch.
     pub leaders: BTreeMap<Epoch, usize>,
-    /// The one committed log, from index 2 on.
+    /// The committed log, from index 2 on.
     pub committed: Vec<Entry>,
-    /// The epoch in which each of them was seen to be committed.
+    /// For each committed entry, the epoch in which it was first seen as committed.
     committed_in: Vec<Epoch>,
     /// Writes that were acknowledged.
     pub acked: u64,
-    /// Reads that were answered, by quorum and by lease.
+    /// Number of answered reads, by quorum and by lease.
     pub reads: (u64, u64),
     /// Snapshots that were installed.
     pub installs: u64,
@@ -34,25 +35,31 @@ pub struct Laws {
     pub trace: u64,
     proposals: BTreeMap<(usize, Index), LogId>,
     waiting: BTreeMap<u64, (usize, ReadMode, Index)>,
-    /// Everything up to here has been told to some client.
+    /// The highest index whose effect a client has seen.
     floor: Index,
     hard: Vec<HardState>,
     checked: u64,
 }
 
 impl Laws {
-    /// A client asks a node to read.
+    /// Records that a client asks a node to read.
     pub fn note_read(&mut self, at: usize, context: u64, mode: ReadMode) {
         self.waiting.insert(context, (at, mode, self.floor));
     }
 
-    /// A node went down with all that it had been asked.
+    /// Records that a node has crashed. Its pending requests are lost.
     pub fn note_crash(&mut self, at: usize) {
         self.proposals.retain(|(node, _), _| *node != at);
         self.waiting.retain(|_, (node, ..)| *node != at);
     }
 
-    /// Checks everything.
+    /// Records that the disk of a node was replaced by an older copy.
+    pub fn note_restore(&mut self, at: usize) {
+        self.note_crash(at);
+        self.hard[at] = HardState::default();
+    }
+
+    /// Checks every law.
     pub fn check(&mut self, world: &mut World) {
         for at in 0..world.nodes.len() {
             if world.nodes[at].core.is_some() {
@@ -64,7 +71,7 @@ impl Laws {
         }
         for (at, seen) in std::mem::take(&mut world.seen) {
             self.trace = match &seen {
-                // The place says it all: State Machine Safety watches the rest.
+                // The last id is enough here, because State Machine Safety checks the entries.
                 Seen::Applied(entries) => fold(self.trace, &(world.time, at, entries.last().map(|entry| entry.id))),
                 other => fold(self.trace, &(world.time, at, other)),
             };
@@ -78,7 +85,8 @@ impl Laws {
         }
     }
 
-    /// Election Safety: at most one leader per epoch. Leader Completeness: it has everything that is committed.
+    /// Election Safety: there is at most one leader per epoch. Leader Completeness: the leader holds every committed
+    /// entry.
     fn election_safety(&mut self, world: &World, at: usize) {
         let core = world.core(at);
         if core.role() != Role::Leader {
@@ -89,9 +97,10 @@ impl Laws {
             None => {
                 self.leaders.insert(core.epoch(), at);
                 self.elections += 1;
-                // Only what was committed in an older epoch: a slow election may be overtaken by a later one.
+                // Only entries that were committed in an older epoch count. While this election was slow, a later
+                // leader may have committed more.
                 let older = self.committed_in.partition_point(|epoch| *epoch < core.epoch());
-                // What was forgotten was applied before, and is watched there.
+                // Compacted entries were applied before, and State Machine Safety has checked them.
                 let first = (core.base().index.0 as usize - 1).min(older);
                 let held = core.entries(Index(2)..=Index(older as u64 + 1));
                 let is_complete = same_all(held, &self.committed[first..older]);
@@ -100,14 +109,14 @@ impl Laws {
         }
     }
 
-    /// What a node believes to be committed is on the disks of a majority, and nobody believes otherwise.
+    /// Every entry that a node holds to be committed is on the disks of a majority.
     fn commit_on_a_durable_quorum(&mut self, world: &World, at: usize) {
         let core = world.core(at);
         let known = Index(self.committed.len() as u64 + 1);
         if core.commit() <= known {
             return;
         }
-        // R7: entries of older epochs are committed by one of the leader's own behind them, never by counting.
+        // A leader commits entries of older epochs only through a later entry of its own epoch, never by counting (R7).
         let newest = core.entries(core.commit()..=core.commit()).first().map(|entry| entry.id);
         let is_own = core.role() != Role::Leader || newest.is_some_and(|id| id.epoch == core.epoch());
         law(is_own, world, "A leader commits its own", || format!("n{} {newest:?} in epoch {}", at + 1, core.epoch()));
@@ -122,13 +131,14 @@ impl Laws {
         }
     }
 
-    /// The durable epoch never falls, and a durable vote is never changed within its epoch.
+    /// The durable epoch never decreases, and a durable vote never changes within its epoch.
     fn epochs_and_votes_only_grow(&mut self, world: &World, at: usize) {
         self.hard.resize(world.nodes.len(), HardState::default());
         let (old, new) = (self.hard[at], world.nodes[at].disk.hard_state);
         let grows = new.epoch > old.epoch || (new.epoch == old.epoch && (old.vote.is_none() || new.vote == old.vote));
         law(grows, world, "One vote per epoch", || format!("n{}: {old:?} to {new:?}", at + 1));
-        // F2: it would help to elect a leader without what it acknowledged.
+        // A retired node never votes. It could help to elect a leader without the entries that it has acknowledged
+        // (F2).
         let is_heard = world.nodes[at].is_retired && new.vote.is_some() && new != old;
         law(!is_heard, world, "Who gave up its log never votes", || format!("n{}: {old:?} to {new:?}", at + 1));
         self.hard[at] = new;
@@ -153,7 +163,7 @@ impl Laws {
                 let place = last.index.0 as usize - 2;
                 let is_same = self.committed.get(place).is_some_and(|known| known.id == last);
                 law(is_same, world, "A snapshot is of what is committed", || format!("n{} {last}", at + 1));
-                // The whole log is that of the snapshot, or goes on behind it.
+                // The log now begins at the end of the snapshot or behind it.
                 let base = world.core(at).base();
                 law(base >= last, world, "An install keeps no prefix", || format!("n{} {base}", at + 1));
                 self.a_log_is_whole(world, at);
@@ -177,8 +187,8 @@ impl Laws {
         }
     }
 
-    /// State Machine Safety: every node applies the same entries. A proposal is acknowledged when its own entry is applied
-    /// where it was accepted.
+    /// State Machine Safety: every node applies the same entries. A proposal is acknowledged when the node that
+    /// accepted it applies its entry.
     fn state_machine_safety(&mut self, world: &World, at: usize, entry: &Entry) {
         let place = (entry.id.index.0 - 2) as usize;
         let is_same = self.committed.get(place).is_some_and(|known| same(known, entry));
@@ -189,7 +199,7 @@ impl Laws {
         }
     }
 
-    /// A read shows everything that anyone was told before it began.
+    /// A read shows every effect that any client had seen before the read began.
     fn linearizable(&mut self, world: &World, at: usize, context: u64, index: Index) {
         let Some((node, mode, floor)) = self.waiting.remove(&context) else {
             return law(false, world, "A read is answered once", || format!("read {context}"));
@@ -207,7 +217,7 @@ impl Laws {
         }
     }
 
-    /// At any instant at most one node holds a valid lease, by its own clock, or shows a valid authority.
+    /// At any time, at most one node holds a valid lease or a valid authority by its own clock.
     fn at_most_one_lease(&self, world: &World) {
         if self.is_wild {
             return;
@@ -225,8 +235,8 @@ impl Laws {
         }
     }
 
-    /// A log is one line: it goes on from what is committed, epochs never fall along it, and the newest configuration on that line
-    /// is in force (C1, F16).
+    /// A log continues the committed entries without a gap, its epochs never decrease, and its newest configuration is
+    /// in force (C1, F16).
     fn a_log_is_whole(&self, world: &World, at: usize) {
         let Some(core) = &world.nodes[at].core else { return };
         let (base, entries) = (core.base(), core.entries(core.base().index.next()..=core.last().index));
@@ -239,13 +249,13 @@ impl Laws {
             law(follows, world, "Epochs never fall along a log", || format!("n{} {} after {last}", at + 1, entry.id));
             last = entry.id;
         }
-        // While there is none, that of the genesis is in force.
+        // Without a configuration in the log, that of the genesis is in force.
         let newest = entries.iter().rev().chain(before.iter().rev()).find_map(configuration);
         let is_in_force = newest.is_none_or(|conf| core.conf() == Some(conf));
         law(is_in_force, world, "The newest configuration is in force", || format!("n{} {:?}", at + 1, core.conf()));
     }
 
-    /// Log Matching: where two logs have the same entry, they are the same up to it.
+    /// Log Matching: if two logs have the same entry, they are equal up to it.
     pub fn log_matching(&self, world: &World) {
         let cores: Vec<_> = world.nodes.iter().filter_map(|node| node.core.as_ref()).collect();
         for (place, one) in cores.iter().enumerate() {
@@ -260,7 +270,7 @@ impl Laws {
     }
 }
 
-/// F16: what is no longer in a log on a disk is in a snapshot on that disk.
+/// Entries that are no longer in the log on a disk are in a snapshot on that disk (F16).
 fn nothing_is_forgotten_unsaved(world: &World, at: usize) {
     let disk = &world.nodes[at].disk;
     let saved = disk.snapshot.as_ref().map_or(Index(1), |snapshot| snapshot.meta.last.index);
@@ -276,7 +286,7 @@ fn configuration(entry: &Entry) -> Option<&ConfState> {
     }
 }
 
-/// Whether a log on a disk holds this entry, or a snapshot that stands for it.
+/// Returns true if the log on a disk holds this entry, or if a snapshot has replaced it.
 fn holds(disk: &Durable, id: LogId) -> bool {
     match id.index.0.checked_sub(disk.base.index.0 + 1) {
         Some(place) => disk.entries.get(place as usize).is_some_and(|held| held.id == id),
@@ -284,7 +294,7 @@ fn holds(disk: &Durable, id: LogId) -> bool {
     }
 }
 
-/// Whether two entries are equal. Copies share their bytes here, so most comparisons end at the pointer.
+/// Returns true if two entries are equal. Copies share their bytes here, so most comparisons need only the pointer.
 fn same(one: &Entry, other: &Entry) -> bool {
     let is_copy = match (&one.payload, &other.payload) {
         (Payload::Commands(one), Payload::Commands(other)) => {

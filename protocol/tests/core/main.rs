@@ -1,8 +1,9 @@
-//! The consensus core alone: golden scripts, one rule each, and a seeded swarm of faults with every invariant checked.
+//! Tests of the consensus core alone: golden scripts for single rules, random faults from seeds, and a model checker.
 
 #![allow(clippy::disallowed_methods, reason = "a test may ask its environment which seeds to run")]
 
 mod dice;
+mod disks;
 mod founding;
 mod garbage;
 mod laws;

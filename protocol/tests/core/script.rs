@@ -1,7 +1,8 @@
-//! Golden scripts: one rule each, in words that need no Rust.
+//! Golden scripts: text files in `scripts/`, each of which shows one rule.
 //!
-//! A script is a text file in `scripts/`. Its first line is the rule. Then come blocks: commands, a line `---`, what must
-//! be seen, an empty line. `TENURE_BLESS=1` writes down what was seen; read every line of the difference before you keep it.
+//! The first line of a script is the rule. Blocks follow: commands, a line `---`, the expected output, an empty line.
+//! `TENURE_BLESS=1` replaces the expected output by the actual one. Read every line of the difference before you keep
+//! it.
 //!
 //! ```text
 //! cluster nodes=3 [voters=2] leader=1 [profile=dev|lan]
@@ -11,6 +12,7 @@
 //! cut n1 n2 | cut n1 -> n2 | mend              links
 //! crash n1 [keep=2] | restart n1               what was not synced is lost, but for the first `keep` batches
 //! log n1 epoch=4 [vote=n2] [entries=2,2,3]     sets the disk of a node that is down: epochs of the entries from index 2 on
+//! backup n1 | restore n1                       copies its disk; starts it from that copy, and its links end
 //! disk n1 stuck|good | pause n1 300ms | clock n1 rate=1.1 | profile n1 dev
 //! propose n1 x [epoch=2] [bytes=100] | read n1 a [lease]
 //! change n1 c [epoch=2] voters=n1,n2 [learners=n3] | retire n3 | transfer n1 t n2 | surrender 1s
@@ -34,7 +36,7 @@ use protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId, Profile};
 use crate::text::{self, Words};
 use crate::world::{MS, Seen, World};
 
-/// One script under way.
+/// A running script.
 #[derive(Default)]
 struct Script {
     world: Option<World>,
@@ -129,6 +131,11 @@ impl Script {
             }
             "crash" => world.crash(words.node(1), words.number("keep").unwrap_or(0) as usize),
             "restart" => world.restart(words.node(1)),
+            "backup" => world.back_up(words.node(1)),
+            "restore" => {
+                let disk = world.nodes[words.node(1)].backup.clone().expect("a backup was made");
+                world.restore(words.node(1), disk);
+            }
             "disk" if words.at(2) == "stuck" => world.nodes[words.node(1)].is_disk_stuck = true,
             "disk" if words.at(2) == "syncs-one" => world.sync_first(words.node(1), 1),
             "disk" => world.mend_disk(words.node(1)),
@@ -137,7 +144,7 @@ impl Script {
                 let rate: f64 = words.value("rate").and_then(|rate| rate.parse().ok()).expect("clock needs rate=");
                 let now = world.local(words.node(1)).0;
                 let rate = (rate * 1e6) as u64;
-                // The clock goes on from where it stands.
+                // The clock continues from its present value.
                 let passed = (u128::from(world.time) * u128::from(rate) / 1_000_000) as u64;
                 world.nodes[words.node(1)].clock = (rate, now.checked_sub(passed).expect("faster clocks come early"));
             }
@@ -174,11 +181,11 @@ impl Script {
         writeln!(self.output, "{line}").expect("a string takes everything");
     }
 
-    /// Writes down what was seen since the last command.
+    /// Adds the events since the last command to the output.
     fn print(&mut self) {
         for (at, seen) in std::mem::take(&mut self.world().seen) {
             if let Seen::Authority(authority) = &seen {
-                // A lease that merely grew is no news.
+                // An extended lease is not shown.
                 if self.leased.insert(at, authority.is_some()) == Some(authority.is_some()) {
                     continue;
                 }
@@ -198,7 +205,7 @@ impl Script {
     }
 }
 
-/// Plays a script and answers with its text as it should be.
+/// Runs a script and returns its text with the actual output.
 fn play(text: &str) -> String {
     let mut script = Script::default();
     let (mut played, mut is_answer) = (String::new(), false);
@@ -233,7 +240,7 @@ fn profile(name: &str) -> Profile {
     }
 }
 
-/// A span like `300ms` or `2s` in nanoseconds.
+/// Converts a duration like `300ms` or `2s` to nanoseconds.
 pub fn span(word: &str) -> u64 {
     let (number, unit) = word.split_at(word.find(|letter: char| letter.is_alphabetic()).expect("a span has a unit"));
     let number: u64 = number.parse().expect("a span begins with a number");
@@ -245,7 +252,7 @@ pub fn span(word: &str) -> u64 {
     }
 }
 
-/// The promise that most replies state.
+/// The promise in most replies.
 pub const PROMISE: Duration = Profile::LAN.promise;
 
 #[test]

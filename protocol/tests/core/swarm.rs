@@ -1,6 +1,6 @@
-//! A seeded swarm: every seed draws its own mix of faults, so that no kind of bug can hide behind one fixed mix.
+//! Simulation runs with random faults. Every seed has its own mix of faults, because a fixed mix could hide some bugs.
 //!
-//! `TENURE_SEEDS=5` replays one seed, `TENURE_SEEDS=0..1000` runs a range.
+//! `TENURE_SEEDS=5` runs only seed 5, `TENURE_SEEDS=0..1000` runs a range.
 
 use std::any::Any;
 use std::ops::Range;
@@ -10,36 +10,40 @@ use bytes::Bytes;
 use protocol::consensus::{Input, ReadMode, Target};
 use protocol::durable::ConfState;
 use protocol::effects::Role;
-use protocol::{Epoch, Incarnation, NodeId, Profile};
+use protocol::{Epoch, Incarnation, Index, NodeId, Profile};
 
 use crate::dice::Dice;
 use crate::laws::Laws;
 use crate::world::{MS, World};
 
-/// One run: the world, its laws and the weather.
+/// One simulation run: the cluster, its laws and its faults.
 pub struct Run {
     /// The cluster.
     pub world: World,
-    /// What must hold.
+    /// The safety properties that are checked.
     pub laws: Laws,
-    /// Whether the faults end and the cluster must heal.
+    /// If true, the run ends without faults, and the cluster must recover.
     pub must_heal: bool,
     weather: Weather,
     dice: Dice,
     contexts: u64,
     election_timeout: u64,
+    /// Number of disks that were replaced by old copies.
+    pub restores: u64,
+    /// For each node, the highest committed index when its disk was last replaced.
+    owed: Vec<Index>,
 }
 
-/// What a seed draws, in parts per thousand of the beats.
+/// The faults and the load of a run, drawn from the seed. Most rates are per thousand, once per beat.
 #[derive(Clone, Debug)]
 struct Weather {
     beat: u64,
     span: u64,
-    /// The leader alone.
+    /// Additional crashes of the leader.
     regicide: u64,
-    /// Whether the others see that a leader died.
+    /// Chance that the other nodes get evidence of a leader's crash.
     news: u64,
-    /// A new cut mends the one before.
+    /// If true, a new cut ends the previous one.
     one_cut: bool,
     crash: u64,
     restart: u64,
@@ -59,21 +63,24 @@ struct Weather {
     lease_reads: bool,
     /// Changes of the configuration.
     changes: u64,
-    /// Leadership is handed over.
+    /// Leadership transfers.
     transfers: u64,
-    /// Nodes without a place give up their log.
+    /// Nodes without a place in the configuration that give up their log.
     retirements: u64,
+    /// Disks that are replaced by an old copy.
+    restores: u64,
 }
 
-/// What a seed is after.
+/// The kind of bugs that a run looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Theme {
     Any,
     Leases,
     Churn,
-    /// The voters change all the time.
+    /// The voters change often.
     Changes,
-    /// Short logs and long absences: who comes back is sent a snapshot, and has a tail of its own.
+    /// Short logs and long absences. A node that returns gets a snapshot, and its log may have entries that no other
+    /// node has.
     Images,
 }
 
@@ -107,6 +114,7 @@ impl Weather {
             changes: 0,
             transfers: dice.pick(&[0, 0, 5, 30]),
             retirements: 0,
+            restores: 0,
         };
         match theme {
             Theme::Any => {
@@ -198,9 +206,13 @@ impl Weather {
 }
 
 impl Run {
-    /// Draws the weather of a seed. Some seeds hunt leases: good links with a slow path, a leader that one node does not hear,
-    /// rumours, short crashes. Some churn: short reigns and long logs in small messages. Some change the voters, and some send
-    /// snapshots to whoever was away.
+    /// Creates the run of a seed. The seed also chooses a theme:
+    ///
+    /// * Any: all faults.
+    /// * Leases: good links with a slow path, a leader that one node does not hear, false evidence, and short crashes.
+    /// * Churn: many leaders, and long logs that are sent in small messages.
+    /// * Changes: the voters change.
+    /// * Images: nodes that were absent get snapshots.
     pub fn new(seed: u64) -> Self {
         let mut dice = Dice(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0x7e57);
         let theme = dice.pick(&[Theme::Any, Theme::Leases, Theme::Churn, Theme::Changes, Theme::Images]);
@@ -233,7 +245,7 @@ impl Run {
             };
         }
         for at in 0..count {
-            world.crash(at, 0); // The clocks were changed under them.
+            world.crash(at, 0); // The cores must start with the new clocks.
             world.restart(at);
         }
         let mut weather = Weather::draw(theme, &mut dice, &mut world);
@@ -248,22 +260,26 @@ impl Run {
         let mut laws = Laws::default();
         laws.is_wild = is_wild;
         let election_timeout = election_timeout.expect("there is at least one node");
-        Self { world, laws, must_heal: true, weather, dice, contexts: 0, election_timeout }
-    }
-
-    /// The same with every core broken in this way.
-    #[cfg(feature = "mutants")]
-    pub fn with_bug(seed: u64, bug: protocol::consensus::Bug) -> Self {
-        let mut run = Self::new(seed);
-        run.world.bug = Some(bug);
-        for at in 0..run.world.nodes.len() {
-            run.world.crash(at, 0);
-            run.world.restart(at);
+        Self {
+            world,
+            laws,
+            must_heal: true,
+            weather,
+            dice,
+            contexts: 0,
+            election_timeout,
+            restores: 0,
+            owed: vec![Index(0); count],
         }
-        run
     }
 
-    /// Faults for a while, then none: the cluster must heal.
+    /// Adds a fault: sometimes a node loses everything that it wrote since an earlier moment.
+    pub fn with_restores(mut self) -> Self {
+        self.weather.restores = 10;
+        self
+    }
+
+    /// Runs with faults for a while, then without. The cluster must then recover.
     pub fn play(&mut self) {
         let end = self.world.time + self.weather.span;
         while self.world.time < end {
@@ -276,7 +292,7 @@ impl Run {
         }
     }
 
-    /// Lets time pass, checking after every step.
+    /// Runs until `until`, and checks the laws after every step.
     fn pass(&mut self, until: u64) {
         while self.world.advance(until) {
             self.laws.check(&mut self.world);
@@ -289,9 +305,10 @@ impl Run {
         for at in 0..self.world.nodes.len() {
             let is_up = self.world.nodes[at].core.is_some();
             let is_leader = self.world.leader() == Some(at);
-            // Votes are on their way to the disk for a moment only, and their loss is what a crash must not bring.
+            // A vote is unsynced only for a moment, and its loss in a crash is an important case. So a crash is more
+            // likely then.
             let crash = weather.crash * if self.world.nodes[at].owes_vote() { VOTES_LOST } else { 1 };
-            if is_up && self.dice.happens(crash + if is_leader { weather.regicide } else { 0 }) {
+            if is_up && !self.is_owing(at) && self.dice.happens(crash + if is_leader { weather.regicide } else { 0 }) {
                 let survivors = self.dice.between(0, 3) as usize;
                 self.world.crash(at, survivors);
                 self.laws.note_crash(at);
@@ -305,6 +322,12 @@ impl Run {
             if self.dice.happens(weather.retirements) {
                 self.retire(at);
             }
+            if weather.restores > 0 && self.dice.happens(weather.restores) {
+                self.world.back_up(at);
+            }
+            if weather.restores > 0 && self.dice.happens(weather.restores) {
+                self.restore(at);
+            }
             if self.dice.happens(weather.pause) {
                 self.world.nodes[at].paused_until = self.world.time + self.dice.between(10, 1500) * MS;
             }
@@ -313,7 +336,7 @@ impl Run {
                 self.world.sync(at);
             }
             if weather.snapshot > 0 && !self.is_paused(at) && self.dice.happens(weather.snapshot) {
-                // What is forgotten cannot be looked at any more.
+                // The laws are checked first, because they cannot see compacted entries.
                 self.laws.check(&mut self.world);
                 self.world.begin_to_save(at, weather.trailing);
                 self.laws.check(&mut self.world);
@@ -328,7 +351,7 @@ impl Run {
         }
     }
 
-    /// Cuts one direction of one link, all links of a node, or one direction of all of them.
+    /// Cuts one direction of one link, or one or both directions of all links of a node.
     fn cut(&mut self) {
         if self.weather.one_cut {
             self.world.net.cut.clear();
@@ -350,7 +373,7 @@ impl Run {
         }
     }
 
-    /// Evidence and suspicion, mostly false: no safety may rest on them.
+    /// Gives a node evidence and suspicions, most of them false. Safety must not depend on them.
     fn rumour(&mut self, at: usize) {
         if self.is_paused(at) {
             return;
@@ -371,7 +394,7 @@ impl Run {
         self.laws.check(&mut self.world);
     }
 
-    /// Clients: they ask whoever believes to lead, and sometimes anyone.
+    /// Sends client requests to nodes that consider themselves leader, and sometimes to others.
     fn work(&mut self) {
         for at in 0..self.world.nodes.len() {
             let Some(core) = &self.world.nodes[at].core else { continue };
@@ -387,7 +410,7 @@ impl Run {
             if self.dice.happens(self.weather.proposals) {
                 for _ in 0..self.dice.between(1, self.weather.batch) {
                     self.contexts += 1;
-                    // What it carries does not matter: entries are told apart by their places.
+                    // The content does not matter, because entries are distinguished by index and epoch.
                     let payload = Bytes::from_static(&[0; 200_000]).slice(..self.weather.size);
                     self.world.step(at, Input::Propose { context: self.contexts, epoch, payload });
                     self.laws.check(&mut self.world);
@@ -417,7 +440,7 @@ impl Run {
         self.laws.check(&mut self.world);
     }
 
-    /// Asks for other voters and learners: some nodes move, at random.
+    /// Proposes a configuration in which one to three random nodes have another role.
     fn change(&mut self, at: usize, epoch: Epoch) {
         let conf = self.world.core(at).conf().expect("every core is founded");
         let mut target = Target { voters: conf.voters.clone(), learners: conf.learners.clone() };
@@ -442,7 +465,7 @@ impl Run {
         self.laws.check(&mut self.world);
     }
 
-    /// A node without a place in the leader's configuration, which is committed, gives up its log; older ones may still name it.
+    /// Retires a node without a place in the leader's committed configuration. Older configurations may still name it.
     fn retire(&mut self, at: usize) {
         let is_out = |leader| self.world.core(leader).dismissal(NodeId(at as u64 + 1)).is_some();
         if self.world.leader().is_some_and(is_out) {
@@ -451,7 +474,56 @@ impl Run {
         }
     }
 
-    /// An identity that has retired never starts again.
+    /// Replaces a node's disk by an old copy. A leader must be active that knows what the node has acknowledged, and it
+    /// must be the first to reach the node, because no other node can know what is lost. After that, every fault must
+    /// be harmless.
+    fn restore(&mut self, at: usize) {
+        let may_lose = self.may_start(at) && !self.is_owing(at);
+        let Some(disk) = self.world.nodes[at].backup.take().filter(|_| may_lose) else { return };
+        let Some(leader) = self.world.leader().filter(|leader| *leader != at && !self.is_paused(*leader)) else {
+            return;
+        };
+        let (core, now) = (self.world.core(leader), self.world.local(leader));
+        let (epoch, conf) = (core.epoch(), core.conf().cloned());
+        let epoch_of = |node: &crate::world::Node| {
+            node.core.as_ref().map_or(node.disk.hard_state.epoch, |core| core.hard_state().epoch)
+        };
+        let is_newest = self.world.nodes.iter().all(|node| epoch_of(node) <= epoch);
+        if !core.has_authority(now) || !is_newest || self.world.nodes[at].disk.hard_state.epoch != epoch {
+            return;
+        }
+        self.world.crash(at, 0);
+        let own = self.world.nodes[at].disk.clone();
+        self.world.restore(at, disk);
+        self.laws.note_restore(at);
+        let mut net = World::new(1, 0).net;
+        for other in (0..self.world.nodes.len()).filter(|other| *other != at && *other != leader) {
+            net.cut.extend([(at, other), (other, at)]);
+        }
+        let weather = std::mem::replace(&mut self.world.net, net);
+        let end = self.world.time + self.election_timeout / 2;
+        let is_told = |world: &World| world.core(at).leader() == Some(NodeId(leader as u64 + 1));
+        while self.world.time < end && self.world.core(at).conf() == conf.as_ref() && !is_told(&self.world) {
+            self.pass(self.world.time + MS);
+        }
+        if is_told(&self.world) {
+            self.pass(self.world.time + MS);
+            self.owed[at] = Index(self.laws.committed.len() as u64 + 1);
+            self.restores += 1;
+        } else {
+            self.world.restore(at, own);
+            self.laws.note_restore(at);
+        }
+        self.world.net = weather;
+    }
+
+    /// Returns true if a restored node still lacks entries that were committed. It knows this only in memory, so a
+    /// crash would be one fault too many.
+    fn is_owing(&self, at: usize) -> bool {
+        self.world.nodes[at].core.as_ref().is_some_and(|core| core.commit() < self.owed[at])
+    }
+
+    /// Returns false for a retired node, because its identity never starts again.
     fn may_start(&self, at: usize) -> bool {
         !self.world.nodes[at].is_retired
     }
@@ -460,8 +532,8 @@ impl Run {
         self.world.nodes[at].paused_until > self.world.time
     }
 
-    /// After the faults end, there is one leader within ten election timeouts, a fresh write is acknowledged, and all logs
-    /// are equal.
+    /// Ends the faults and checks that the cluster recovers: within ten election timeouts there is one leader, a new
+    /// write is acknowledged, and all logs are equal.
     fn heal(&mut self) {
         self.world.net = World::new(1, 0).net;
         for at in 0..self.world.nodes.len() {
@@ -471,7 +543,7 @@ impl Run {
                 self.world.restart(at);
             }
         }
-        // What is still under way arrives at most this late, and clocks may be half as fast as they should be.
+        // The time for messages in flight, plus the election timeouts. Clocks outside the bound may run at half speed.
         let slack = 1_500 * MS + self.election_timeout * 10 * if self.laws.is_wild { 2 } else { 1 };
         let (end, acked) = (self.world.time + slack, self.laws.acked);
         while !(self.laws.acked > acked && self.is_level()) {
@@ -498,15 +570,15 @@ impl Run {
     }
 }
 
-/// How many times more often a node crashes whose vote is not on its disk.
+/// Factor by which a crash is more likely while the node's vote is not on its disk.
 const VOTES_LOST: u64 = 10;
 
-/// Whether a node has a place in a configuration.
+/// Returns true if a node has a place in a configuration.
 pub fn is_named(conf: &ConfState, node: NodeId) -> bool {
     [&conf.voters, &conf.outgoing, &conf.learners].iter().any(|list| list.contains(&node))
 }
 
-/// Plays one seed; says in words what broke.
+/// Runs one seed. Returns the reason if a law was broken.
 pub fn play(mut run: Run) -> Result<Run, String> {
     let played = catch_unwind(AssertUnwindSafe(|| {
         run.play();
@@ -515,7 +587,7 @@ pub fn play(mut run: Run) -> Result<Run, String> {
     played.map_err(words)
 }
 
-/// What somebody said who panicked.
+/// Returns the message of a panic.
 pub fn words(panic: Box<dyn Any + Send>) -> String {
     match panic.downcast::<String>() {
         Ok(words) => *words,
@@ -523,7 +595,7 @@ pub fn words(panic: Box<dyn Any + Send>) -> String {
     }
 }
 
-/// The seeds to run: those asked for, or these.
+/// Returns the seeds in `TENURE_SEEDS`, or `default`.
 fn seeds(default: Range<u64>) -> Range<u64> {
     let Ok(asked) = std::env::var("TENURE_SEEDS") else { return default };
     let number = |word: &str| word.trim().parse::<u64>().expect("TENURE_SEEDS is a number or a range like 0..100");
@@ -551,8 +623,21 @@ fn no_seed_breaks_a_law() {
     println!(
         "{steps} steps, {elections} elections, {acked} writes, {quorum} quorum reads, {lease} lease reads, {installs} installs"
     );
-    // A swarm that never installs says nothing about installs.
+    // Without snapshots, the runs would not test their installation.
     assert!(installs >= (seeds.end - seeds.start) / 100, "only {installs} installs in {seeds:?}");
+}
+
+#[test]
+fn no_old_copy_of_a_disk_breaks_a_law() {
+    let mut restores = 0;
+    for seed in seeds(0..200) {
+        let run = play(Run::new(seed).with_restores()).unwrap_or_else(|why| {
+            panic!("seed {seed}: {why}\n  TENURE_SEEDS={seed} cargo test -p tenure-protocol --test core no_old_copy")
+        });
+        restores += run.restores;
+    }
+    println!("{restores} disks were replaced by old copies");
+    assert!(restores > 0, "no disk was replaced");
 }
 
 #[test]

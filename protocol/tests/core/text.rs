@@ -1,4 +1,4 @@
-//! The words of the scripts: how commands and messages are read, and how what was seen is written.
+//! The language of the scripts: parses commands and messages, and formats the output.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use protocol::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
 use crate::script::{PROMISE, span};
 use crate::world::Seen;
 
-/// One command.
+/// The words of one command.
 pub struct Words<'a>(Vec<&'a str>);
 
 impl<'a> Words<'a> {
@@ -20,60 +20,60 @@ impl<'a> Words<'a> {
         Self(line.split_whitespace().collect())
     }
 
-    /// What to do.
+    /// Returns the first word, which names the command.
     pub fn verb(&self) -> &'a str {
         self.0[0]
     }
 
-    /// The word at a place, or nothing.
+    /// Returns the word at this position, or an empty string.
     pub fn at(&self, place: usize) -> &'a str {
         self.0.get(place).copied().unwrap_or("")
     }
 
-    /// The node named at a place, counted from zero.
+    /// Returns the index of the node that is named at this position. `n1` has index 0.
     pub fn node(&self, place: usize) -> usize {
         (node(self.at(place)).0 - 1) as usize
     }
 
-    /// The span at a place.
+    /// Returns the duration at this position, in nanoseconds.
     pub fn span(&self, place: usize) -> u64 {
         span(self.at(place))
     }
 
-    /// The value of `key=value`.
+    /// Returns the value of `key=value`.
     pub fn value(&self, key: &str) -> Option<&'a str> {
         self.0.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
     }
 
-    /// The number of `key=number`.
+    /// Returns the number of `key=number`.
     pub fn number(&self, key: &str) -> Option<u64> {
         self.value(key).map(|value| value.parse().expect("a number"))
     }
 
-    /// The nodes of `key=n1,n2`.
+    /// Returns the nodes of `key=n1,n2`.
     pub fn nodes(&self, key: &str) -> Vec<NodeId> {
         self.value(key).into_iter().flat_map(|list| list.split(',')).map(node).collect()
     }
 
-    /// Whether a word is there.
+    /// Returns true if the command has this word.
     pub fn has(&self, word: &str) -> bool {
         self.0.contains(&word)
     }
 }
 
-/// `n2`
+/// Parses a node like `n2`.
 pub fn node(word: &str) -> NodeId {
     NodeId(word.strip_prefix('n').and_then(|number| number.parse().ok()).expect("a node is called n1, n2, .."))
 }
 
-/// `5@3`
+/// Parses a log position like `5@3`, that is index 5 in epoch 3.
 fn place(word: &str) -> LogId {
     let (index, epoch) = word.split_once('@').expect("a place is written index@epoch");
     LogId { epoch: Epoch(epoch.parse().expect("an epoch")), index: Index(index.parse().expect("an index")) }
 }
 
-/// Reads the message of `tell n2 from n1 MESSAGE`. Appends are sent now by the sender's clock, replies answer something sent
-/// `ago=` by the receiver's.
+/// Parses the message of `tell n2 from n1 MESSAGE`. An append has the present time of the sender. A reply answers a
+/// message that the receiver sent `ago=` earlier.
 pub fn message(words: &Words, sender: Nanos, receiver: Nanos) -> Message {
     let epoch = Epoch(words.number("epoch").expect("every message has epoch="));
     let last = || place(words.value("last").expect("last="));
@@ -126,14 +126,14 @@ pub fn message(words: &Words, sender: Nanos, receiver: Nanos) -> Message {
     }
 }
 
-/// Reads what a snapshot stands for.
+/// Parses the metadata of a snapshot.
 pub fn meta(words: &Words) -> SnapMeta {
     let conf = ConfState { voters: words.nodes("voters"), learners: words.nodes("learners"), ..ConfState::default() };
     let last = place(words.value("last").expect("last="));
     SnapMeta { last, time: ClusterTime(words.number("time").unwrap_or(1000)), conf }
 }
 
-/// One line about something seen.
+/// Formats an event as one line.
 pub fn seen(seen: &Seen, names: &BTreeMap<u64, String>) -> String {
     let name = |context: &u64| names.get(context).map_or("?", String::as_str);
     match seen {
@@ -181,7 +181,7 @@ pub fn seen(seen: &Seen, names: &BTreeMap<u64, String>) -> String {
     }
 }
 
-/// A message, as it is written in scripts; times are left out.
+/// Formats a message as in a script. Times are left out.
 fn said(message: &Message) -> String {
     let outcome = |granted: &bool| if *granted { "granted" } else { "refused" };
     match message {
@@ -242,7 +242,7 @@ fn range(entries: &[Entry]) -> String {
     }
 }
 
-/// The configuration in force, in one line.
+/// Formats a configuration as one line.
 pub fn conf(conf: &ConfState) -> String {
     let list = |nodes: &[NodeId]| nodes.iter().map(|node| format!("n{}", node.0)).collect::<Vec<_>>().join(" ");
     let mut words = format!("voters {}", list(&conf.voters));
@@ -253,7 +253,7 @@ pub fn conf(conf: &ConfState) -> String {
     words
 }
 
-/// The state of a core in one line.
+/// Formats the state of a core as one line.
 pub fn state(core: &Consensus, now: Nanos) -> String {
     let hard = core.hard_state();
     let vote = hard.vote.map_or("nobody".to_owned(), |vote| format!("n{}", vote.0));

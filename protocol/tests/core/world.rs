@@ -1,15 +1,16 @@
-//! A virtual cluster of cores: one global time, and for every node a clock, a disk and links of its own.
+//! A simulated cluster of consensus cores. There is one global time, and each node has its own clock, disk and links.
 //!
 //! # Invariants
 //!
-//! * Everything that happens is an event of one queue, ordered by time and then by age, so a seed replays exactly.
-//! * A crash loses what was not synced, except for a prefix of it that may just have reached the disk.
-//! * A message whose `after` names a batch leaves when that batch is synced.
+//! * Every event is in one queue, ordered by time and then by age, so a seed repeats a run exactly.
+//! * A crash loses the batches that were not synced, except the first few, which may just have reached the disk.
+//! * A message whose `after` names a batch is sent when that batch is synced.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 
 use bytes::Bytes;
+use protocol::consensus::mutants::{Bug, is_on};
 use protocol::consensus::{Config, Consensus, Effect, HandOverCause, Input, Message};
 use protocol::durable::{Durable, Entry, Genesis, Persist, SnapMeta, Snapshot};
 use protocol::effects::{Authority, Role};
@@ -22,60 +23,59 @@ pub const MS: u64 = 1_000_000;
 
 /// The cluster.
 pub struct World {
-    /// Global time.
+    /// Global time in nanoseconds.
     pub time: u64,
-    /// Node `NodeId(n)` stands at `n - 1`.
+    /// The nodes. `NodeId(n)` is at index `n - 1`.
     pub nodes: Vec<Node>,
-    /// How messages travel.
+    /// The network.
     pub net: Net,
-    /// How long a master takes to stop, from and to.
+    /// Minimum and maximum time that a master takes to stop, in nanoseconds.
     pub surrender: (u64, u64),
-    /// Chance for everything but the cores.
+    /// Random numbers for everything except the cores.
     pub dice: Dice,
-    /// What the cores said that a checker may want to see, until it is taken.
+    /// Events for the checks, until they are taken.
     pub seen: Vec<(usize, Seen)>,
-    /// Steps of cores so far.
+    /// Number of steps of all cores.
     pub steps: u64,
-    /// Messages are shown in `seen` instead of being sent, and so are writes.
+    /// If true, messages are added to `seen` and not sent, and writes are added too.
     pub is_tapped: bool,
-    /// How long an image travels at most.
+    /// Maximum time to fetch a snapshot, in nanoseconds.
     pub fetch_delay: u64,
-    /// How long it takes at most to write a snapshot.
+    /// Maximum time to write a snapshot, in nanoseconds.
     pub save_delay: u64,
-    /// How every core that starts from here on is broken.
-    #[cfg(feature = "mutants")]
-    pub bug: Option<protocol::consensus::Bug>,
     queue: BinaryHeap<Reverse<Scheduled>>,
     order: u64,
 }
 
-/// One node of it.
+/// One simulated node.
 pub struct Node {
     /// The core, unless the node is down.
     pub core: Option<Consensus>,
-    /// What is synced.
+    /// The synced data.
     pub disk: Durable,
-    /// What is written but not synced, with the time at which it will be.
+    /// An old copy of the disk.
+    pub backup: Option<Durable>,
+    /// Batches that are written but not synced, each with the time at which it will be.
     pub unsynced: VecDeque<(Persist, u64)>,
     /// Messages that wait for a batch.
     pub held: Vec<(u64, usize, Message)>,
-    /// What was applied in this run.
+    /// Entries that were applied since the last start.
     pub applied: Vec<Entry>,
-    /// The authority that is shown.
+    /// The latest authority that the core has published.
     pub authority: Option<Authority>,
-    /// The last words of a core that broke.
+    /// The reason why the core stopped for good.
     pub fatal: Option<String>,
-    /// It gave up its log, and its identity never starts again.
+    /// True if the node has given up its log. Its identity never starts again.
     pub is_retired: bool,
-    /// How long a sync takes, from and to.
+    /// Minimum and maximum duration of a sync, in nanoseconds.
     pub sync: (u64, u64),
     /// No sync ends while this is set.
     pub is_disk_stuck: bool,
-    /// Nothing is handled before.
+    /// The node is paused until this time.
     pub paused_until: u64,
-    /// Clock rate in parts per million, and where the clock stood at global time zero.
+    /// Clock rate in parts per million, and the clock's value at global time zero.
     pub clock: (u64, u64),
-    /// The timers; a change counts from the next start.
+    /// The timers. A change takes effect at the next start.
     pub profile: Profile,
     seed: u64,
     run: u64,
@@ -83,27 +83,27 @@ pub struct Node {
     synced_seq: u64,
 }
 
-/// How messages travel, in parts per thousand and nanoseconds.
+/// Faults and delays of the network. Rates are per thousand messages, delays in nanoseconds.
 #[derive(Clone, Debug)]
 pub struct Net {
-    /// Lost.
+    /// Rate of lost messages.
     pub loss: u64,
-    /// Delivered twice.
+    /// Rate of messages that are delivered twice.
     pub twice: u64,
-    /// From and to.
+    /// Minimum and maximum delay.
     pub delay: (u64, u64),
-    /// On the slow path.
+    /// Rate of messages with a long delay.
     pub slow: u64,
-    /// The longest way.
+    /// Maximum of the long delay.
     pub slow_delay: u64,
-    /// Cut in this direction.
+    /// Pairs (from, to) without a connection in this direction.
     pub cut: BTreeSet<(usize, usize)>,
 }
 
-/// What a core said that is not a message or a batch.
+/// An event for the checks and the scripts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Seen {
-    /// These were applied.
+    /// The core applied these entries.
     Applied(Vec<Entry>),
     /// Only while tapped: see [`Effect::Fetch`].
     Fetches(NodeId, LogId),
@@ -123,11 +123,11 @@ pub enum Seen {
     Surrender(Epoch, HandOverCause),
     /// See [`Effect::Resume`].
     Resume(Epoch),
-    /// The leader told this node to campaign when its log ended there.
+    /// The leader told this node to campaign. The second value is the end of the leader's log at that time.
     Urged(usize, LogId),
-    /// It gave up its log.
+    /// The node gave up its log.
     Retired,
-    /// It begins to write a snapshot of this.
+    /// The node begins to write a snapshot that ends here.
     Saves(LogId),
     /// See [`Effect::Fatal`].
     Fatal(String),
@@ -135,9 +135,9 @@ pub enum Seen {
     Sent {
         /// The receiver.
         to: NodeId,
-        /// What was said.
+        /// The message.
         message: Message,
-        /// Whether it waits for the disk.
+        /// True if the message waits for the disk.
         waits: bool,
     },
     /// Only while tapped: a batch.
@@ -154,6 +154,7 @@ struct Scheduled {
 #[derive(Clone, Debug)]
 enum Happening {
     Arrival { from: usize, to: usize, message: Message },
+    LinkDown { node: usize, of: usize },
     Wake { node: usize, run: u64 },
     Synced { node: usize, run: u64 },
     Staged { node: usize, run: u64, meta: Box<SnapMeta> },
@@ -161,7 +162,7 @@ enum Happening {
     Surrendered { node: usize, run: u64, epoch: Epoch },
 }
 
-/// Two happenings are ordered by time and age alone.
+/// All events compare as equal, because the queue orders them only by time and age.
 impl PartialEq for Happening {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -180,13 +181,13 @@ impl Ord for Happening {
 }
 
 impl World {
-    /// `count` nodes that are founded on one genesis, with good links, disks and clocks.
+    /// Creates a cluster of `count` nodes with one genesis and with good links, disks and clocks.
     pub fn new(count: usize, seed: u64) -> Self {
         Self::with(count, count, seed, |_| Profile::LAN)
     }
 
-    /// The same, every node with a profile of its own. Only the first `voters` are in the genesis; the others hold it too,
-    /// as a node does that joins a cluster.
+    /// Creates a cluster in which every node has its own profile. Only the first `voters` nodes vote in the genesis.
+    /// The others hold it too, like a node that joins a cluster.
     pub fn with(count: usize, voters: usize, seed: u64, profile: impl Fn(usize) -> Profile) -> Self {
         let mut dice = Dice(seed);
         let voters: Vec<NodeId> = (1..=voters as u64).map(NodeId).collect();
@@ -205,8 +206,6 @@ impl World {
             is_tapped: false,
             fetch_delay: 5 * MS,
             save_delay: MS,
-            #[cfg(feature = "mutants")]
-            bug: None,
             queue,
             order: 0,
         };
@@ -224,16 +223,13 @@ impl World {
         node.run += 1;
         node.seed = node.seed.wrapping_add(1);
         let config = Config { node: node.disk.node, profile: node.profile, seed: node.seed };
-        let core = Consensus::new(config, node.disk.clone(), now);
-        #[cfg(feature = "mutants")]
-        let core = core.with_bug(self.bug);
-        node.core = Some(core);
+        node.core = Some(Consensus::new(config, node.disk.clone(), now));
         node.applied.clear();
         (node.wake, node.synced_seq, node.paused_until) = (u64::MAX, 0, 0);
         self.arm(at);
     }
 
-    /// Kills a node. Of what it had written, the first `survivors` batches reached the disk.
+    /// Kills a node. The first `survivors` of its unsynced batches reach the disk.
     pub fn crash(&mut self, at: usize, survivors: usize) {
         let node = &mut self.nodes[at];
         node.core = None;
@@ -244,25 +240,45 @@ impl World {
         node.held.clear();
     }
 
-    /// A node gives up its log and with it, for ever, its identity (F2), unless its own log may still want it: whoever
-    /// acknowledged an entry and holds it no longer would help to elect a leader without it.
+    /// Keeps a copy of a node's disk for [`World::restore`].
+    pub fn back_up(&mut self, at: usize) {
+        self.nodes[at].backup = Some(self.nodes[at].disk.clone());
+    }
+
+    /// Replaces a node's disk by an old copy and starts the node, as if its machine was restored from a backup. The
+    /// links of the old process end: messages in flight are lost, and the other nodes are told.
+    pub fn restore(&mut self, at: usize, disk: Durable) {
+        self.crash(at, 0);
+        let incarnation = self.nodes[at].disk.incarnation;
+        self.nodes[at].disk = Durable { incarnation, ..disk };
+        let is_of_node =
+            |what: &Happening| matches!(what, Happening::Arrival { from, to, .. } if *from == at || *to == at);
+        self.queue.retain(|Reverse(scheduled)| !is_of_node(&scheduled.what));
+        for node in (0..self.nodes.len()).filter(|node| *node != at) {
+            self.schedule(self.time, Happening::LinkDown { node, of: at });
+        }
+        self.restart(at);
+    }
+
+    /// Retires a node: it gives up its log, and its identity never starts again. Otherwise it could help to elect a
+    /// leader without the entries that it has acknowledged (F2). Does nothing if the node may still be needed.
     pub fn retire(&mut self, at: usize) {
         let Some(core) = &self.nodes[at].core else { return };
         let is_named = core.conf().is_some_and(|conf| crate::swarm::is_named(conf, NodeId(at as u64 + 1)));
-        // It is named and no member if a leader said so; else its own configuration must be committed.
+        // A node in its own latest configuration may go only if a leader has told it that it is no member. For any
+        // other node, the configuration without it must be committed.
         if core.is_member() || core.role() == Role::Halted || (!is_named && core.commit() < core.last().index) {
             return;
         }
         self.crash(at, 0);
         self.nodes[at].retire();
         self.seen.push((at, Seen::Retired));
-        #[cfg(feature = "mutants")]
-        if self.bug == Some(protocol::consensus::Bug::RetiredVotes) {
+        if is_on(Bug::RetiredVotes) {
             self.restart(at);
         }
     }
 
-    /// Handles the next happening; `false` if there is none up to `until`.
+    /// Handles the next event. Returns false if there is none up to `until`.
     pub fn advance(&mut self, until: u64) -> bool {
         let is_due = self.queue.peek().is_some_and(|Reverse(next)| next.at <= until);
         if !is_due {
@@ -272,6 +288,7 @@ impl World {
         let Reverse(Scheduled { at, what, .. }) = self.queue.pop().expect("just seen");
         self.time = self.time.max(at);
         let (Happening::Arrival { to: node, .. }
+        | Happening::LinkDown { node, .. }
         | Happening::Wake { node, .. }
         | Happening::Synced { node, .. }
         | Happening::Staged { node, .. }
@@ -286,6 +303,7 @@ impl World {
             Happening::Arrival { from, to, message } => {
                 self.step(to, Input::Message { from: NodeId(from as u64 + 1), message });
             }
+            Happening::LinkDown { node, of } => self.step(node, Input::Unreachable { node: NodeId(of as u64 + 1) }),
             Happening::Wake { node, run } if self.nodes[node].run == run => self.wake(node),
             Happening::Staged { node, run, meta } if self.nodes[node].run == run => self.stage(node, *meta),
             Happening::Saved { node, run, meta, trailing } if self.nodes[node].run == run => {
@@ -306,7 +324,7 @@ impl World {
         while self.advance(until) {}
     }
 
-    /// All nodes forget everything and accept one genesis: they have promised nothing to anyone.
+    /// Gives every node an empty disk and the same genesis. So no node is bound by a promise from before a restart.
     pub fn found(&mut self) {
         for at in 0..self.nodes.len() {
             let now = self.local(at);
@@ -324,7 +342,7 @@ impl World {
         }
     }
 
-    /// An election begins at this node at once.
+    /// Starts an election at this node at once.
     pub fn campaign(&mut self, at: usize) {
         let now = self.local(at);
         let mut effects = Vec::new();
@@ -333,7 +351,7 @@ impl World {
         self.arm(at);
     }
 
-    /// Gives a core an input; nothing happens if the node is down.
+    /// Gives an input to a core. Does nothing if the node is down.
     pub fn step(&mut self, at: usize, input: Input) {
         let now = self.local(at);
         let Some(core) = self.nodes[at].core.as_mut() else { return };
@@ -344,31 +362,31 @@ impl World {
         self.arm(at);
     }
 
-    /// Proposes a number in the node's own epoch.
+    /// Proposes a number in the epoch that the node knows.
     pub fn propose(&mut self, at: usize, value: u64) {
         let epoch = self.core(at).epoch();
         let payload = Bytes::copy_from_slice(&value.to_be_bytes());
         self.step(at, Input::Propose { context: value, epoch, payload });
     }
 
-    /// The leader of the highest epoch.
+    /// Returns the leader with the highest epoch.
     pub fn leader(&self) -> Option<usize> {
         let leads = |at: &usize| self.nodes[*at].core.as_ref().is_some_and(|core| core.role() == Role::Leader);
         (0..self.nodes.len()).filter(leads).max_by_key(|at| self.core(*at).epoch())
     }
 
-    /// The core of a node that is up.
+    /// Returns the core of a node that is up.
     pub fn core(&self, at: usize) -> &Consensus {
         self.nodes[at].core.as_ref().expect("the node is up")
     }
 
-    /// The clock of a node.
+    /// Returns the time on a node's clock.
     pub fn local(&self, at: usize) -> Nanos {
         let (rate, offset) = self.nodes[at].clock;
         Nanos(offset + (u128::from(self.time) * u128::from(rate) / 1_000_000) as u64)
     }
 
-    /// Puts a message on its way, as if `from` had said it.
+    /// Sends a message with the faults of the network.
     pub fn transmit(&mut self, from: usize, to: usize, message: Message) {
         if self.net.cut.contains(&(from, to)) || self.dice.happens(self.net.loss) {
             return;
@@ -382,7 +400,7 @@ impl World {
         }
     }
 
-    /// Ends all syncs that were due while the disk was stuck.
+    /// Completes all syncs that are due, unless the disk is stuck.
     pub fn sync(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.is_disk_stuck || node.core.is_none() {
@@ -392,7 +410,7 @@ impl World {
         self.sync_first(at, due);
     }
 
-    /// So many of the batches that were written first are durable.
+    /// Makes the first `count` written batches durable, and sends the messages that waited for them.
     pub fn sync_first(&mut self, at: usize, count: usize) {
         let node = &mut self.nodes[at];
         let mut seq = None;
@@ -410,7 +428,7 @@ impl World {
         self.step(at, Input::Persisted { seq });
     }
 
-    /// Makes a disk good again: everything written is synced at once, and later writes within a millisecond.
+    /// Repairs a disk: everything written is synced at once, and later writes within a millisecond.
     pub fn mend_disk(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.is_disk_stuck = false;
@@ -419,23 +437,23 @@ impl World {
         self.sync(at);
     }
 
-    /// The image of a snapshot is staged. Cores know nothing of what is in one, so there is nothing in it.
+    /// Stages a snapshot. It has no content, because a core uses only the metadata.
     pub fn stage(&mut self, at: usize, meta: SnapMeta) {
         if self.nodes[at].core.as_ref().is_some_and(Consensus::is_installing) {
-            return; // A replica stages nothing before what it has installed.
+            return; // A replica stages no other snapshot while it installs one.
         }
         self.nodes[at].disk.staged = Some((meta.last, Vec::new()));
         self.step(at, Input::Staged { meta });
     }
 
-    /// A node writes a snapshot of what it has applied, and forgets all but `trailing` of the entries in it.
+    /// Writes a snapshot of the applied state at once. Of the entries in it, only the last `trailing` stay in the log.
     pub fn save(&mut self, at: usize, trailing: u64) {
         if let Some(meta) = self.next_image(at) {
             self.note_saved(at, meta, trailing);
         }
     }
 
-    /// The same, and it takes a while.
+    /// Writes a snapshot like [`World::save`], but the write takes a random time.
     pub fn begin_to_save(&mut self, at: usize, trailing: u64) {
         let Some(meta) = self.next_image(at) else { return };
         self.seen.push((at, Seen::Saves(meta.last)));
@@ -443,14 +461,19 @@ impl World {
         self.schedule(due, Happening::Saved { node: at, run, meta: Box::new(meta), trailing });
     }
 
-    /// What a snapshot of today would stand for, if it is news.
+    /// Returns the metadata of a new snapshot, if it would be newer than the present one.
     fn next_image(&self, at: usize) -> Option<SnapMeta> {
         let core = self.nodes[at].core.as_ref().filter(|core| !core.is_installing())?;
         core.snap_meta().filter(|meta| core.snapshot().is_none_or(|held| held.index < meta.last.index))
     }
 
-    /// A snapshot is written, unless another that is newer came in between.
+    /// Completes a snapshot, unless the node has a newer one by now. A disk writes everything in order, so the entries
+    /// that the snapshot covers come first.
     fn note_saved(&mut self, at: usize, meta: SnapMeta, trailing: u64) {
+        if self.nodes[at].core.as_ref().is_some_and(|core| core.durable() < meta.last.index && !core.is_installing()) {
+            let run = self.nodes[at].run;
+            return self.schedule(self.time + MS, Happening::Saved { node: at, run, meta: Box::new(meta), trailing });
+        }
         let held = self.nodes[at].core.as_ref().map(|core| (core.is_installing(), core.snapshot()));
         let Some((false, held)) = held else { return };
         if held.is_none_or(|held| held.index < meta.last.index) {
@@ -538,7 +561,7 @@ impl World {
         let node = &mut self.nodes[at];
         let (running, gathering) = (node.unsynced.front(), node.unsynced.back());
         let due = match (running, gathering) {
-            // Group commit: what comes while one sync runs goes into the next one, together.
+            // Group commit: batches that are written during a sync are all part of the next one.
             (Some((_, running)), Some((_, gathering))) if gathering > running => *gathering,
             (Some((_, running)), _) => (*running).max(self.time) + span,
             _ => self.time + span,
@@ -548,7 +571,7 @@ impl World {
         self.schedule(due, Happening::Synced { node: at, run });
     }
 
-    /// Wakes a core at its next deadline.
+    /// Schedules the next deadline of a core.
     fn arm(&mut self, at: usize) {
         let Some(core) = &self.nodes[at].core else { return };
         let deadline = core.next_deadline();
@@ -580,6 +603,7 @@ impl Node {
         Self {
             core: None,
             disk,
+            backup: None,
             unsynced: VecDeque::new(),
             held: Vec::new(),
             applied: Vec::new(),
@@ -598,12 +622,12 @@ impl Node {
         }
     }
 
-    /// Whether it has given a vote that is not on its disk.
+    /// Returns true if the node has given a vote that is not on its disk yet.
     pub fn owes_vote(&self) -> bool {
         self.unsynced.iter().any(|(batch, _)| batch.hard_state.is_some_and(|hard| hard.vote.is_some()))
     }
 
-    /// Its log is gone, and what it wrote last with it; its epoch and vote stay.
+    /// Removes the log. The epoch and the vote stay.
     fn retire(&mut self) {
         self.is_retired = true;
         self.disk.entries.clear();

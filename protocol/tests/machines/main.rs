@@ -1,18 +1,22 @@
-//! Masters, workers and clients in a world of their own: links break, nodes die and come back, leadership moves, and the log
-//! is one perfect state. What consensus does is tested elsewhere; here every fault is the fault of these three machines.
+//! Simulation of masters, workers and clients. Links break, nodes crash and restart, and the leader changes.
 //!
-//! A failing seed prints itself; `TENURE_SEED=7 cargo test -p tenure-protocol --test machines -- --nocapture` runs it alone.
+//! The log is one state without faults of its own. Consensus has its own tests, so every failure here is a bug of these
+//! three state machines.
+//!
+//! A failing seed is printed. `TENURE_SEED=7 cargo test -p tenure-protocol --test machines -- --nocapture` runs only
+//! seed 7.
 
-#![allow(clippy::disallowed_methods)] // It is told its seed by the environment, which no machine has.
+#![allow(clippy::disallowed_methods)] // The test reads its seed from the environment, which the state machines must not use.
 
 mod world;
 
 use std::env;
 use std::panic;
 
-use world::World;
+use protocol::NodeId;
+use world::{Culprit, World};
 
-/// Runs one seed: faults and work at first, then work alone until everything is done.
+/// Runs one seed: first client calls with faults, then without faults until everything is done.
 fn run(seed: u64) -> World {
     let mut world = World::new(seed);
     world.run();
@@ -34,6 +38,42 @@ fn everything_asked_for_is_done_once_whatever_breaks() {
             );
             panic::resume_unwind(cause);
         }
+    }
+}
+
+/// Runs one seed in which `culprit` is the only fault. Returns the number of failed tasks that kill their workers.
+fn run_with(culprit: Culprit, seed: u64) -> usize {
+    let mut world = World::with_culprit(seed, culprit);
+    world.run();
+    world.check_end();
+    world.check_innocents()
+}
+
+#[test]
+fn a_node_on_which_everything_fails_fails_no_task() {
+    for seed in 1..=10 {
+        run_with(Culprit::Node(NodeId(1 + seed % 3)), seed);
+    }
+}
+
+#[test]
+fn a_task_that_kills_its_workers_fails_alone() {
+    let failed: usize = (1..=10).map(|seed| run_with(Culprit::Tasks, seed)).sum();
+    assert!(failed > 10, "only {failed} tasks have killed their workers");
+}
+
+/// Checks that the deliberate bugs of task placement are found, each in a world with the matching fault.
+#[cfg(feature = "mutants")]
+#[test]
+fn every_deliberate_bug_of_placement_is_found() {
+    use protocol::mutants::{Bug, set};
+    for (bug, culprit) in
+        [(Bug::RetriesWhereItFailed, Culprit::Node(NodeId(2))), (Bug::SuspectsRunTogether, Culprit::Tasks)]
+    {
+        set(Some(bug));
+        let found = (1..=50).find(|&seed| panic::catch_unwind(|| run_with(culprit, seed)).is_err());
+        set(None);
+        println!("{bug:?}: seed {}", found.unwrap_or_else(|| panic!("{bug:?} is not found")));
     }
 }
 

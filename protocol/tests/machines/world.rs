@@ -1,9 +1,10 @@
-//! The world: nodes, links between them, one log, and what happens by chance.
+//! The simulated nodes, the links between them, and one log. A seed determines everything that happens.
 //!
 //! # Invariants
 //!
-//! * Messages of one link keep their order and die with it, some before; nothing is repeated.
-//! * Inputs of one machine keep their order, and each hop between machines takes time.
+//! * Messages on one link keep their order. When the link breaks, those in flight are lost, and a few are lost before.
+//!   No message is repeated.
+//! * Inputs of one state machine keep their order, and every message between state machines takes time.
 
 mod faults;
 mod log;
@@ -25,31 +26,45 @@ use protocol::worker::{self, Worker};
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId};
 use protocol::{replica, route};
 
-/// See the module.
+/// The state of the simulation.
 pub struct World {
     dice: Dice,
     now: Nanos,
     agenda: BTreeMap<(Nanos, u64), Happening>,
     happened: u64,
     nodes: BTreeMap<NodeId, Node>,
-    /// Links that both ends believe in, each with its number.
+    /// Links that exist at both ends, each with its number.
     links: BTreeMap<(NodeId, NodeId), u64>,
-    /// When the last message of a pair arrives.
+    /// Arrival time of the last message from one node to another.
     busy: BTreeMap<(NodeId, NodeId), Nanos>,
     log: Log,
-    /// Handlers at work.
+    /// Handlers that run.
     handlers: BTreeSet<(NodeId, Incarnation, Fence)>,
     started: BTreeMap<TaskId, u32>,
+    /// Tasks that have run and kill their workers, and tasks that have run and are at-most-once.
+    killers: BTreeSet<TaskId>,
+    once: BTreeSet<TaskId>,
     fences: BTreeSet<(NodeId, Incarnation, Fence)>,
     calls: BTreeMap<(NodeId, u64), Call>,
     last_call: u64,
     counts: Counts,
-    /// One message in so many is lost on a living link.
+    /// The only fault, if there are no random ones.
+    culprit: Option<Culprit>,
+    /// One message in `loss` is lost although the link works.
     loss: u64,
     trace: bool,
 }
 
-/// What a run shows.
+/// The only fault in a world without random faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Culprit {
+    /// Every task fails quickly on this node.
+    Node(NodeId),
+    /// Some tasks kill the worker that runs them.
+    Tasks,
+}
+
+/// Counters of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     steps: u64,
@@ -68,22 +83,22 @@ pub struct Counts {
 struct Node {
     incarnation: Incarnation,
     is_up: bool,
-    /// Nothing is handled before this.
+    /// The node is paused until this time.
     paused_until: Nanos,
     mastership: Mastership,
     worker: Worker,
     client: Client,
-    /// When the last input of a machine arrives.
+    /// Arrival time of the last input, by state machine.
     busy: BTreeMap<u8, Nanos>,
     ticks: BTreeMap<u8, Nanos>,
 }
 
-/// The one log, and who leads it.
+/// The log and its leader.
 struct Log {
     state: State,
     leader: Option<NodeId>,
     epoch: Epoch,
-    /// Cluster time when the leader won, and when that was.
+    /// Cluster time at the leader's election, and the simulated time of that election.
     base: (ClusterTime, Nanos),
     batch: Vec<(Command, Option<Origin>)>,
     is_committing: bool,
@@ -109,10 +124,13 @@ enum Happening {
     Evidence { node: NodeId, incarnation: Incarnation },
     Elect,
     Restart(NodeId),
+    Kill { node: NodeId, incarnation: Incarnation },
     Fault,
     Work,
 }
 
+/// The payload of a task that kills its worker.
+const KILL: &[u8] = b"kill";
 const MASTER: u8 = 0;
 const WORKER: u8 = 1;
 const CLIENT: u8 = 2;
@@ -146,10 +164,13 @@ impl World {
             },
             handlers: BTreeSet::new(),
             started: BTreeMap::new(),
+            killers: BTreeSet::new(),
+            once: BTreeSet::new(),
             fences: BTreeSet::new(),
             calls: BTreeMap::new(),
             last_call: 0,
             counts: Counts::default(),
+            culprit: None,
             loss,
             trace: std::env::var("TENURE_TRACE").is_ok(),
         };
@@ -169,7 +190,15 @@ impl World {
         world
     }
 
-    /// Runs to the end of time.
+    /// Returns a world with at least three nodes, in which `culprit` is the only fault.
+    pub fn with_culprit(seed: u64, culprit: Culprit) -> Self {
+        let seeds = (0..).map(|more| Self::new(seed + 1_000 * more));
+        let mut world = seeds.into_iter().find(|world| world.nodes.len() > 2).expect("some seed has three nodes");
+        world.culprit = Some(culprit);
+        world
+    }
+
+    /// Runs the simulation to its end.
     pub fn run(&mut self) {
         while let Some(entry) = self.agenda.first_entry() {
             let (at, _) = *entry.key();
@@ -186,9 +215,10 @@ impl World {
         }
     }
 
-    /// What must be true when the faults have ended long ago.
+    /// Checks that no task, call or handler is left, long after the faults have ended.
     pub fn check_end(&self) {
-        let tasks = self.log.state.master_view(Epoch(0)).tasks;
+        let view = self.log.state.master_view(Epoch(0));
+        let tasks: Vec<_> = view.tasks.into_iter().chain(view.returned).collect();
         assert!(tasks.is_empty(), "tasks that never ended: {tasks:?}");
         assert!(self.calls.is_empty(), "calls that were never answered: {:?}", self.calls);
         assert!(self.handlers.is_empty(), "handlers still at work: {:?}", self.handlers);
@@ -196,6 +226,26 @@ impl World {
             assert_eq!(node.worker.running(), 0, "{name} still runs something");
             assert_eq!(node.client.under_way(), 0, "{name} still asks something");
         }
+    }
+
+    /// Checks that only the culprit has an effect: every other task that may run again is done, unless a client
+    /// cancelled it. Returns the number of failed tasks that kill their workers.
+    pub fn check_innocents(&self) -> usize {
+        let mut failed = 0;
+        for task in (1..).map(TaskId) {
+            let Answer::Task(view) = self.log.state.query(&Query::Task(task)) else { return failed };
+            let is_killer = self.killers.contains(&task);
+            match view.state {
+                TaskState::Done { .. } => assert!(!is_killer, "{task} kills its worker and is done"),
+                TaskState::Failed { .. } if is_killer => failed += 1,
+                TaskState::Failed { .. } => {
+                    // An at-most-once task fails if its only attempt is lost.
+                    assert!(self.once.contains(&task), "{task} failed and is innocent: {:?}", view.history);
+                }
+                _ => {}
+            }
+        }
+        unreachable!("there are fewer tasks than numbers")
     }
 
     pub fn summary(&self) -> String {
@@ -236,10 +286,10 @@ impl World {
     }
 
     fn has_faults(&self) -> bool {
-        self.now < START + FAULTS_UNTIL
+        self.culprit.is_none() && self.now < START + FAULTS_UNTIL
     }
 
-    /// A paused node handles nothing; what it should have handled waits, in order.
+    /// Returns the end of the pause if the event belongs to a paused node. The event then waits, in order.
     fn paused_until(&self, happening: &Happening) -> Option<Nanos> {
         let node = match *happening {
             Happening::Local { node, .. } | Happening::Tick { node, .. } | Happening::Handled { node, .. } => node,
@@ -286,6 +336,11 @@ impl World {
             }
             Happening::Elect => self.elect(),
             Happening::Restart(node) => self.restart(node),
+            Happening::Kill { node, incarnation } => {
+                if self.is_running(node, incarnation) {
+                    self.crash(node);
+                }
+            }
             Happening::Fault => self.fault(),
             Happening::Work => self.work(),
         }
@@ -304,7 +359,7 @@ impl World {
         let now = self.now;
         let node = self.nodes.get_mut(&name).expect("known");
         if node.ticks.get(&machine) != Some(&now) {
-            return; // Another deadline was set meanwhile.
+            return; // Another deadline was set in the meantime.
         }
         node.ticks.remove(&machine);
         let local = match machine {
@@ -357,7 +412,7 @@ impl World {
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, body: Body) {
-        // A full window drops what the machines will say again.
+        // A full send window may drop a message. The state machines send it again.
         if self.has_faults() && self.dice.one_in(self.loss) {
             return;
         }
@@ -371,7 +426,7 @@ impl World {
         self.at_time(at, Happening::Deliver { from, incarnation, to, link, body });
     }
 
-    /// To another machine of the same node, after a while and in order.
+    /// Passes an input to a state machine of the same node, after a short time and in order.
     fn hand_over(&mut self, name: NodeId, local: Local) {
         let slow = if self.dice.one_in(100) { 100 } else { 1 };
         let delay = Duration::from_micros(self.dice.below(slow * 200));
@@ -418,6 +473,9 @@ impl World {
         *starts += 1;
         assert!(*starts == 1 || grant.delivery == Delivery::AtLeastOnce, "{} runs twice", grant.attempt);
         self.handlers.insert((name, incarnation, grant.fence));
+        if let Some(culprit) = self.culprit {
+            return self.start_beside(culprit, name, grant);
+        }
         let span = Duration::from_millis(if self.dice.one_in(40) { 2500 } else { 1 + self.dice.below(150) });
         let outcome = if self.dice.one_in(10) {
             Outcome::Failed { message: "chance".into(), retry: true, output: Bytes::new() }
@@ -427,7 +485,25 @@ impl World {
         self.at(span, Happening::Handled { node: name, incarnation, fence: grant.fence, outcome });
     }
 
-    /// Most handlers stop when they are told; some have their result ready before they see that.
+    fn start_beside(&mut self, culprit: Culprit, name: NodeId, grant: &master::Grant) {
+        let (task, fence, incarnation) = (grant.attempt.task, grant.fence, self.nodes[&name].incarnation);
+        if grant.delivery == Delivery::AtMostOnce {
+            self.once.insert(task);
+        }
+        let soon = Duration::from_millis(self.dice.below(100));
+        if culprit == Culprit::Tasks && &grant.payload[..] == KILL {
+            self.killers.insert(task);
+            return self.at(soon, Happening::Kill { node: name, incarnation });
+        }
+        let (span, outcome) = if culprit == Culprit::Node(name) {
+            (soon / 20, Outcome::Failed { message: "no such file".into(), retry: true, output: Bytes::new() })
+        } else {
+            (Duration::from_millis(self.dice.below(600)), Outcome::done(Bytes::from_static(b"done")))
+        };
+        self.at(span, Happening::Handled { node: name, incarnation, fence, outcome });
+    }
+
+    /// Stops a handler. Some have a result before they notice the request.
     fn abort(&mut self, name: NodeId, attempt: Attempt, fence: Fence) {
         self.counts.aborts += 1;
         let incarnation = self.nodes[&name].incarnation;
@@ -448,7 +524,7 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
     (a.min(b), a.max(b))
 }
 
-/// Chance, from one seed (SplitMix64).
+/// Random numbers from a seed (SplitMix64).
 #[derive(Clone)]
 struct Dice(u64);
 
@@ -461,7 +537,7 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// A number below `limit`; zero if that is zero.
+    /// Returns a number below `limit`, or zero if `limit` is zero.
     fn below(&mut self, limit: u64) -> u64 {
         if limit == 0 { 0 } else { self.next() % limit }
     }

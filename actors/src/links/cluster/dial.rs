@@ -1,16 +1,17 @@
-//! Who dials whom, and how often.
+//! Dialling: decides which of two nodes dials, and how often.
 //!
-//! The greater NodeId dials a node that is known. An address of the join list, behind which anyone may be, is dialled by
-//! whoever has it. A client dials everything. The smaller NodeId dials a known node only after it has waited a while for
-//! the other, which may not know of it; two links at once cannot come of it, for the hello settles that.
+//! If a node is known, the greater NodeId dials it. The smaller NodeId dials only after it has waited a while, because
+//! the other node may not know its address. At an address of the join list any node may answer, so every node dials it.
+//! A client dials all its targets. If both nodes dial at once, the hello decides which link stays.
 //!
 //! # Invariants
 //!
-//! * One task per target address, and it dials only while there is no link to the node behind it.
-//! * Attempts back off with jitter, from 20 ms to half a second, and start afresh when a link was lost. A pause ends when a node links itself
-//!   to us that says it is there: a cluster begins when each address has answered, and not a pause later.
-//! * While nobody answers, a fresh connection is tried every quarter of a second: the kernel repeats the first packet of one
-//!   after 1, 3 and 7 seconds only, and a network that has healed meanwhile would not be noticed.
+//! * There is one task per target address. It dials only while there is no link to the node there.
+//! * The pauses between attempts grow from 20 ms to half a second, with jitter, and start again when a link was lost. A
+//!   pause ends early when a node at this address has made a link to this one. So a new cluster starts as soon as each
+//!   address has answered.
+//! * While there is no answer, a new connection is tried every quarter of a second. The kernel repeats the first packet
+//!   of a connection only after 1, 3 and 7 seconds, which is too slow after a network failure.
 //! * Each refusal is reported once per address and reason.
 
 use std::net::SocketAddr;
@@ -23,33 +24,37 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::hello::{self, Answer, Decision};
+use super::hello::{self, Answer, Decision, Hello};
+use super::hello_stream::HelloStream;
 use super::{Shared, stream};
 use crate::links::{LinkEvent, Refusal, Role};
 
-/// How one attempt went.
+/// The result of one attempt.
 enum Outcome {
-    /// There is a link to whoever is there, or will be in a moment, or it is ourselves.
+    /// There is a link to the node at this address, or will be in a moment, or it is this node itself.
     Settled(NodeId),
-    /// There is none. Try again.
+    /// There is no link. Try again.
     Failed,
+    /// A node of another cluster uses this address, or a worker that gets no link. Another node will rarely replace it.
+    Foreign,
 }
 
-/// What to do about a target now.
+/// The next action for a target.
 enum Need {
-    /// Nothing until something changes.
+    /// Wait until something changes.
     Rest,
-    /// Dial, but give the other side this long first.
+    /// Dial, but first give the other node this time to dial.
     Dial(Duration),
-    /// The address is no target any more.
+    /// Stop, because the address is no target any more.
     Gone,
 }
 
-/// Keeps a link to whoever is behind `addr`, as long as that is a target and `dialler` is in charge of it.
+/// Keeps a link to the node at `addr` while this is a target and `dialler` is in charge of it.
 pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     let mut changes = shared.changes.subscribe();
     let mut attempt = 0;
     let mut dialled = Instant::now();
+    let mut is_foreign = false;
     loop {
         changes.mark_unchanged();
         match need(&shared, addr, dialler) {
@@ -60,18 +65,21 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                 }
             }
             Need::Dial(handicap) => {
-                // After a long life at once; after a short one almost; not at all if it never worked.
+                // Dial again at once after a long link, and almost at once after a short one. If the last dial led to
+                // no link, the pause grows.
                 if dialled.elapsed() > CALM {
                     attempt = 0;
                 } else if shared.worked(addr) {
                     attempt = attempt.min(1);
                 }
-                wait(&shared, addr, handicap + pause(attempt), &mut changes).await;
-                // The other side may have been faster.
+                let pause = if is_foreign { FOREIGN_PAUSE } else { pause(attempt) };
+                wait(&shared, addr, handicap + pause, &mut changes).await;
+                // The other node may have dialled meanwhile.
                 if matches!(need(&shared, addr, dialler), Need::Dial(_)) {
                     let outcome = timeout(hello::DEADLINE, dial(&shared, addr)).await.unwrap_or(Outcome::Failed);
                     attempt += 1;
                     dialled = Instant::now();
+                    is_foreign = matches!(outcome, Outcome::Foreign);
                     if let Outcome::Settled(node) = outcome {
                         shared.identified(addr, node);
                     }
@@ -97,47 +105,63 @@ fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> Need {
     }
 }
 
-/// Waits for so long, or until a node has linked itself to us that says it listens at `addr`: somebody is there now, and who that is only
-/// an answer from there shows. Whoever says so and does not answer there shortens one pause, and not those that follow.
+/// Waits for `pause`, or until a node that claims to listen at `addr` has made a link to this one. Only an answer from
+/// that address proves the claim. A false claim shortens only one pause.
 pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, changes: &mut watch::Receiver<u64>) {
     let is_said = || shared.table.links().iter().any(|link| link.peer.addr == addr);
     if is_said() {
         return sleep(pause).await;
     }
     let somebody = async { while !is_said() && changes.changed().await.is_ok() {} };
-    // When the time is over, nobody has come.
+    // After the timeout, no node has come.
     let _ = timeout(pause, somebody).await;
 }
 
 async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> Outcome {
-    let Some(mut stream) = connect(addr).await else { return Outcome::Failed };
+    let Some(stream) = connect(addr).await else { return Outcome::Failed };
     let ours = shared.hello();
-    let answer: Answer = match stream::tune(&stream) {
-        Ok(()) => match talk(&mut stream, &ours).await {
-            Ok(answer) => answer,
-            Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-                shared.refused(addr, Refusal::Version);
-                return Outcome::Failed;
+    let (mut stream, answer) = match talk(shared, stream, &ours).await {
+        Ok(talked) => talked,
+        Err(error) => {
+            if let Some(why) = hello::refusal(&error) {
+                shared.refused(addr, why);
             }
-            Err(_) => return Outcome::Failed,
-        },
-        Err(_) => return Outcome::Failed,
+            return Outcome::Failed;
+        }
     };
     let theirs = answer.hello;
+    if let Some(why) = stream.contradicts(&theirs) {
+        shared.refused(addr, why);
+        return Outcome::Failed;
+    }
+    // The refusal of a worker is not reported, because a node may stop for some reasons.
+    let is_unwanted = answer.refusal.is_some() || shared.refuse_role(&theirs).is_some();
+    if theirs.role == Role::Worker && ours.role.is_node() && is_unwanted {
+        return Outcome::Foreign;
+    }
     if theirs.node == ours.node && theirs.incarnation == ours.incarnation {
         return Outcome::Settled(theirs.node);
     }
-    // The reason that we see names what is over there; the one they see names us.
-    let why =
-        ours.refusal(&theirs, &shared.cookie).or(answer.refusal).or_else(|| other_node(shared, addr, theirs.node));
-    if let Some(why) = why {
-        shared.refused(addr, why);
+    if theirs.node == ours.node && theirs.cluster_name == ours.cluster_name {
+        shared.refused(addr, shared.refuse_double(&theirs, addr));
         return Outcome::Failed;
+    }
+    // Our reason describes the other side. The reason in its answer describes us, so it comes second.
+    let why = ours.refusal(&theirs, &shared.cookie).or_else(|| shared.refuse_role(&theirs)).or(answer.refusal);
+    let why = why.or_else(|| other_node(shared, addr, theirs.node));
+    if let Some(why) = why {
+        let is_foreign = matches!(why, Refusal::OtherCluster { .. });
+        shared.refused(addr, why);
+        return if is_foreign { Outcome::Foreign } else { Outcome::Failed };
     }
     let node = theirs.node;
     if shared.table.link(node).is_some_and(|link| link.peer.incarnation >= theirs.incarnation) {
         let _ = hello::write(&mut stream, &Decision::Leave).await;
         return Outcome::Settled(node);
+    }
+    if let Some(why) = shared.refuse_copy(&theirs, addr).await {
+        shared.refused(addr, why);
+        return Outcome::Failed;
     }
     if hello::write(&mut stream, &Decision::Link).await.is_err() {
         return Outcome::Failed;
@@ -146,23 +170,26 @@ async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> Outcome {
     Outcome::Settled(node)
 }
 
-/// Tries one connection after the other, beside those that wait for an answer; the first word counts.
+/// Starts one connection after the other, without waiting for the earlier ones. The first result counts.
 async fn connect(addr: SocketAddr) -> Option<TcpStream> {
     let mut tries = JoinSet::new();
     loop {
         if tries.len() < TRIES_MAX {
             tries.spawn(TcpStream::connect(addr));
         }
-        // Whoever refuses is there: another try would be refused as well.
+        // If a connection is refused, the machine is reachable, and another attempt would be refused as well.
         if let Ok(answer) = timeout(NEXT_TRY, tries.join_next()).await {
             return answer?.ok()?.ok();
         }
     }
 }
 
-async fn talk(stream: &mut TcpStream, ours: &hello::Hello) -> std::io::Result<Answer> {
-    hello::write(stream, ours).await?;
-    hello::read(stream).await
+async fn talk(shared: &Shared, stream: TcpStream, ours: &Hello) -> std::io::Result<(HelloStream, Answer)> {
+    stream::tune(&stream)?;
+    let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
+    hello::write(&mut stream, ours).await?;
+    let answer = hello::read(&mut stream).await?;
+    Ok((stream, answer))
 }
 
 fn other_node(shared: &Shared, addr: SocketAddr, found: NodeId) -> Option<Refusal> {
@@ -171,19 +198,19 @@ fn other_node(shared: &Shared, addr: SocketAddr, found: NodeId) -> Option<Refusa
 }
 
 impl Shared {
-    /// Notes that a link to `node` worked.
+    /// Notes that a link to `node` was up.
     pub(super) fn has_worked(&self, node: NodeId) {
         for target in self.targets().values_mut().filter(|target| target.expected.or(target.found) == Some(node)) {
             target.was_up = true;
         }
     }
 
-    /// Did a link to whoever is there work since the last dial?
+    /// Returns true if a link to the node at `addr` was up since the last dial.
     fn worked(&self, addr: SocketAddr) -> bool {
         self.targets().get_mut(&addr).is_some_and(|target| std::mem::take(&mut target.was_up))
     }
 
-    /// Reports who is behind an address, if that is news.
+    /// Reports the node at an address, if it is new.
     fn identified(&self, addr: SocketAddr, node: NodeId) {
         let event = LinkEvent::Identified { addr, node };
         if let Some(target) = self.targets().get_mut(&addr) {
@@ -196,7 +223,7 @@ impl Shared {
         }
     }
 
-    /// Reports why an address is of no use, if that is news.
+    /// Reports the reason why an address cannot be used, if it is new.
     fn refused(&self, addr: SocketAddr, why: Refusal) {
         if let Some(target) = self.targets().get_mut(&addr)
             && !target.refused.contains(&why)
@@ -209,7 +236,7 @@ impl Shared {
         }
     }
 
-    /// Is this an address that plain streams must not go to?
+    /// Returns true if connections to this address are not allowed, because they are not encrypted, and reports it.
     fn refuse_outside(&self, addr: SocketAddr) -> bool {
         if self.may_dial(addr) {
             return false;
@@ -219,7 +246,8 @@ impl Shared {
     }
 }
 
-/// The pause before an attempt: none before the first, then growing, each drawn between half and the whole.
+/// Returns the pause before an attempt. The first attempt has none. Later pauses grow and are random between half and
+/// the whole of their limit.
 fn pause(attempt: u32) -> Duration {
     if attempt == 0 {
         return Duration::ZERO;
@@ -228,22 +256,25 @@ fn pause(attempt: u32) -> Duration {
     most.mul_f64(rand::random_range(0.5..1.0))
 }
 
-/// How long the smaller NodeId waits for the greater one to dial.
+/// Time that the smaller NodeId waits for the greater one to dial.
 const HANDICAP: Duration = Duration::from_millis(300);
 
-/// A link that lived for so long was a success.
+/// After this time since the last dial, the pauses start again.
 const CALM: Duration = Duration::from_secs(2);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// When nobody has answered for so long, one more connection is tried.
+/// Pause after a node of another cluster has answered. If a node of ours replaces it, that node dials this one.
+const FOREIGN_PAUSE: Duration = Duration::from_secs(5);
+
+/// Time without an answer after which one more connection is tried.
 const NEXT_TRY: Duration = Duration::from_millis(250);
 
-/// How many connections to one address may wait for an answer; the deadline of a dial ends them.
+/// The most connections to one address that wait for an answer. The deadline of the dial ends them.
 const TRIES_MAX: usize = 12;
 
-/// How many different reasons are reported for one address; a hostile one may find new ones for ever.
+/// The most reasons reported for one address. A hostile process could otherwise cause a new one each time.
 const MAX_REASONS: usize = 8;
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Evidence of death (F4): the peer's side closed the link, and a bare connection to its address is refused.
+//! Evidence of death: the peer's side closed the link, and a new connection to its address is refused (F4).
 //!
 //! # Invariants
 //!
-//! * Both halves were seen by this node, and the link was not closed by us.
-//! * Evidence names the run whose link ended. It is not reported any more once that node has a link again.
-//! * Asking is bounded: a fixed series of connections, and a limited number of suspects.
+//! * This node saw both, and did not close the link itself.
+//! * Evidence names the incarnation whose link ended. It is not reported if the node has a link again.
+//! * The search is limited: a fixed number of connections per suspect, and a limited number of suspects.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,23 +19,23 @@ use tokio::time::{sleep, timeout};
 use super::Shared;
 use crate::links::{LinkEvent, Peer};
 
-/// What a bare connection met.
+/// The result of a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answered {
-    /// Nobody listens there.
+    /// No process listens at the address.
     Refused,
-    /// Somebody does, or nothing can be said.
+    /// A process listens there, or there was no clear answer.
     Otherwise,
 }
 
-/// Peers whose side closed the link and of whom no evidence was reported yet.
+/// Peers whose side closed the link and for which no evidence was reported yet.
 #[derive(Default)]
 pub(super) struct Suspects(BTreeMap<NodeId, Peer>);
 
 impl Suspects {
     fn add(&mut self, peer: Peer) {
         if self.0.len() >= MAX_SUSPECTS {
-            // The oldest link is the one that matters least.
+            // The oldest link matters least.
             let oldest = self.0.values().min_by_key(|peer| peer.generation).map(|peer| peer.node);
             oldest.and_then(|node| self.0.remove(&node));
         }
@@ -46,12 +46,12 @@ impl Suspects {
         self.0.get(&node).copied()
     }
 
-    /// Ends the suspicion of a node that has a link again.
+    /// Removes a node that has a link again.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
 
-    /// Ends a suspicion. False if it was not, or is no longer, about this run.
+    /// Removes a peer. Returns false if this incarnation and link are not in the list.
     fn remove(&mut self, peer: Peer) -> bool {
         let is_this = self.0.get(&peer.node) == Some(&peer);
         if is_this {
@@ -61,7 +61,7 @@ impl Suspects {
     }
 }
 
-/// Connects once and says what it met.
+/// Connects once and returns the result.
 pub(super) async fn ask(addr: SocketAddr) -> Answered {
     match timeout(ASK_DEADLINE, TcpStream::connect(addr)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answered::Refused,
@@ -69,7 +69,7 @@ pub(super) async fn ask(addr: SocketAddr) -> Answered {
     }
 }
 
-/// Reports evidence about `peer` if its address was refused, or asks for a while until it is.
+/// Reports evidence about `peer` if its address refused a connection. Otherwise tries again for a while.
 pub(super) fn gather(shared: &Arc<Shared>, peer: Peer, is_refused: bool) {
     shared.suspects().add(peer);
     if is_refused {
@@ -79,14 +79,14 @@ pub(super) fn gather(shared: &Arc<Shared>, peer: Peer, is_refused: bool) {
     }
 }
 
-/// Asks about `peer`, again and again with growing pauses, until there is evidence or a link.
+/// Connects to `peer` with growing pauses, until the address refuses or the peer has a link again.
 pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
     if !shared.may_dial(peer.addr) {
         return;
     }
     let stop = shared.stop.clone();
     tokio::spawn(stop.run_until_cancelled_owned(async move {
-        // A process that is being killed closes its sockets one by one, so the first answer may come too early.
+        // The kernel closes the sockets of a killed process one by one, so the first attempt may come too early.
         for pause_ms in PAUSES_MS {
             if shared.table.link(peer.node).is_some() || shared.suspects().of(peer.node) != Some(peer) {
                 return;
@@ -109,7 +109,7 @@ fn conclude(shared: &Shared, peer: Peer) {
 /// The pauses between connections, in milliseconds.
 const PAUSES_MS: [u64; 10] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000];
 
-/// How long one connection may take.
+/// Limit for one connection attempt.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
 
 const MAX_SUSPECTS: usize = 1024;

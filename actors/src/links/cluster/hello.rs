@@ -1,73 +1,102 @@
-//! The first words on every stream, before ractor_cluster sees it: who is there, and shall this be a link?
+//! The hello: the first messages on every stream, before ractor_cluster uses it. They identify both sides and decide
+//! whether the stream becomes a link.
 //!
-//! The dialler says [`Hello`]; the other side answers with its own and, if it sees a reason, a refusal; the dialler
-//! decides. So an address can be identified, even as our own, without making a link, and of two links between the same
-//! two nodes one is given up before it exists.
+//! 1. The dialler sends its [`Hello`].
+//! 2. The other side answers with its own, and with a refusal if it has a reason.
+//! 3. The dialler decides.
+//!
+//! So a node can find out which node is at an address, even if it is itself, without making a link. If there are two
+//! streams between the same nodes, one is closed before it becomes a link.
 //!
 //! # Invariants
 //!
-//! * Nothing here reads more than [`MAX_HELLO`] bytes or waits longer than [`DEADLINE`].
-//! * Not one byte beyond the hello is taken off the stream.
+//! * No message of the hello is longer than [`MAX_HELLO`] bytes, and the whole hello takes at most [`DEADLINE`].
+//! * Not one byte after the hello is read from the stream.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use protocol::{ClusterId, Incarnation, NodeId, wire};
+use security::Name;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
+use super::hello_stream::HelloStream;
 use crate::links::table::are_compatible;
-use crate::links::{Refusal, Role};
+use crate::links::{Identity, Refusal, Role};
 
-/// Who one side is.
+/// The identity of one side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hello {
-    /// [`VERSION`].
+    /// The protocol version, [`VERSION`].
     pub version: u8,
-    /// The name it was started with.
+    /// The cluster name with which it was started.
     pub cluster_name: String,
     /// Its cluster, zero if it is in none yet.
     pub cluster: ClusterId,
-    /// Its node.
+    /// Its node id.
     pub node: NodeId,
-    /// Its run.
+    /// Its incarnation.
     pub incarnation: Incarnation,
-    /// What it is.
+    /// Node or client.
     pub role: Role,
-    /// Where it listens. An unspecified address stands for the one it speaks from.
+    /// The address at which it listens. If the IP is unspecified, the source address of the stream is used.
     pub addr: SocketAddr,
-    /// The random part of its gateway's name: two links of one process never mean each other's gateway.
+    /// The random part of its gateway's name. It differs in every process, so a gateway is never confused with another
+    /// one.
     pub gateway: u64,
-    /// Its name for the link, random.
+    /// Its random number for the link.
     pub link: u64,
-    /// [`proof`] of the secret, for these names.
+    /// The [`proof`] of the secret, for this node and link.
     pub proof: u64,
 }
 
-/// What the side that was dialled says.
+/// The answer of the side that was dialled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Answer {
-    /// Who it is.
+    /// Its identity.
     pub hello: Hello,
-    /// Why it wants no link.
+    /// The reason why it refuses a link.
     pub refusal: Option<Refusal>,
 }
 
-/// What the dialler makes of the answer.
+/// The decision of the dialler after the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Decision {
     /// This stream becomes a link.
     Link,
-    /// It knows enough, and closes.
+    /// The dialler closes the stream without making a link.
     Leave,
 }
 
 impl Hello {
-    /// Why a link between `self` and `theirs` is impossible, if it is.
+    /// Creates the hello of a process that listens at `addr`, with a new random number for the link.
+    pub(super) fn new(identity: &Identity, addr: SocketAddr, gateway: u64, cookie: &str) -> Self {
+        let Identity { cluster_name, cluster, node, incarnation, role } = identity.clone();
+        let link = rand::random();
+        let proof = proof(cookie, node, link);
+        Self { version: VERSION, cluster_name, cluster, node, incarnation, role, addr, gateway, link, proof }
+    }
+
+    /// Returns the address of the sender, if its hello came from `from`.
+    pub(super) fn address(&self, from: SocketAddr) -> SocketAddr {
+        match self.role {
+            Role::Client => from,
+            Role::Node | Role::Worker if self.addr.ip().is_unspecified() => {
+                SocketAddr::new(from.ip(), self.addr.port())
+            }
+            Role::Node | Role::Worker => self.addr,
+        }
+    }
+
+    /// Returns the name that the certificate of the sender must have.
+    pub(super) fn name(&self) -> Name {
+        name(&self.cluster_name, self.node, self.role)
+    }
+
+    /// Returns the reason why a link between `self` and `theirs` is impossible, if there is one.
     pub(super) fn refusal(&self, theirs: &Self, cookie: &str) -> Option<Refusal> {
         if theirs.version != VERSION {
             return Some(Refusal::Version);
@@ -81,7 +110,8 @@ impl Hello {
         if !are_compatible(self.cluster, theirs.cluster) {
             return Some(Refusal::OtherCluster { theirs: theirs.cluster });
         }
-        // Two runs over one data folder: impossible on one machine, and a copied folder on two.
+        // Two processes use the same identity. On one machine the lock of the data folder prevents that, so the folder
+        // was copied.
         if theirs.node == self.node && theirs.incarnation != self.incarnation {
             return Some(Refusal::OldIncarnation { newer: theirs.incarnation.max(self.incarnation) });
         }
@@ -89,8 +119,18 @@ impl Hello {
     }
 }
 
-/// Shows that a node was started with the same name and secret. It keeps a mis-wired one from replacing links; it is no
-/// protection against somebody who listens.
+/// Returns the name of a process in its certificate.
+pub(super) fn name(cluster: &str, node: NodeId, role: Role) -> Name {
+    let role = match role {
+        Role::Node => "member",
+        Role::Client => "client",
+        Role::Worker => "worker",
+    };
+    Name::new(cluster, node, role)
+}
+
+/// Returns a hash that shows that a node was started with the same name and secret. It keeps a wrongly configured node
+/// from replacing links. It does not protect against an attacker who can read the stream.
 pub(super) fn proof(cookie: &str, node: NodeId, link: u64) -> u64 {
     let mut hash = Sha256::new();
     hash.update(cookie.as_bytes());
@@ -100,8 +140,8 @@ pub(super) fn proof(cookie: &str, node: NodeId, link: u64) -> u64 {
     u64::from_be_bytes(digest[..8].try_into().expect("a digest is longer than eight bytes"))
 }
 
-/// Writes one word of the hello.
-pub(super) async fn write<T: Serialize>(stream: &mut TcpStream, word: &T) -> io::Result<()> {
+/// Writes one message of the hello.
+pub(super) async fn write<T: Serialize>(stream: &mut HelloStream, word: &T) -> io::Result<()> {
     let body = wire::encode(word, MAX_HELLO).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
     let length = u16::try_from(body.len()).expect("a hello is shorter than 64 KiB");
     let mut frame = Vec::with_capacity(body.len() + 6);
@@ -111,15 +151,19 @@ pub(super) async fn write<T: Serialize>(stream: &mut TcpStream, word: &T) -> io:
     stream.write_all(&frame).await
 }
 
-/// Reads one word of the hello.
+/// Reads one message of the hello.
 ///
 /// # Errors
 ///
-/// `InvalidData` if the other side does not speak this protocol, `UnexpectedEof` if it left.
-pub(super) async fn read<T: DeserializeOwned>(stream: &mut TcpStream) -> io::Result<T> {
+/// `InvalidData` if the other side does not use this protocol, `UnexpectedEof` if it closed the stream. [`refusal`]
+/// returns the reason.
+pub(super) async fn read<T: DeserializeOwned>(stream: &mut HelloStream) -> io::Result<T> {
     let mut head = [0; 6];
     stream.read_exact(&mut head).await?;
     let length = usize::from(u16::from_be_bytes([head[4], head[5]]));
+    if head[..2] == TLS_ALERT {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, Refusal::SecretNeeded));
+    }
     if head[..4] != MAGIC || length > MAX_HELLO {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "not a hello"));
     }
@@ -128,16 +172,28 @@ pub(super) async fn read<T: DeserializeOwned>(stream: &mut TcpStream) -> io::Res
     wire::decode(&body, MAX_HELLO).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// The version of the hello and of everything behind it, the messages of the machines included.
+/// Returns the reason why a hello or the handshake before it failed. `None` if the stream only ended.
+pub(super) fn refusal(error: &io::Error) -> Option<Refusal> {
+    let known = error.get_ref().and_then(|inside| inside.downcast_ref::<Refusal>()).cloned();
+    let untrusted = || security::distrust(error).map(|why| Refusal::Untrusted { why });
+    known.or_else(untrusted).or_else(|| (error.kind() == io::ErrorKind::InvalidData).then_some(Refusal::Version))
+}
+
+/// The version of the hello, which is the same in all builds. The forms of the other messages follow from the version of
+/// the cluster (`protocol::version`).
 pub(super) const VERSION: u8 = 2;
 
-/// How long the whole hello may take.
+/// Limit for the whole hello.
 pub(super) const DEADLINE: Duration = Duration::from_secs(3);
 
 /// The longest cluster name, in bytes.
 pub(super) const MAX_NAME: usize = 255;
 
-/// The longest word, in bytes: a name, its echo in a refusal, and what surrounds them.
+/// The longest message of the hello, in bytes. It has room for a name, its repetition in a refusal, and the other
+/// fields.
 const MAX_HELLO: usize = 1024;
 
-const MAGIC: [u8; 4] = *b"TENU";
+pub(super) const MAGIC: [u8; 4] = *b"TENU";
+
+/// The first bytes that a process sends if it encrypts, and gets a hello without a handshake.
+const TLS_ALERT: [u8; 2] = [0x15, 3];

@@ -1,79 +1,96 @@
-//! Links between processes: ractor_cluster sessions over our own streams.
+//! Links between processes, with ractor_cluster sessions over our own streams.
 //!
-//! Our accept loop and dialler exchange hellos, decide which link shall be, and only then hand the stream, behind a guard,
-//! to a session. A keeper watches each link and gathers evidence when the peer's side closed it.
+//! 1. The accept loop and the diallers exchange hellos and decide which streams become links. With a secret, both sides
+//!    first do a TLS handshake.
+//! 2. A session of ractor_cluster gets the stream, behind a guard.
+//! 3. A monitor watches each link. If the peer's side closes it, the monitor searches for evidence of death.
 //!
 //! # Invariants
 //!
-//! * Plain streams stay on loopback unless `insecure` is said, and then a warning says so every minute.
-//! * Of two links between the same two runs, made by both dialling at once, both sides keep the one that the greater
-//!   NodeId dialled. A link that only one side still believes in gives way to a new one.
+//! * Unencrypted streams stay on loopback unless `insecure` is set. Then a warning is logged every minute.
+//! * If two running processes have the same identity, the one with a link stays (see `copies.rs`).
+//! * If two nodes dial each other at once, both keep the link that the greater NodeId dialled. A half-open link, which
+//!   only one side still has, is replaced by a new one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{ClusterId, NodeId};
 use ractor::ActorRef;
+use security::{Keyring, Name, Tls, audit, unix_time};
 use sha2::{Digest, Sha256};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+pub use self::copies::find_original;
+pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_credentials};
+pub use self::gate::Gate;
 use self::hello::Hello;
-use self::keeper::Keeper;
+use self::hello_stream::{HelloStream, LinkStream};
+use self::link_monitor::LinkMonitor;
 use self::session::{Frame, Gateway, GatewayWire, gateway_name};
-use self::stream::Guard;
 use super::table::{Newcomer, Table, next_generation};
 use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
 
 mod accept;
+mod copies;
+mod credentials;
 mod dial;
 mod evidence;
+#[cfg(test)]
+mod forms;
+mod gate;
 mod hello;
-mod keeper;
+mod hello_stream;
+mod link_monitor;
 mod session;
 mod stream;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tls_tests;
 
-/// How to start.
+/// Settings of the links.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Who we are.
+    /// The identity of this process.
     pub identity: Identity,
-    /// Where to listen; port 0 takes a free one. Ignored by a client.
+    /// The address to listen at. Port 0 picks a free port. Ignored by a client.
     pub listen: SocketAddr,
-    /// What others are told to dial, if it is not where we listen.
+    /// The address that other nodes dial, if it is not the one to listen at.
     pub advertise: Option<SocketAddr>,
-    /// A word that all nodes share. A guard against mis-wiring, not security.
+    /// A word that all nodes share. It protects against wrong configuration. `tls` protects against attackers.
     pub secret: Option<String>,
-    /// Let plain streams leave the machine.
+    /// Encrypts all streams. See [`encryption`].
+    pub tls: Option<Arc<Tls>>,
+    /// Allows unencrypted streams to leave the machine.
     pub insecure: bool,
 }
 
-/// Why the links could not start.
+/// The reason why the links could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Plain streams may not leave the machine.
-    #[error("{0} is not a loopback address, and links are not encrypted; say `insecure` if you mean it")]
+    /// The address is not on loopback, and unencrypted streams may not leave the machine.
+    #[error("{0} is not a loopback address, and links are not encrypted without a secret")]
     NotLoopback(SocketAddr),
-    /// The cluster name is too long, or empty.
+    /// The cluster name is empty or too long.
     #[error("a cluster name has 1 to {MAX_NAME} bytes, not {0}", MAX_NAME = hello::MAX_NAME)]
     Name(usize),
-    /// The address is taken, or not ours.
+    /// The address is in use or does not belong to this machine.
     #[error("cannot listen at {addr}: {source}")]
     Listen {
-        /// Where.
+        /// The address.
         addr: SocketAddr,
-        /// Why not.
+        /// The error of the system.
         source: io::Error,
     },
-    /// The gateway could not be started.
+    /// The gateway actor could not be started.
     #[error("cannot start the gateway: {0}")]
     Gateway(String),
 }
@@ -84,50 +101,68 @@ pub struct ClusterLinks {
     gateway: ActorRef<Frame>,
 }
 
-/// What the tasks of the links share.
+/// The data that the tasks of the links share.
 struct Shared {
     table: Arc<Table>,
     address: SocketAddr,
-    /// The random part of our gateway's name.
+    /// The random part of this gateway's name.
     gateway: u64,
     cookie: String,
+    tls: Option<Arc<Tls>>,
     insecure: bool,
+    /// Says which workers may have links. Unset if this process does not know.
+    gate: OnceLock<Gate>,
+    /// The callers that were logged because they got no link, with the reason.
+    turned_away: Mutex<BTreeSet<(IpAddr, String)>>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
     suspects: Mutex<evidence::Suspects>,
-    /// Counts whatever may give the diallers something to do.
+    /// Counts the changes that may give the diallers something to do.
     changes: watch::Sender<u64>,
-    /// Ends accepting, dialling and asking.
+    /// Stops accepting, dialling and the search for evidence.
     stop: CancellationToken,
 }
 
-/// What is known about a target.
+/// The state of a target address.
 #[derive(Default)]
 struct TargetState {
-    /// Which dialler is in charge; one of an earlier time, when this was a target before, is not.
+    /// The number of the dialler in charge. A dialler from an earlier time as a target has another number, and stops.
     dialler: u64,
     expected: Option<NodeId>,
-    /// Who answered there last.
+    /// The node that answered there last.
     found: Option<NodeId>,
-    /// Who was reported to be there.
+    /// The node that was last reported for this address.
     said: Option<NodeId>,
-    /// A link to it worked since the last dial.
+    /// True if a link to this node was up since the last dial.
     was_up: bool,
-    /// The reasons reported.
+    /// The reasons reported so far.
     refused: Vec<Refusal>,
+}
+
+/// Returns the encryption for the links of a process. Its certificate names the process.
+#[must_use]
+pub fn encryption(keyring: Arc<Keyring>, identity: &Identity) -> Arc<Tls> {
+    let name = hello::name(&identity.cluster_name, identity.node, identity.role);
+    Arc::new(Tls::new(keyring, name, unix_time))
+}
+
+/// Returns the name that the certificate of a worker must have.
+#[must_use]
+pub fn worker_name(cluster: &str, node: NodeId) -> Name {
+    hello::name(cluster, node, Role::Worker)
 }
 
 /// Starts the links of this process on the current runtime.
 ///
 /// # Errors
 ///
-/// [`StartError`]; nothing is left running then.
+/// [`StartError`], and nothing is left running.
 pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartError> {
-    let Config { identity, listen, advertise, secret, insecure } = config;
+    let Config { identity, listen, advertise, secret, tls, insecure } = config;
     let name_length = identity.cluster_name.len();
     if name_length == 0 || name_length > hello::MAX_NAME {
         return Err(StartError::Name(name_length));
     }
-    let listener = listener(identity.role, listen, insecure).await?;
+    let listener = listener(identity.role, listen, insecure || tls.is_some()).await?;
     let bound = match &listener {
         Some(listener) => listener.local_addr().map_err(|source| StartError::Listen { addr: listen, source })?,
         None => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
@@ -139,7 +174,10 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         table,
         address: advertise.unwrap_or(bound),
         cookie,
+        tls,
         insecure,
+        gate: OnceLock::new(),
+        turned_away: Mutex::default(),
         targets: Mutex::default(),
         suspects: Mutex::default(),
         changes: watch::channel(0).0,
@@ -150,7 +188,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     if let Some(listener) = listener {
         shared.spawn(accept::run(shared.clone(), listener));
     }
-    if insecure {
+    if insecure && shared.tls.is_none() {
         shared.spawn(warn_for_ever());
     }
     Ok((Arc::new(ClusterLinks { shared, gateway }), inbox))
@@ -231,22 +269,18 @@ impl Drop for ClusterLinks {
 }
 
 impl Shared {
-    /// Makes a link of a stream on which both sides agreed, if it is still wanted.
+    /// Turns a stream on which both sides agreed into a link, if it is still wanted.
     fn begin(
         self: &Arc<Self>,
-        stream: TcpStream,
+        stream: HelloStream,
         from: SocketAddr,
         ours: &Hello,
         theirs: Hello,
         is_dialled_by_us: bool,
     ) {
-        let Hello { node, incarnation, role, addr, gateway, link: peers_name, .. } = theirs;
-        let addr = match role {
-            Role::Client => from,
-            Role::Node if addr.ip().is_unspecified() => SocketAddr::new(from.ip(), addr.port()),
-            Role::Node => addr,
-        };
-        let (guard, reader, writer, ended) = Guard::new(stream);
+        let addr = theirs.address(from);
+        let Hello { node, incarnation, role, gateway, link: peers_name, .. } = theirs;
+        let LinkStream { guard, ended, halves } = stream.into_link();
         let generation = next_generation();
         let peers_gateway = gateway_name(node, incarnation, gateway);
         let wire = GatewayWire::new(generation, peers_gateway.clone(), guard.clone());
@@ -254,27 +288,19 @@ impl Shared {
         let dialler = if is_dialled_by_us { ours.node } else { node };
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
         self.suspects().forget(node);
-        let keeper = Keeper { shared: self.clone(), link, guard, ended, is_dialled_by_us, peers_gateway };
-        tokio::spawn(keeper.run(reader, writer));
+        let monitor = LinkMonitor { shared: self.clone(), link, guard, ended, is_dialled_by_us, peers_gateway };
+        tokio::spawn(monitor.run(halves));
         self.changed();
+        if role == Role::Worker {
+            // An operator may have removed the worker since its hello was judged.
+            self.end_removed();
+        }
     }
 
-    /// What we say first, with a new name for a link.
+    /// Returns the hello of this process, with a new number for the link.
     fn hello(&self) -> Hello {
-        let identity = &self.table.identity;
-        let link = rand::random();
-        Hello {
-            version: hello::VERSION,
-            cluster_name: identity.cluster_name.clone(),
-            cluster: self.table.cluster(),
-            node: identity.node,
-            incarnation: identity.incarnation,
-            role: identity.role,
-            addr: self.address,
-            gateway: self.gateway,
-            link,
-            proof: hello::proof(&self.cookie, identity.node, link),
-        }
+        let hello = Hello::new(&self.table.identity, self.address, self.gateway, &self.cookie);
+        Hello { cluster: self.table.cluster(), ..hello }
     }
 
     fn gateway_name(&self) -> String {
@@ -282,7 +308,16 @@ impl Shared {
     }
 
     fn may_dial(&self, addr: SocketAddr) -> bool {
-        self.insecure || addr.ip().is_loopback()
+        self.insecure || self.tls.is_some() || addr.ip().is_loopback()
+    }
+
+    /// Logs the reason why a caller got no link, once for each address and reason.
+    fn turned_away(&self, from: SocketAddr, why: String) {
+        audit::record(&audit::Event::CallerRefused { address: from.to_string(), reason: why.clone() });
+        let mut told = self.turned_away.lock().expect("nobody panics under this lock");
+        if told.len() < TOLD_MAX && told.insert((from.ip(), why.clone())) {
+            tracing::warn!(%from, %why, "no link with a caller");
+        }
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -302,11 +337,11 @@ impl Shared {
     }
 }
 
-async fn listener(role: Role, listen: SocketAddr, insecure: bool) -> Result<Option<TcpListener>, StartError> {
+async fn listener(role: Role, listen: SocketAddr, may_leave: bool) -> Result<Option<TcpListener>, StartError> {
     if role == Role::Client {
         return Ok(None);
     }
-    if !insecure && !listen.ip().is_loopback() {
+    if !may_leave && !listen.ip().is_loopback() {
         return Err(StartError::NotLoopback(listen));
     }
     let listener = TcpListener::bind(listen).await;
@@ -329,5 +364,8 @@ async fn warn_for_ever() {
     }
 }
 
-/// How long a goodbye waits for the peers.
+/// Maximum number of callers that are logged. Hostile ones must not fill the log.
+const TOLD_MAX: usize = 256;
+
+/// Limit for waiting until the peers have closed their links.
 const PATIENCE: Duration = Duration::from_secs(1);

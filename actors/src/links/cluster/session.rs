@@ -1,16 +1,17 @@
-//! The part that ractor_cluster plays: a session per link, and one gateway actor per node that all peers write to.
+//! The use of ractor_cluster: one session per link, and one gateway actor per node that all peers write to.
 //!
-//! We spawn [`NodeSession`]s ourselves, each under a registrar of its own, instead of running a `NodeServer`: the server's
-//! listener cannot be turned off (it would be an unguarded door), its election of sessions by name lets a half-open one
-//! block its successor, and its single mailbox delays handshakes. Which link survives was decided at the hello.
+//! We start each [`NodeSession`] ourselves, with a registrar of its own, and do not run a `NodeServer`, for three
+//! reasons. Its listener cannot be turned off and would accept connections without a hello. It chooses between sessions
+//! by name, so a half-open session can block its successor. And its single mailbox delays handshakes. The hello has
+//! already decided which link stays.
 //!
 //! # Invariants
 //!
-//! * The gateway's message is the only remotable one, has no name, and is raw bytes: nothing is decoded where a failure
-//!   would be a panic.
-//! * A peer's gateway is found by its group, which the hello told, and by the number of *our* session to it. So a proxy
-//!   never outlives its link, and two nodes in one process never take each other's gateway for a remote one.
-//! * A proxy is only ever written to; stopping one would end its session.
+//! * The gateway's message is the only one that peers can send. It has no name and is raw bytes, so nothing is decoded
+//!   in a place where an error would cause a panic.
+//! * A peer's gateway is found by its group, which the hello named, and by the number of *our* session to it. So a
+//!   proxy never outlives its link, and two nodes in one process never confuse their gateways.
+//! * We only send messages to a proxy. Stopping it would end its session.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,13 +21,12 @@ use ractor::message::{BoxedDowncastErr, SerializedMessage};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, pg};
 use ractor_cluster::node::{NodeConnectionMode, SessionCheckReply};
 use ractor_cluster::{NetworkStream, NodeServerMessage, NodeSession, NodeSessionMessage};
-use tokio::io::BufReader;
 
-use super::stream::{Ending, Guard, Reader, Writer};
+use super::stream::{Ending, Guard};
 use crate::links::link::{Link, Wire};
 use crate::links::table::Table;
 
-/// One envelope, as bytes, on its way to a gateway.
+/// One encoded envelope for a gateway.
 pub(super) struct Frame(Vec<u8>);
 
 /// The actor that all peers of this node write to.
@@ -34,14 +34,14 @@ pub(super) struct Gateway {
     table: Arc<Table>,
 }
 
-/// Stands where a `NodeServer` would: answers one session's questions and hears of its end.
+/// Takes the place of a `NodeServer` for one session: answers its questions and notices its end.
 struct Registrar {
     link: Arc<Link>,
     guard: Arc<Guard>,
     peers_gateway: String,
 }
 
-/// The wire of a link: the proxy of the peer's gateway, once the session has brought it.
+/// The connection of a link: the proxy of the peer's gateway, as soon as the session has created it.
 pub(super) struct GatewayWire {
     generation: u64,
     peers_gateway: String,
@@ -55,7 +55,7 @@ pub(super) struct Session {
     registrar: ActorRef<NodeServerMessage>,
 }
 
-/// What a session needs to know.
+/// The arguments for opening a session.
 pub(super) struct Opening<'a> {
     pub link: &'a Arc<Link>,
     pub guard: &'a Arc<Guard>,
@@ -66,7 +66,7 @@ pub(super) struct Opening<'a> {
 }
 
 impl Gateway {
-    /// Starts the gateway, to be found under `name`.
+    /// Starts the gateway. Peers find it under `name`.
     pub(super) async fn spawn(table: Arc<Table>, name: String) -> Result<ActorRef<Frame>, SpawnErr> {
         let (gateway, _) = Actor::spawn(None, Self { table }, ()).await?;
         pg::join(name, vec![gateway.get_cell()]);
@@ -75,16 +75,10 @@ impl Gateway {
 }
 
 impl Session {
-    pub(super) async fn open(opening: Opening<'_>, reader: Reader, writer: Writer) -> Result<Self, SpawnErr> {
+    pub(super) async fn open(opening: Opening<'_>, stream: NetworkStream) -> Result<Self, SpawnErr> {
         let Opening { link, guard, our_gateway, peers_gateway, cookie, is_dialled_by_us } = opening;
         let registrar = Registrar { link: link.clone(), guard: guard.clone(), peers_gateway };
         let (registrar, _) = Actor::spawn(None, registrar, ()).await?;
-        let stream = NetworkStream::External {
-            peer_label: None,
-            local_label: None,
-            reader: Box::new(BufReader::with_capacity(READ_BUFFER, reader)),
-            writer: Box::new(writer),
-        };
         let session = node_session(link.peer.generation, !is_dialled_by_us, cookie, &registrar, our_gateway);
         match Actor::spawn_linked(None, session, stream, registrar.get_cell()).await {
             Ok((session, _)) => Ok(Self { session, registrar }),
@@ -95,7 +89,7 @@ impl Session {
         }
     }
 
-    /// Ends the session and waits until its tasks let go of the socket.
+    /// Ends the session and waits until its tasks have released the socket.
     pub(super) async fn stop(self) {
         if self.session.stop_and_wait(None, Some(STOP_DEADLINE)).await.is_err() {
             self.session.kill();
@@ -127,7 +121,7 @@ impl Wire for GatewayWire {
     fn put(&self, frame: Vec<u8>) {
         if let Some(proxy) = self.proxy.get() {
             let cast = SerializedMessage::Cast { variant: String::new(), args: frame, metadata: None };
-            // A proxy that is gone means a session that is gone, and its registrar knows.
+            // If the proxy has ended, so has the session, and the registrar knows.
             let _ = proxy.send_serialized(cast);
         }
     }
@@ -187,7 +181,7 @@ impl Actor for Registrar {
             NodeServerMessage::CheckSession { reply, .. } => {
                 let _ = reply.send(SessionCheckReply::NoOtherConnection);
             }
-            // The session must be with whom the hello was.
+            // The session must be with the process that sent the hello.
             NodeServerMessage::UpdateSession { name, .. } if name.name != self.peers_gateway => {
                 self.guard.end(Ending::Session);
             }
@@ -213,13 +207,14 @@ impl Actor for Registrar {
     }
 }
 
-/// The group that a gateway is in, alone, and its node's name among sessions.
+/// Returns the name of a gateway. It is the name of the group in which the gateway is the only member, and the node's
+/// name in sessions.
 pub(super) fn gateway_name(node: NodeId, incarnation: Incarnation, random: u64) -> String {
     format!("tenure.gateway/{node}.{incarnation}.{random:016x}")
 }
 
-/// A session of our own number. The library keeps the type of a name to itself, so one is taken out of a message that
-/// carries one.
+/// Creates a session with our own number. ractor_cluster does not export the type of a node name, so one is taken from
+/// a message that contains it.
 fn node_session(
     generation: u64,
     is_server: bool,
@@ -236,11 +231,8 @@ fn node_session(
         .with_max_inbound_frame_size(MAX_FRAME)
 }
 
-/// The longest frame of ractor_cluster that we accept, in bytes. An envelope and what surrounds it is far shorter.
+/// The longest frame of ractor_cluster that is accepted, in bytes. An envelope with its header is far shorter.
 const MAX_FRAME: u64 = 1024 * 1024;
 
-/// How much is read ahead, in bytes: the session asks for eight bytes and then for the rest.
-const READ_BUFFER: usize = 16 * 1024;
-
-/// How long a session may take to stop before it is killed.
+/// Time after which a session that does not stop is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(2);

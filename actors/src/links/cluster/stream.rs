@@ -1,16 +1,17 @@
-//! A socket with a guard: it notices the end first, can be cut from outside, and knows when it last heard something.
+//! A guard around the socket of a link. It is the first to notice the end, can close the socket at any time, and counts
+//! reads and writes.
 //!
-//! ractor_cluster has no deadline and no keepalive, and its writer outlives its session with all that is queued. So both
-//! halves that it gets are ours. TLS will wrap the socket here, below the guard and after the hello.
+//! ractor_cluster has no deadline and no keepalive, and its writer with all its queued data outlives the session. So it
+//! gets a reader and a writer of ours. TLS is above the guard, which therefore sees what the network does to the stream.
 //!
 //! # Invariants
 //!
-//! * The first reason for which a stream ends is the one that is reported.
-//! * The peer's end of stream is reported to the guard and *not* to ractor_cluster, which would throw away the frames it
-//!   has read but not yet handed on. The session is stopped from above instead, a moment later.
-//! * After [`Guard::cut`] nothing holds the socket for longer than it takes the halves to be polled.
+//! * Only the first reason why a stream ended is reported.
+//! * When the peer closes the stream, the guard is told and ractor_cluster is *not*. It would throw away the frames
+//!   that it has read but not yet passed on. The monitor stops the session a moment later.
+//! * After [`Guard::cut`], the socket is released as soon as both halves have been polled.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, IoSlice, Read};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,33 +25,33 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-/// Why a stream ended.
+/// The reason why a stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// End of stream or a reset.
+    /// The peer closed or reset it.
     ByPeer,
-    /// The kernel gave up on what we wrote.
+    /// The kernel gave up sending our data.
     Stalled,
-    /// We cut it.
+    /// This side closed it.
     Cut,
-    /// ractor_cluster's session ended by itself: the bytes were not what it expects.
+    /// The session of ractor_cluster ended by itself, because it received invalid bytes.
     Session,
 }
 
-/// The part of a stream that its keeper holds.
+/// The part of a stream that its monitor holds.
 pub(super) struct Guard {
     stream: Mutex<Option<Arc<TcpStream>>>,
     endings: mpsc::Sender<Ending>,
-    /// For how many milliseconds the keeper has seen no read.
+    /// Time without a read, in milliseconds, as counted by the monitor.
     silent_ms: AtomicU64,
-    /// Counts reads, so that silence can be told without a clock that runs on while the process is paused.
+    /// Counts reads, so that silence can be measured without a clock. A clock would run on while the process is paused.
     reads: AtomicU64,
-    /// Counts writes that got through.
+    /// Counts completed writes.
     writes: AtomicU64,
     is_writing: AtomicBool,
 }
 
-/// What the keeper sees between two looks.
+/// The counters that the monitor compares between two checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Progress {
     pub reads: u64,
@@ -58,20 +59,20 @@ pub(super) struct Progress {
     pub is_writing: bool,
 }
 
-/// The half that ractor_cluster reads.
+/// The half from which ractor_cluster reads.
 pub(super) struct Reader {
     stream: Arc<TcpStream>,
     guard: Arc<Guard>,
 }
 
-/// The half that ractor_cluster writes.
+/// The half to which ractor_cluster writes.
 pub(super) struct Writer {
     stream: Arc<TcpStream>,
     guard: Arc<Guard>,
 }
 
 impl Guard {
-    /// Takes a stream over. The receiver yields why it ended, once.
+    /// Splits a stream into the guard and two halves. The receiver gets the reason why the stream ended, once.
     pub(super) fn new(stream: TcpStream) -> (Arc<Self>, Reader, Writer, mpsc::Receiver<Ending>) {
         let (endings, ended) = mpsc::channel(1);
         let stream = Arc::new(stream);
@@ -88,13 +89,13 @@ impl Guard {
         (guard, reader, writer, ended)
     }
 
-    /// Notes why the stream ends, unless that is known already.
+    /// Notes the reason why the stream ends, unless there is one already.
     pub(super) fn end(&self, ending: Ending) {
-        // Full means that an earlier reason waits.
+        // If the channel is full, it holds an earlier reason.
         let _ = self.endings.try_send(ending);
     }
 
-    /// Frees the socket. With `at_once`, what was not yet sent is thrown away and the peer sees a reset.
+    /// Closes the socket. With `at_once`, data that was not sent yet is thrown away, and the peer gets a reset.
     pub(super) fn cut(&self, at_once: bool) {
         let Some(stream) = self.stream.lock().expect("nobody panics under this lock").take() else { return };
         let socket = SockRef::from(&*stream);
@@ -113,7 +114,7 @@ impl Guard {
         }
     }
 
-    /// Notes for how long the keeper has seen no read.
+    /// Notes the time without a read.
     pub(super) fn note_silence(&self, silence: Duration) {
         self.silent_ms.store(u64::try_from(silence.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -158,8 +159,8 @@ impl AsyncRead for Reader {
     }
 }
 
-/// Reads once. A read that does not fill the buffer has emptied the socket, and more bytes will be announced: the readiness
-/// is taken back in the same step, because the stream's own `try_read` would ask the kernel once more to learn it.
+/// Reads once. A read that does not fill the buffer has emptied the socket, so its readiness is cleared in the same
+/// step. `try_read` would need another system call to learn that.
 fn read_once(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     let mut read = None;
     let result = stream.try_io(Interest::READABLE, || {
@@ -171,21 +172,26 @@ fn read_once(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     read.map_or(result, Ok)
 }
 
-impl AsyncWrite for Writer {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+impl Writer {
+    fn poll_with(
+        &self,
+        cx: &mut Context<'_>,
+        write: impl Fn(&TcpStream) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
         loop {
             let result = match self.stream.poll_write_ready(cx) {
                 Poll::Pending => {
                     self.guard.is_writing.store(true, Ordering::Relaxed);
                     return Poll::Pending;
                 }
-                Poll::Ready(Ok(())) => self.stream.try_write(bytes),
+                Poll::Ready(Ok(())) => write(&self.stream),
                 Poll::Ready(Err(error)) => Err(error),
             };
             match result {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => {
-                    // The writer must end, or it would hold the socket for ever. Its reason comes too late to count.
+                    // The error ends the writer, which would otherwise hold the socket forever. The session then
+                    // reports an end as well, but the first reason counts.
                     self.guard.failed(&error);
                     return Poll::Ready(Err(error));
                 }
@@ -197,6 +203,25 @@ impl AsyncWrite for Writer {
             }
         }
     }
+}
+
+impl AsyncWrite for Writer {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_with(cx, |stream| stream.try_write(bytes))
+    }
+
+    /// Writes several TLS records with one system call.
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_with(cx, |stream| stream.try_write_vectored(parts))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -207,13 +232,13 @@ impl AsyncWrite for Writer {
     }
 }
 
-/// Sets what every socket of a link needs: no waiting for more bytes, a kernel that notices a silent cut, and one that sends what was
-/// lost again in the time of a heartbeat and not of an election.
+/// Sets the socket options of a link. Data is sent without delay, the kernel notices a silent connection loss, and lost
+/// data is sent again within the time of a heartbeat and not of an election.
 pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
-    // A kernel that does not know them (the first came with Linux 6.15) does as it always did.
+    // Errors are ignored, because these two options only make it faster. The first one exists since Linux 6.15.
     let _ = setsockopt(stream, RtoMinUs, &RESEND_MIN_US);
     let socket = SockRef::from(stream);
-    let _ = socket.set_tcp_thin_linear_timeouts(true); // That time-out is not doubled each time while little is under way.
+    let _ = socket.set_tcp_thin_linear_timeouts(true); // While little data is in flight, the timeout is not doubled each time.
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE).with_retries(KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
@@ -221,20 +246,21 @@ pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
 }
 
 sockopt_impl!(
-    /// The shortest time-out, in microseconds, after which what was not acknowledged is sent again. The longest wait of the kernel before it
-    /// acknowledges follows it. `libc` has no name for it.
+    /// The shortest timeout, in microseconds, after which the kernel sends unacknowledged data again. It also limits
+    /// how long the kernel may delay an acknowledgement. `libc` has no name for this option.
     RtoMinUs, SetOnly, libc::IPPROTO_TCP, TCP_RTO_MIN_US, usize
 );
 
 const TCP_RTO_MIN_US: libc::c_int = 45;
 
-/// Longer than a store's commit takes most often, as otherwise every acknowledgement of the kernel would travel alone. On a long way the
-/// kernel waits as long as the way is.
+/// Longer than most commits of the store, so that the kernel can send its acknowledgement together with our reply. If
+/// the round trip takes longer, the kernel waits for as long as that.
 const RESEND_MIN_US: usize = 20_000;
 
-/// After this silence, and as often again, the kernel asks whether the peer's kernel is there.
+/// Time without data after which the kernel checks whether the peer's kernel answers, and the interval between such
+/// checks.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 const KEEPALIVE_RETRIES: u32 = 4;
 
-/// For so long, what we wrote may stay unacknowledged by the peer's kernel.
+/// The longest time that sent data may stay unacknowledged by the peer's kernel.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(5);

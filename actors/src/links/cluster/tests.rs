@@ -1,7 +1,7 @@
-//! Real streams, sessions and processes.
+//! Tests with real streams, sessions and processes.
 //!
-//! Nodes share a process here where that shows the same as two processes would; what is about a process dying is shown
-//! with this test program started once more, as [`the_other_process`].
+//! Most tests run their nodes in one process. Where a process must die or pause, the test starts its own program again,
+//! as [`the_other_process`].
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use crate::links::tests::{down, identity, message, next, until, up};
 
 async fn start(identity: Identity) -> (Arc<ClusterLinks>, Inbox) {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let config = Config { identity, listen, advertise: None, secret: None, insecure: false };
+    let config = Config { identity, listen, advertise: None, secret: None, tls: None, insecure: false };
     super::start(config).await.expect("loopback can be listened on")
 }
 
@@ -38,7 +38,7 @@ async fn two() -> [(Arc<ClusterLinks>, Inbox); 2] {
     [(a, inbox_a), (b, inbox_b)]
 }
 
-/// A second process that links to us and sends back what it gets. Killed when dropped.
+/// A second process that makes a link to this one and sends back every message. Killed when dropped.
 struct Other(Child);
 
 impl Other {
@@ -58,7 +58,7 @@ impl Other {
         nix::sys::signal::kill(pid, signal).expect("a child can be signalled");
     }
 
-    /// SIGSTOP, and none of its threads runs when this returns.
+    /// Pauses the process with SIGSTOP and waits until all its threads have stopped.
     fn freeze(&self) {
         self.signal(Signal::SIGSTOP);
         let pid = Pid::from_raw(self.0.id().try_into().expect("a pid is positive"));
@@ -66,7 +66,7 @@ impl Other {
         assert_eq!(stopped, Ok(WaitStatus::Stopped(pid, Signal::SIGSTOP)));
     }
 
-    /// SIGKILL, and gone when this returns.
+    /// Kills the process with SIGKILL and waits until it has ended.
     fn kill(&mut self) {
         self.0.kill().expect("a child can be killed");
         self.0.wait().expect("a child can be waited for");
@@ -89,7 +89,8 @@ async fn the_other_process() {
     let incarnation = Incarnation(words[2].parse().expect("a number"));
     let (links, mut inbox) = start(Identity { incarnation, ..identity(words[1].parse().expect("a number")) }).await;
     links.set_targets(vec![Target { addr: words[0].parse().expect("an address"), node: None }]);
-    // As a task, not on the thread that waits for the runtime: what arrives need not wake another thread.
+    // This runs as a task and not on the thread that waits for the runtime, so that a message need not wake another
+    // thread.
     let echo = async move {
         while let Some(event) = inbox.recv().await {
             if let LinkEvent::Message { peer, class, body } = event {
@@ -176,18 +177,48 @@ async fn a_process_paused_for_too_long_is_down_without_evidence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newer_run_replaces_the_link_of_an_older_one_that_still_lives() {
+async fn a_later_run_elsewhere_gets_a_link_when_the_earlier_one_has_ended() {
     let (a, mut inbox) = start(identity(1)).await;
-    let _older = Other::start(&a, 2, 1);
+    let mut older = Other::start(&a, 2, 1);
     let first = up(&mut inbox).await;
-    let _newer = Other::start(&a, 2, 2);
+    let (newer, mut refused) = start(Identity { incarnation: Incarnation(2), ..identity(2) }).await;
+    newer.set_targets(vec![target(&a)]);
+    let why = Refusal::RunsElsewhere { node: NodeId(2), at: first.addr };
+    assert_eq!(next(&mut refused).await, LinkEvent::Refused { addr: a.address(), why });
+    assert_eq!(a.peers(), [first]);
+    older.kill();
+    let second = until(&mut inbox, |event| if let LinkEvent::Up(peer) = event { Some(peer) } else { None }).await;
+    assert_eq!((second.incarnation, second.addr), (Incarnation(2), newer.address()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_process_does_not_keep_its_successor_out() {
+    let (a, mut inbox) = start(identity(1)).await;
+    let older = Other::start(&a, 2, 1);
+    let first = up(&mut inbox).await;
+    older.freeze();
+    let (newer, _refused) = start(Identity { incarnation: Incarnation(2), ..identity(2) }).await;
+    newer.set_targets(vec![target(&a)]);
     assert_eq!(down(&mut inbox).await, (first, Closed::Replaced));
-    let second = up(&mut inbox).await;
-    assert_eq!(second.incarnation, Incarnation(2));
-    assert!(second.generation > first.generation);
-    a.send(NodeId(2), Class::Data, Bytes::from_static(b"to the newer run")).unwrap();
-    let from = until(&mut inbox, |event| if let LinkEvent::Message { peer, .. } = event { Some(peer) } else { None });
-    assert_eq!(from.await, second);
+    assert_eq!(up(&mut inbox).await.addr, newer.address());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_finds_its_original_before_it_is_heard() {
+    let [(a, _inbox_a), (b, _inbox_b)] = two().await;
+    let copy = Identity { incarnation: Incarnation(9), ..identity(2) };
+    let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+    let find = async |known: &[SocketAddr]| find_original(&copy, nowhere, None, None, known.iter().copied()).await;
+    assert_eq!(find(&[a.address()]).await, Some(b.address()), "the others know");
+    assert_eq!(find(&[b.address()]).await, Some(b.address()), "it answers itself");
+    assert_eq!(
+        find_original(&identity(2), nowhere, None, None, [b.address()]).await,
+        None,
+        "no process is its own copy"
+    );
+    b.shutdown().await;
+    drop(b);
+    assert_eq!(find(&[a.address()]).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -323,7 +354,7 @@ async fn a_link_that_we_close_is_no_evidence_and_comes_back() {
     }
 }
 
-/// Carries one connection to `to` until told to lose the far end of it: the near end stays open and silent.
+/// Forwards one connection to `to`. After `lose`, the far end is closed, and the near end stays open and silent.
 async fn half_loser(to: SocketAddr, lose: Arc<Notify>) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("loopback can be listened on");
     let addr = listener.local_addr().expect("it is bound");
@@ -392,12 +423,22 @@ async fn something_else_behind_an_address_is_refused_and_never_linked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_http_client_is_told_that_this_is_another_port() {
+    let (a, _inbox) = start(identity(1)).await;
+    let mut stream = TcpStream::connect(a.address()).await.expect("it listens");
+    stream.write_all(b"GET /v1/status HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("it reads");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.expect("it answers");
+    assert!(answer.starts_with("HTTP/1.1 421 ") && answer.contains("not an HTTP port"), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn another_secret_is_refused_before_it_replaces_anything() {
     let [(a, mut inbox_a), (_b, _inbox_b)] = two().await;
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let later = Identity { incarnation: Incarnation(2), ..identity(2) };
     let secret = Some("sesame".into());
-    let config = Config { identity: later, listen, advertise: None, secret, insecure: false };
+    let config = Config { identity: later, listen, advertise: None, secret, tls: None, insecure: false };
     let (c, mut inbox_c) = super::start(config).await.expect("loopback can be listened on");
     c.set_targets(vec![target(&a)]);
     let refused = LinkEvent::Refused { addr: a.address(), why: Refusal::OtherSecret };
@@ -408,7 +449,7 @@ async fn another_secret_is_refused_before_it_replaces_anything() {
     );
 }
 
-/// Run alone and by hand: other tests in the process would disturb the count.
+/// Run this test alone and by hand, because other tests in the process change the counts.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "prints figures"]
 async fn links_that_ended_leave_nothing_behind() {
@@ -466,16 +507,18 @@ async fn strangers_are_closed_and_delay_nobody() {
             2 => stream.write_all(b"TENU\x00\x40slow").await.unwrap_or(()),
             _ => {}
         }
-        strangers.push(stream);
+        strangers.push((kind, stream));
     }
     let (b, mut inbox_b) = start(identity(2)).await;
     b.set_targets(vec![target(&a)]);
     up(&mut inbox_b).await;
     up(&mut inbox_a).await;
-    for mut stranger in strangers {
-        let mut nothing = [0; 1];
-        let end = tokio::time::timeout(Duration::from_secs(30), stranger.read(&mut nothing)).await;
-        assert!(matches!(end, Ok(Ok(0) | Err(_))), "a stranger got an answer or stays: {end:?}");
+    for (kind, mut stranger) in strangers {
+        let mut answer = Vec::new();
+        let end = tokio::time::timeout(Duration::from_secs(30), stranger.read_to_end(&mut answer)).await;
+        assert!(end.is_ok(), "a stranger stays");
+        let is_told = kind % 4 == 0 && answer.starts_with(b"HTTP/1.1 421 ");
+        assert!(answer.is_empty() || is_told, "a stranger got an answer: {}", String::from_utf8_lossy(&answer));
     }
     assert!(a.counts().strangers > 0);
 }
@@ -484,7 +527,8 @@ async fn strangers_are_closed_and_delay_nobody() {
 async fn plain_streams_stay_on_loopback() {
     let outside: SocketAddr = "192.0.2.1:7400".parse().expect("an address");
     let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    let config = Config { identity: identity(1), listen: everywhere, advertise: None, secret: None, insecure: false };
+    let config =
+        Config { identity: identity(1), listen: everywhere, advertise: None, secret: None, tls: None, insecure: false };
     assert!(matches!(super::start(config).await, Err(StartError::NotLoopback(addr)) if addr == everywhere));
     let (a, mut inbox) = start(identity(1)).await;
     a.set_targets(vec![Target { addr: outside, node: None }]);
@@ -496,7 +540,7 @@ async fn plain_streams_stay_on_loopback() {
 async fn a_port_in_use_is_an_error_in_words() {
     let (a, _inbox) = start(identity(1)).await;
     let listen = a.address();
-    let config = Config { identity: identity(2), listen, advertise: None, secret: None, insecure: false };
+    let config = Config { identity: identity(2), listen, advertise: None, secret: None, tls: None, insecure: false };
     let error = super::start(config).await.err().expect("the port is taken");
     assert!(error.to_string().contains(&listen.to_string()), "{error}");
 }
@@ -542,7 +586,8 @@ async fn measure_as_a_task() {
     println!("killed: reaped after {reaped:?}, down after {heard:?}, evidence after {:?}", start.elapsed());
 }
 
-/// A primitive message type makes an actor remotable without a word: every peer would be told of it and could write to it.
+/// Peers can write to any actor with a primitive message type, and ractor_cluster announces it to them without being
+/// asked.
 #[test]
 fn only_the_gateway_can_be_written_to_by_a_peer() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");

@@ -1,4 +1,4 @@
-//! Power lost at every step of a script: nothing acknowledged is missing afterwards, and nothing is half there.
+//! Tests of a power loss at every step of a script: no acknowledged change is lost, and none is found in part.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,13 +15,13 @@ fn ms3_a_crash_at_any_step_loses_nothing_acknowledged() {
     assert!(old > 100 && new > 100, "both outcomes were seen");
 }
 
-/// Commits so many changes and looks, before every write, resize and sync, what a node would find if the power went off then. Says
-/// how often that was what is acknowledged, and how often that and what was in flight.
+/// Commits `count` changes. Before every write, resize and sync, checks what a node would find after a power loss at
+/// that moment. Returns how often that was only the acknowledged changes, and how often also those in flight.
 pub(super) fn lose_power_at_every_step(seed: u64, count: usize) -> [u64; 2] {
     let platter = Platter::new(Vec::new());
     let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(seed, store.load().unwrap());
-    // What was acknowledged, and what the commit in flight would make of it.
+    // The acknowledged state, and the state after the commit in flight.
     let expected = Arc::new(Mutex::new((script.model.clone(), script.model.clone())));
     let checks = Arc::new(Mutex::new([0u64; 2]));
     let (known, tally) = (Arc::clone(&expected), Arc::clone(&checks));
@@ -55,7 +55,7 @@ fn a_node_that_crashes_again_and_again_loses_nothing_acknowledged() {
         let mut known = recover(image.clone());
         for _ in 0..6 {
             let platter = Platter::new(image);
-            // Often soon enough to hit the opening itself.
+            // Often early enough to interrupt the opening of the store.
             platter.arm(Fault::Crash { at: dice.below(150) });
             let sure = run(&platter, &mut dice, &known);
             platter.kill();
@@ -67,7 +67,8 @@ fn a_node_that_crashes_again_and_again_loses_nothing_acknowledged() {
     }
 }
 
-/// A larger file must be durable before anything says that it is: rare, because it grows to twice its size.
+/// A larger file needs a sync of its own before its new length is used. That is rare, because the file grows to twice
+/// its size.
 #[test]
 fn a_commit_is_one_sync_and_one_more_when_the_file_grows() {
     let platter = Platter::new(Vec::new());
@@ -81,11 +82,12 @@ fn a_commit_is_one_sync_and_one_more_when_the_file_grows() {
     }
 }
 
-/// Opens the disk and works until the power goes off. Returns what is acknowledged, and what was in flight.
+/// Opens the disk and works until the power fails. Returns the acknowledged state, and the state with the changes in
+/// flight.
 fn run(platter: &Platter, dice: &mut Dice, known: &Durable) -> (Durable, Durable) {
     let mut sure = known.clone();
     let Ok(mut store) = DiskStore::over(platter, 0, None) else {
-        // Nobody has seen the incarnation that it would have had.
+        // No other node has seen the incarnation that it would have had.
         sure.incarnation = Incarnation(sure.incarnation.0 - 1);
         return (sure.clone(), sure);
     };
@@ -100,19 +102,19 @@ fn run(platter: &Platter, dice: &mut Dice, known: &Durable) -> (Durable, Durable
     (sure.clone(), sure)
 }
 
-/// The image of a store that has been opened once and cleanly closed.
+/// Returns the content of a store that has been opened once and closed cleanly.
 fn blank() -> Vec<u8> {
     let platter = Platter::new(Vec::new());
     drop(DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap());
     platter.image(Loss::All, &mut Dice::new(0))
 }
 
-/// What a node finds on such a disk.
+/// Returns the data that a node finds on such a disk.
 fn recover(image: Vec<u8>) -> Durable {
     DiskStore::over(&Platter::new(image), 0, None).unwrap().load().unwrap()
 }
 
-/// Checks that what was found is what was acknowledged, or that and all that was in flight; returns whether it is the
+/// Checks that a node found the acknowledged state, or the one with all changes in flight. Returns true if it is the
 /// latter.
 fn assert_is_one_of(found: &Durable, (sure, in_flight): &(Durable, Durable)) -> bool {
     assert!(found.incarnation > sure.incarnation, "incarnations grow");

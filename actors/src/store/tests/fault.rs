@@ -1,4 +1,4 @@
-//! Disks that fail or are full: the first error is final, and what was acknowledged before it stays.
+//! Tests with disks that fail or are full: the first error is final, and everything acknowledged before it stays.
 
 use std::io::ErrorKind;
 use std::sync::mpsc;
@@ -20,7 +20,7 @@ fn ms2_the_first_error_is_final_and_loses_nothing_acknowledged() {
         let mut script = Script::new(dice.roll(), store.load().unwrap());
         platter.arm(random_failure(&mut dice));
         let mut sure = script.model.clone();
-        // Every commit takes several steps, so the failure comes before the last of these.
+        // Every commit takes several steps, so the error comes before the last commit.
         let error = (0..200).find_map(|_| {
             let result = store.commit(&script.commit());
             if result.is_ok() {
@@ -30,7 +30,7 @@ fn ms2_the_first_error_is_final_and_loses_nothing_acknowledged() {
         });
         let error = error.expect("the disk fails");
         assert!(!matches!(error, StoreError::Corrupt { .. } | StoreError::Halted { .. }), "{error}");
-        // The disk may work again by now; the store does not.
+        // The disk may work again, but the store does not.
         for _ in 0..3 {
             let later = store.commit(&script.clone().commit()).unwrap_err();
             assert!(matches!(&later, StoreError::Halted { first } if *first == error.to_string()), "{later}");
@@ -44,7 +44,7 @@ fn ms2_the_first_error_is_final_and_loses_nothing_acknowledged() {
     assert_eq!(failures, 150);
 }
 
-/// Each write, resize and sync of a script fails once, with an error and with a full disk, for once and for good.
+/// Each write, resize and sync of a script fails: with an error or a full disk, once or permanently.
 #[test]
 fn ms3_an_error_at_any_boundary_loses_nothing_acknowledged() {
     let steps = fail(u64::MAX, ErrorKind::Other, true).expect_err("nothing fails");
@@ -56,8 +56,40 @@ fn ms3_an_error_at_any_boundary_loses_nothing_acknowledged() {
     println!("{steps} boundaries");
 }
 
-/// Runs a script over a disk that fails at this step, opens what is left and checks it. The error, or how many steps there
-/// were.
+/// If a log counts as damaged, the node loses its identity. A temporary disk error must not cause that.
+#[test]
+fn a_disk_that_fails_while_a_log_is_opened_is_not_taken_for_a_damaged_log() {
+    let platter = Platter::new(Vec::new());
+    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut script = Script::new(12, store.load().unwrap());
+    for _ in 0..40 {
+        store.commit(&script.commit()).unwrap();
+    }
+    platter.kill();
+    let image = platter.image(Loss::None, &mut Dice::new(0));
+    let open = |platter: &Platter| DiskStore::over(platter, 0, None).and_then(|mut store| store.load());
+    type Harm = fn(&Platter, u64);
+    let fail_writes: Harm =
+        |platter, at| platter.arm(Fault::Fail { at, kind: ErrorKind::Other, lasts: at.is_multiple_of(2) });
+    let harms: [Harm; 2] = [fail_writes, |platter, at| platter.fail_reads(at)];
+    for (harm, name) in harms.into_iter().zip(["writes", "reads"]) {
+        let mut failures = 0;
+        loop {
+            let platter = Platter::new(image.clone());
+            harm(&platter, failures);
+            match open(&platter) {
+                Ok(found) => break assert!(same(&found, &script.model)),
+                Err(error) => assert!(matches!(error, StoreError::Io { .. }), "{name} from {failures} on: {error}"),
+            }
+            failures += 1;
+        }
+        println!("{failures} failures of {name}");
+        assert!(failures > 2);
+    }
+}
+
+/// Runs a script on a disk that fails at this step, then opens the store again and checks it. Returns the error, or the
+/// number of steps if there was none.
 fn fail(at: u64, kind: ErrorKind, lasts: bool) -> Result<StoreError, u64> {
     let platter = Platter::new(Vec::new());
     let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
@@ -88,7 +120,7 @@ fn ms4_nothing_is_acknowledged_after_a_failure() {
         platter.arm(random_failure(&mut dice));
         let (tell, events) = mpsc::channel();
         let thread = StoreThread::start(Box::new(store), Box::new(move |event| tell.send(event).unwrap())).unwrap();
-        // More than any of the failures waits for.
+        // Enough jobs to reach any of the errors.
         for _ in 0..400 {
             match script.change() {
                 Change::Batch(batch) => {
@@ -97,7 +129,7 @@ fn ms4_nothing_is_acknowledged_after_a_failure() {
                 }
                 Change::Forget { last } => thread.handle().forget(last),
                 Change::Stage { last, place, chunk } => thread.handle().stage(1, last, place, chunk),
-                Change::Save { .. } => unreachable!("a script without them"),
+                Change::Save { .. } | Change::Version(_) => unreachable!("a script without them"),
             }
             std::thread::yield_now();
         }
@@ -132,7 +164,7 @@ fn a_full_disk_is_called_full() {
     assert!(error.to_string().starts_with("disk full: cannot write test.journal: "), "{error}");
 }
 
-/// A failure within the next few commits, for once or for good.
+/// Returns an error within the next few commits, once or permanently.
 fn random_failure(dice: &mut Dice) -> Fault {
     let kind = if dice.one_in(2) { ErrorKind::StorageFull } else { ErrorKind::Other };
     Fault::Fail { at: dice.below(200), kind, lasts: dice.one_in(2) }

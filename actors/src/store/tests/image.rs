@@ -1,4 +1,4 @@
-//! Images: written beside the batches, read chunk by chunk, installed with the log they stand for, and removed in the end.
+//! Tests of snapshots: written in parallel with batches, read chunk by chunk, installed, and removed in the end.
 
 use std::sync::mpsc::{self, Receiver};
 use std::time::Instant;
@@ -187,7 +187,7 @@ fn what_the_base_has_passed_is_removed_in_portions() {
 fn the_file_stays_small_under_endless_work() {
     let platter = Platter::new(Vec::new());
     let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
-    // An image of 2 MiB, a log of at most 400 entries of 200 bytes.
+    // A snapshot of 2 MiB, and a log of at most 400 entries of 200 bytes.
     let mut peak = 0;
     for round in 1..=40 {
         let last = round * 200;
@@ -230,7 +230,7 @@ fn a_rotten_chunk_is_reported_by_place() {
     assert!(error.to_string().contains("corrupt: chunk 2 of the snapshot at"), "{error}");
 }
 
-/// Asserts nothing about time: prints what saving a snapshot costs the batches beside it (add `-- --nocapture`).
+/// Prints how much a snapshot delays the batches (add `-- --nocapture`). Asserts nothing about time.
 #[test]
 #[ignore = "a figure: writes 64 MiB three times"]
 fn the_cost_of_a_commit_beside_a_snapshot_is_printed() {
@@ -238,7 +238,7 @@ fn the_cost_of_a_commit_beside_a_snapshot_is_printed() {
     let stores = ["a", "b", "c"].map(|name| DiskStore::open(&folder.path().join(name), 0, NodeId(7)).unwrap());
     let threads = stores.map(start);
     let (mut next, mut saved) = (1, 0);
-    // One batch for each of the three; how long until all are durable.
+    // Commits one batch on each of the three stores, and returns the time until all are durable.
     let mut step = || {
         let (seq, begun) = (next, Instant::now());
         next += 1;
@@ -271,7 +271,7 @@ fn the_cost_of_a_commit_beside_a_snapshot_is_printed() {
     }
 }
 
-/// Commits until nothing is left to tidy up.
+/// Commits until no unneeded data is left.
 fn tidy(store: &mut DiskStore) {
     while store.commit(&[]).unwrap() {}
     assert_eq!(store.garbage(), 0);
@@ -289,7 +289,7 @@ fn read(handle: &StoreHandle, last: u64, place: u32) {
     handle.read(NodeId(3), at(last), place);
 }
 
-/// The next answer about images.
+/// Returns the next answer about snapshots.
 fn done(events: &Receiver<StoreEvent>) -> Done {
     loop {
         match events.recv().unwrap() {
@@ -304,7 +304,7 @@ pub(super) fn saved(last: u64, count: u32) -> Vec<Change> {
     saved_of(last, count, 1000)
 }
 
-/// The chunks of an image of our own.
+/// Returns the chunks of a snapshot of this node.
 fn saved_of(last: u64, count: u32, len: usize) -> Vec<Change> {
     let whole = |place| (place + 1 == count).then(|| meta(at(last)));
     let change = |place| Change::Save { place, chunk: chunk(place, len), whole: whole(place) };
@@ -315,7 +315,7 @@ fn chunks(count: u32) -> Vec<Bytes> {
     (0..count).map(|place| chunk(place, 1000)).collect()
 }
 
-/// An image that never becomes whole.
+/// Returns the chunks of a snapshot that never becomes complete.
 fn endless() -> impl Iterator<Item = Bytes> + Send + 'static {
     std::iter::repeat(chunk(0, 1000))
 }

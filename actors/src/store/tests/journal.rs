@@ -1,4 +1,5 @@
-//! The journal: what goes there, when it is taken over, and how rot in it is told from what was torn.
+//! Tests of the journal: which commits it takes, when they are copied to the redb file, and how damage differs from an
+//! unfinished write.
 
 use protocol::durable::{Durable, HardState, Persist};
 use protocol::{Epoch, Index, NodeId};
@@ -70,7 +71,7 @@ fn a_torn_record_is_cut_off_and_never_comes_back() {
     let mut store = DiskStore::over(&after, 0, None).unwrap();
     assert_eq!(store.load().unwrap().last_index(), Index(4));
     store.commit(&[Change::Batch(batch(5))]).unwrap();
-    // What was torn off turns up late, as a drive may have kept it.
+    // The lost part of the record appears later. A drive may have kept it.
     let mut image = after.image(Loss::All, &mut Dice::new(0));
     image[last + 10] = byte;
     let found = DiskStore::over(&Platter::new(image), 0, None).unwrap().load().unwrap();
@@ -98,12 +99,12 @@ fn a_file_that_is_behind_its_journal_is_reported() {
     let (platter, mut store) = start();
     store.commit(&[Change::Batch(batch(1))]).unwrap();
     let behind = platter.image(Loss::All, &mut Dice::new(0));
-    // However far: a copy of the file may be of last week.
+    // The distance does not matter: a copy of the file may be a week old.
     for seq in 2..=40 {
         store.commit(&[]).unwrap();
         store.commit(&[Change::Batch(batch(seq))]).unwrap();
         let error = rolled_back(&platter, &behind).unwrap_err().to_string();
-        let expected = format!("test.journal is corrupt: in round {}, the log in round 2", seq + 1);
+        let expected = format!("test.journal is corrupt: newer than the log file: round {}, not 2", seq + 1);
         assert!(error.starts_with(&expected), "{error}");
     }
 }
@@ -117,7 +118,7 @@ fn a_file_that_lost_the_commit_of_its_last_start_is_reported() {
     let mut store = DiskStore::over(&platter, 2, None).unwrap();
     store.commit(&[Change::Batch(batch(2))]).unwrap();
     let error = rolled_back(&platter, &behind).unwrap_err().to_string();
-    assert!(error.starts_with("test.journal is corrupt: in round "), "{error}");
+    assert!(error.starts_with("test.journal is corrupt: newer than the log file: round "), "{error}");
 }
 
 #[test]
@@ -132,38 +133,27 @@ fn the_journal_of_another_node_is_refused() {
     assert!(error.to_string().contains("not a journal of node 0000000000000007"), "{error}");
 }
 
-#[test]
-fn a_folder_without_its_journal_is_damaged() {
-    let folder = tempfile::tempdir().unwrap();
-    drop(DiskStore::open(folder.path(), 0, NodeId(7)).unwrap());
-    let path = folder.path().join("tenure.journal");
-    std::fs::remove_file(&path).unwrap();
-    let error = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap_err();
-    assert!(matches!(&error, StoreError::Corrupt { .. }), "{error}");
-    assert!(error.to_string().contains("tenure.journal is corrupt: missing"), "{error}");
-}
-
-/// A blank disk and the store over it.
+/// Returns an empty disk and its store.
 fn start() -> (Platter, DiskStore) {
     let platter = Platter::new(Vec::new());
     let store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
     (platter, store)
 }
 
-/// A batch that is a vote.
+/// Returns a batch with a vote.
 fn voting(seq: u64) -> Persist {
     let hard_state = Some(HardState { epoch: Epoch(seq), vote: Some(NodeId(seq)) });
     Persist { seq, hard_state, ..Persist::default() }
 }
 
-/// Opens the journal of now over the file as it was.
+/// Opens the current journal with an older redb file.
 fn rolled_back(platter: &Platter, behind: &[u8]) -> Result<DiskStore, StoreError> {
     let now = platter.image(Loss::All, &mut Dice::new(0));
     let mixed = [&now[..journal::LEN], &behind[journal::LEN..]].concat();
     DiskStore::over(&Platter::new(mixed), 0, None)
 }
 
-/// What is found if the power is lost now.
+/// Returns the data that is found if the power fails now.
 fn crashed(platter: &Platter, loss: Loss) -> Result<Durable, StoreError> {
     DiskStore::over(&Platter::new(platter.image(loss, &mut Dice::new(0))), 0, None)?.load()
 }

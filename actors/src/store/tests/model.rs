@@ -1,4 +1,4 @@
-//! What a store remembers, compared with the naive model.
+//! Tests that compare the data in a store with a simple model.
 
 use bytes::Bytes;
 use protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload, Persist};

@@ -1,4 +1,5 @@
-//! Deliberate bugs in the journal: power lost at every step must show every one of them, else it would not show the next real one.
+//! Tests with deliberate bugs in the journal. The test of a power loss at every step must find each of them, or it
+//! would not find the next real one.
 
 use std::panic::catch_unwind;
 
@@ -7,7 +8,7 @@ use super::crash::lose_power_at_every_step;
 
 #[test]
 fn every_deliberate_bug_of_the_journal_is_found() {
-    for bug in Bug::ALL {
+    for &bug in Bug::ALL {
         set(Some(bug));
         let played = catch_unwind(|| lose_power_at_every_step(2, 400));
         set(None);

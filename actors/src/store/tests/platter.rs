@@ -1,8 +1,9 @@
-//! A disk in memory that can lose power, tear and reorder what was not synced, and fail. Two files are on it: the journal,
-//! and behind it the engine's file. They fail together, and are synced one by one.
+//! A disk in memory that can lose power and fail. It holds two files: the journal, and after it the redb file. They
+//! fail together and are synced separately.
 //!
-//! It keeps, per sector, every content since the last sync, as a page cache and a drive may have written back any of
-//! them: after a loss of power each sector holds one of them, whatever the others hold. A sector itself is never torn.
+//! For each sector, the disk keeps every content since the last sync. A page cache or a drive may have written any of
+//! them. After a power loss, each sector holds one of them, independently of the others. A single sector is never
+//! written in part.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,55 +16,57 @@ use redb::StorageBackend;
 use super::super::journal;
 use super::script::Dice;
 
-/// The disk. Clones are the same disk.
+/// The disk. All clones are the same disk.
 #[derive(Clone)]
 pub(in super::super) struct Platter(Arc<Mutex<State>>);
 
-/// Called before every write, resize and sync, with the disk as it then is.
+/// A function that is called before every write, resize and sync, with the current state of the disk.
 type Watcher = Box<dyn FnMut(&State) + Send>;
 
-/// What a disk holds and what will happen to it.
+/// The content of a disk and its planned errors.
 #[derive(Default)]
 pub(super) struct State {
-    /// What a reader sees.
+    /// The content that a reader sees.
     cached: Vec<u8>,
-    /// What is certain to survive.
+    /// The content that certainly survives a power loss.
     synced: Vec<u8>,
-    /// What may survive instead, by sector, oldest first.
+    /// Other contents that may survive, by sector, the oldest first.
     pending: BTreeMap<usize, Vec<Vec<u8>>>,
-    /// Lengths that may survive instead.
+    /// Other lengths that may survive.
     lengths: Vec<usize>,
-    /// Writes, resizes and syncs so far.
+    /// Number of writes, resizes and syncs.
     steps: u64,
-    /// How many of them were syncs.
+    /// Number of syncs among them.
     syncs: u64,
     fault: Option<Fault>,
+    /// Number of reads that still succeed. After them, all reads fail.
+    reads_left: Option<u64>,
     is_dead: bool,
     watcher: Option<Watcher>,
 }
 
-/// What goes wrong at a step.
+/// An error at a step.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
-    /// Power is lost before the step.
+    /// The power fails before the step.
     Crash { at: u64 },
-    /// The step fails, and all that follow if it `lasts`.
+    /// The step fails. If `lasts`, all later ones fail too.
     Fail { at: u64, kind: io::ErrorKind, lasts: bool },
 }
 
-/// How much of what was not synced survives a loss of power.
+/// The part of the data without a sync that survives a power loss.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Loss {
-    /// Nothing.
+    /// All of it is lost.
     All,
-    /// Everything.
+    /// None of it is lost.
     None,
-    /// Whatever the dice say, sector by sector: its latest content `latest` times in 64, else any of the others.
+    /// Random for each sector: the latest content with a probability of `latest` / 64, otherwise any other.
     Some { latest: u64 },
 }
 
 impl Loss {
-    /// Some kind of loss, often one that spares nearly everything.
+    /// Returns a random kind of loss. Often almost nothing is lost.
     pub(super) fn any(dice: &mut Dice) -> Self {
         match dice.below(6) {
             0 => Self::All,
@@ -77,12 +80,12 @@ impl Loss {
 }
 
 impl Platter {
-    /// A disk that holds `image` durably.
+    /// Creates a disk that holds `image` durably.
     pub(super) fn new(image: Vec<u8>) -> Self {
         Self(Arc::new(Mutex::new(State { cached: image.clone(), synced: image, ..State::default() })))
     }
 
-    /// Sets what will go wrong, counted from now.
+    /// Plans an error. Its step is counted from now.
     pub(super) fn arm(&self, fault: Fault) {
         let mut state = self.lock();
         let now = state.steps;
@@ -92,40 +95,45 @@ impl Platter {
         });
     }
 
+    /// Makes all reads fail after this number of them.
+    pub(super) fn fail_reads(&self, after: u64) {
+        self.lock().reads_left = Some(after);
+    }
+
     /// Calls `watcher` before every step from now on.
     pub(super) fn watch(&self, watcher: impl FnMut(&State) + Send + 'static) {
         self.lock().watcher = Some(Box::new(watcher));
     }
 
-    /// Cuts the power: nothing works from now on.
+    /// Turns the power off. All later operations fail.
     pub(super) fn kill(&self) {
         let mut state = self.lock();
         state.is_dead = true;
         state.watcher = None;
     }
 
-    /// What is found after a loss of power now.
+    /// Returns the content that is found after a power loss now.
     pub(super) fn image(&self, loss: Loss, dice: &mut Dice) -> Vec<u8> {
         self.lock().image(loss, dice)
     }
 
-    /// Writes, resizes and syncs so far, and how many of them were syncs.
+    /// Returns the number of writes, resizes and syncs, and the number of syncs among them.
     pub(super) fn steps(&self) -> (u64, u64) {
         let state = self.lock();
         (state.steps, state.syncs)
     }
 
-    /// How long the disk is.
+    /// Returns the length of the disk, in bytes.
     pub(super) fn len(&self) -> usize {
         self.lock().cached.len()
     }
 
-    /// The journal on it.
+    /// Returns the journal on the disk.
     pub(in super::super) fn journal(&self) -> Part {
         Part { platter: self.clone(), is_journal: true }
     }
 
-    /// The engine's file on it.
+    /// Returns the redb file on the disk.
     pub(in super::super) fn engine(&self) -> Part {
         Part { platter: self.clone(), is_journal: false }
     }
@@ -136,7 +144,7 @@ impl Platter {
 }
 
 impl State {
-    /// What is found after a loss of power now.
+    /// Returns the content that is found after a power loss now.
     pub(super) fn image(&self, loss: Loss, dice: &mut Dice) -> Vec<u8> {
         let mut image = self.synced.clone();
         for (&sector, contents) in &self.pending {
@@ -151,7 +159,7 @@ impl State {
         image
     }
 
-    /// Counts a step, unless it fails.
+    /// Counts a step, or returns the planned error.
     fn step(&mut self) -> io::Result<()> {
         if let Some(mut watcher) = self.watcher.take() {
             watcher(self);
@@ -184,7 +192,7 @@ impl State {
         }
     }
 
-    /// After a failed sync the kernel calls its pages clean, whether or not they are on the disk: no later sync writes
+    /// Handles a failed sync. The kernel then treats the pages as written even if they are not, so no later sync writes
     /// them.
     fn forget_pending(&mut self, part: &Part) {
         let mut dice = Dice::new(self.steps);
@@ -195,7 +203,7 @@ impl State {
         self.synced = forgotten.image(Loss::Some { latest: 32 }, &mut dice);
     }
 
-    /// Takes what is pending in one of the files.
+    /// Takes the pending contents of one of the files.
     fn take_pending(&mut self, part: &Part) -> BTreeMap<usize, Vec<Vec<u8>>> {
         let behind = self.pending.split_off(&(journal::LEN / SECTOR));
         if part.is_journal { mem::replace(&mut self.pending, behind) } else { behind }
@@ -209,12 +217,12 @@ pub(in super::super) struct Part {
 }
 
 impl Part {
-    /// Where it begins.
+    /// Returns the place on the disk where the file begins.
     fn front(&self) -> usize {
         if self.is_journal { 0 } else { journal::LEN }
     }
 
-    /// Where on the disk this place of it is.
+    /// Returns the place on the disk for an offset in the file.
     fn place(&self, offset: u64) -> io::Result<usize> {
         usize::try_from(offset).map(|offset| self.front().saturating_add(offset)).map_err(io::Error::other)
     }
@@ -227,7 +235,10 @@ impl StorageBackend for Part {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let state = self.platter.lock();
+        let mut state = self.platter.lock();
+        if let Some(left) = &mut state.reads_left {
+            *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the disk cannot be read"))?;
+        }
         let from = self.place(offset)?;
         let found = state.cached.get(from..from.saturating_add(out.len()));
         out.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -285,7 +296,7 @@ impl fmt::Debug for Part {
     }
 }
 
-/// Which of the contents that may have survived did; `None` for the synced one.
+/// Returns the content that survives a power loss. `None` is the synced one.
 fn survivor<'a, T>(contents: &'a [T], loss: Loss, dice: &mut Dice) -> Option<&'a T> {
     match loss {
         _ if contents.is_empty() => None,
@@ -299,10 +310,10 @@ fn survivor<'a, T>(contents: &'a [T], loss: Loss, dice: &mut Dice) -> Option<&'a
     }
 }
 
-/// Where a sector begins and ends on a disk of this length.
+/// Returns the begin and end of a sector on a disk of this length.
 fn span(sector: usize, len: usize) -> (usize, usize) {
     (sector * SECTOR, len.min((sector + 1) * SECTOR))
 }
 
-/// What a drive writes as a whole, in bytes.
+/// The smallest unit that a drive writes as a whole, in bytes.
 const SECTOR: usize = 512;

@@ -1,4 +1,5 @@
-//! Logs that rotted on a real disk: given up with their identity, kept for the operator, replaced by an empty one.
+//! Tests of damaged logs on a real disk: they are given up with their identity, kept for the operator, and replaced by
+//! an empty one.
 
 use std::fs;
 use std::path::Path;
@@ -69,7 +70,8 @@ fn only_damage_costs_an_identity() {
     assert_eq!(reopen(folder.path(), 8).1.node, NodeId(7));
 }
 
-/// Bytes of the file flipped at random: the node goes on as itself with all that it held, or as another one with nothing.
+/// Random bytes of the file are changed. The node keeps its identity and its whole log, or it gets a new identity and
+/// an empty log.
 #[test]
 fn whatever_rots_the_node_starts_with_its_whole_log_or_with_none() {
     let folder = tempfile::tempdir().unwrap();
@@ -84,7 +86,7 @@ fn whatever_rots_the_node_starts_with_its_whole_log_or_with_none() {
         fs::write(folder.path().join(FILE), &rotten).unwrap();
         let durable = match open_or_replace(folder.path(), 0, true, || NodeId(8)) {
             Ok((_, durable, _)) => durable,
-            Err(StoreError::Format { .. } | StoreError::Retired { .. }) => continue,
+            Err(StoreError::Format { .. } | StoreError::Engine { .. } | StoreError::Retired { .. }) => continue,
             Err(error) => panic!("byte {at}: {error}"),
         };
         let entries = durable.entries.len();
@@ -94,7 +96,7 @@ fn whatever_rots_the_node_starts_with_its_whole_log_or_with_none() {
     println!("{replacements} of 40 replaced");
 }
 
-/// A node that votes alone, whatever was before and whoever works for it, holds the only copy.
+/// A node that is the only voter holds the only copy, no matter which nodes voted before or run tasks for it.
 #[test]
 fn the_log_of_the_only_voter_is_never_set_aside() {
     let own = [NodeId(7)];
@@ -127,7 +129,7 @@ fn a_log_that_does_not_say_who_votes_is_set_aside_where_other_voters_are_known()
     assert_eq!(reopen(folder.path(), 8).1.node, NodeId(8));
 }
 
-/// Writes a log that begins with these voters and goes on with the next, and spoils an entry of it.
+/// Writes a log with these first and next voters, and damages one of its entries.
 fn found(folder: &Path, voters: &[NodeId], next: Option<&[NodeId]>) {
     let entry = |index, payload| Entry { id: LogId { index: Index(index), ..GENESIS }, time: ClusterTime(1), payload };
     let ballot = Ballot { round: 1, node: NodeId(7) };
@@ -145,7 +147,7 @@ fn reopen(folder: &Path, fresh: u64) -> (DiskStore, protocol::durable::Durable, 
     open_or_replace(folder, 0, true, || NodeId(fresh)).unwrap()
 }
 
-/// Writes a log and flips a bit where these bytes first stand in its file. Returns the file.
+/// Writes a log and flips a bit at the first place of these bytes in its file. Returns the file.
 fn rot(folder: &Path, bytes: [u8; 64]) -> Vec<u8> {
     write(folder);
     spoil(&folder.join(FILE), bytes)

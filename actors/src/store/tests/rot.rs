@@ -1,4 +1,5 @@
-//! Files that changed behind our back: an error that says so, never a panic and never another history.
+//! Tests of files that have changed since they were written: the store returns an error, and never panics or reads
+//! other data.
 
 use protocol::NodeId;
 use protocol::durable::Durable;
@@ -77,7 +78,7 @@ fn a_file_that_lost_its_end_is_reported() {
     }
 }
 
-/// A disk with a few hundred batches on it, cleanly closed, and what it holds.
+/// Returns a disk with a few hundred batches that was closed cleanly, and the data on it.
 fn written() -> (Vec<u8>, Durable) {
     let platter = Platter::new(Vec::new());
     let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();

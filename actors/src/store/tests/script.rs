@@ -1,4 +1,4 @@
-//! Random work for a store, the same for the same seed.
+//! Random changes for a store. They depend only on the seed.
 
 use bytes::Bytes;
 use protocol::durable::{Ballot, ConfState, Durable, Entry, Genesis, HardState, Payload, Persist, SnapMeta};
@@ -6,7 +6,7 @@ use protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId};
 
 use super::super::Change;
 
-/// A small generator of pseudo-random numbers (splitmix64), so that a seed means the same for ever.
+/// A small generator of pseudo-random numbers (splitmix64), so that a seed always gives the same numbers.
 #[derive(Clone, Debug)]
 pub(super) struct Dice(u64);
 
@@ -23,53 +23,54 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `limit`.
+    /// Returns a number below `limit`.
     pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.roll() % limit
     }
 
-    /// True once in `n` times.
+    /// Returns true with a probability of 1 in `n`.
     pub(super) fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 }
 
-/// Writes changes that follow one another, keeping a naive model of what they amount to.
+/// Makes changes that follow one another, and applies them to a simple model.
 #[derive(Clone, Debug)]
 pub(super) struct Script {
     dice: Dice,
-    /// What a store must hold once it has committed all changes so far.
+    /// The data that a store must hold after all changes so far.
     pub(super) model: Durable,
-    /// The image of our own that is not whole yet.
+    /// The chunks of the node's own snapshot that is not complete yet.
     draft: Vec<Bytes>,
     is_saving: bool,
     seq: u64,
 }
 
 impl Script {
-    /// Continues from what a store holds at its start.
+    /// Continues from the data that a store holds when it is opened.
     pub(super) fn new(seed: u64, model: Durable) -> Self {
         Self { dice: Dice::new(seed), model, draft: Vec::new(), is_saving: true, seq: 0 }
     }
 
-    /// The store was opened again: images that were not whole are gone, and the snapshot before ours.
+    /// Adapts the model to a store that was opened again. Incomplete snapshots and the one before the current one are
+    /// gone.
     pub(super) fn forget(&mut self) {
         self.draft.clear();
         self.model.staged = None;
         self.model.former = None;
     }
 
-    /// The same without images of our own, whose chunks a store's thread makes itself.
+    /// Does the same without snapshots of this node, whose chunks the thread of a store makes itself.
     pub(super) fn without_saves(seed: u64, model: Durable) -> Self {
         Self { is_saving: false, ..Self::new(seed, model) }
     }
 
-    /// One to four changes for one commit.
+    /// Returns one to four changes for one commit.
     pub(super) fn commit(&mut self) -> Vec<Change> {
         (0..=self.dice.below(4)).map(|_| self.change()).collect()
     }
 
-    /// The next change; the model has applied it.
+    /// Returns the next change. The model has applied it.
     pub(super) fn change(&mut self) -> Change {
         match self.dice.below(8) {
             0 if self.is_saving && self.model.last_index() > Index(0) => self.save(),
@@ -79,7 +80,7 @@ impl Script {
         }
     }
 
-    /// The next batch; the model has applied it.
+    /// Returns the next batch. The model has applied it.
     pub(super) fn batch(&mut self) -> Persist {
         self.seq += 1;
         let mut batch = Persist { seq: self.seq, ..Persist::default() };
@@ -127,7 +128,7 @@ impl Script {
         batch
     }
 
-    /// The next chunk of an image of our own.
+    /// Returns the next chunk of a snapshot of this node.
     fn save(&mut self) -> Change {
         if self.dice.one_in(10) {
             self.draft.clear();
@@ -143,7 +144,7 @@ impl Script {
         Change::Save { place, chunk, whole }
     }
 
-    /// Nobody reads the snapshot before ours, or one that there is no more.
+    /// Forgets the snapshot before the current one, or one that does not exist.
     fn forget_former(&mut self) -> Change {
         let former = self.model.former.as_ref().map_or(self.model.base, |former| former.meta.last);
         let last = if self.dice.one_in(3) { self.model.base } else { former };
@@ -151,7 +152,7 @@ impl Script {
         Change::Forget { last }
     }
 
-    /// The next chunk of an image of another node, of a place that our log may or may not hold.
+    /// Returns the next chunk of a snapshot from another node. Our log may or may not hold its last entry.
     fn stage(&mut self) -> Change {
         let ahead = Index(self.model.base.index.0 + 1 + self.dice.below(12));
         let ahead = LogId { epoch: self.model.hard_state.epoch, index: ahead };
@@ -177,7 +178,7 @@ impl Script {
         }
     }
 
-    /// Mostly small, sometimes larger than a page, rarely larger than many.
+    /// Returns an entry. Most are small, some larger than a page, and a few larger than many pages.
     fn entry(&mut self, index: u64) -> Entry {
         let len = match self.dice.below(40) {
             0 => 60_000,
@@ -197,19 +198,19 @@ impl Script {
     }
 }
 
-/// Whether a store that was opened again holds what is expected. The incarnation has grown, and what was staged may be
-/// forgotten, and so may the snapshot before ours.
+/// Returns true if a store that was opened again holds the expected data. Its incarnation has grown. It may have
+/// forgotten the snapshot that was being received, and the one before the current one.
 pub(super) fn same(found: &Durable, expected: &Durable) -> bool {
     let Durable { incarnation, staged, former, .. } = found.clone();
     *found == Durable { incarnation, staged, former, ..expected.clone() }
 }
 
-/// A snapshot that ends with this entry.
+/// Returns the description of a snapshot that ends with this entry.
 pub(super) fn meta(last: LogId) -> SnapMeta {
     SnapMeta { last, time: ClusterTime(last.index.0 * 10), conf: ConfState::default() }
 }
 
-/// The place of the chunk behind these.
+/// Returns the place of the next chunk.
 fn place(chunks: &[Bytes]) -> u32 {
     u32::try_from(chunks.len()).expect("a small number")
 }

@@ -1,4 +1,4 @@
-//! The thread: order, group commits, panics, and the end.
+//! Tests of the store's thread: order, group commits, panics, and its end.
 
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
 
 use super::super::{Change, DiskStore, LogStore, StoreError, StoreEvent, StoreThread};
 
-/// A store that says how many batches each commit brings, and goes on when it is told to.
+/// A store that reports the number of batches in each commit, and waits for permission to continue.
 pub(super) struct Gate {
     pub(super) sizes: Sender<usize>,
     pub(super) open: Receiver<()>,
@@ -74,7 +74,7 @@ fn shutdown_commits_what_is_queued_and_frees_the_folder() {
     assert_eq!(found.last_index(), Index(50));
 }
 
-/// Asserts nothing about time: prints what a small commit costs here (add `-- --nocapture`).
+/// Prints the cost of a small commit (add `-- --nocapture`). Asserts nothing about time.
 #[test]
 fn the_cost_of_a_small_commit_is_printed() {
     let folder = tempfile::tempdir().unwrap();
@@ -90,7 +90,7 @@ fn the_cost_of_a_small_commit_is_printed() {
     println!("a commit of one 200-byte entry: p50 {direct} us, with both hops of the thread {queued} us");
 }
 
-/// The median time of `run`, in microseconds.
+/// Returns the median time of `run`, in microseconds.
 fn micros(seqs: impl Iterator<Item = u64>, mut run: impl FnMut(u64)) -> u128 {
     let mut times: Vec<_> = seqs
         .map(|seq| {
@@ -106,13 +106,13 @@ fn micros(seqs: impl Iterator<Item = u64>, mut run: impl FnMut(u64)) -> u128 {
 pub(super) fn start(store: impl LogStore + 'static) -> (StoreThread, Receiver<StoreEvent>) {
     let (tell, events) = mpsc::channel();
     let on_event = move |event| {
-        // A test that has seen enough no longer listens.
+        // A test that has seen enough has stopped listening.
         let _ = tell.send(event);
     };
     (StoreThread::start(Box::new(store), Box::new(on_event)).unwrap(), events)
 }
 
-/// A batch of one entry of 200 bytes.
+/// Returns a batch with one entry of 200 bytes.
 pub(super) fn batch(seq: u64) -> Persist {
     let entry = Entry {
         id: LogId { epoch: Epoch(1), index: Index(seq) },

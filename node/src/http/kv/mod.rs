@@ -1,151 +1,186 @@
 //! The routes under `/v1/kv`, and `/v1/txn`.
 //!
-//! A value is the body, as it is. Its revision stands in `X-Revision`; a write with `If-Match: REVISION` is done only if the
-//! key is still there, one with `If-None-Match: *` only if there is none.
+//! A value is sent as the body, unchanged. Its revision is in the headers `X-Revision` and `ETag` (RFC 9110). The
+//! conditional headers work as follows:
+//!
+//! * A write with `If-Match: REVISION` succeeds only if the key is still at this revision.
+//! * A write with `If-None-Match: *` succeeds only if the key does not exist.
+//! * A read with `If-None-Match: REVISION` returns 304 if the key has not changed.
 
 pub(super) mod txn;
 mod watch;
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, RawQuery, State};
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use protocol::Revision;
 use protocol::state::{Expect, Value};
-use protocol::{Revision, SessionId};
-use serde_json::json;
 
-use super::Door;
-use super::json::{SCHEMA, encoded};
+use super::HttpState;
+use super::body::{self, Body};
 use super::problem::Answer;
 use super::query::Query;
+use super::sessions;
+use super::types::{Key, Keys, Schema, WrittenKey, encoded};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
+use crate::kv::Writing;
 
-/// The keys of a prefix: a page of them, or what happens to them.
-pub(super) async fn list(State(door): State<Door>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
-    let known = ["prefix", "after", "limit", "keys_only", "stale", "watch", "from", "snapshot", "wait"];
+/// Lists a page of the keys with a prefix, or watches them.
+pub(super) async fn list(State(state): State<HttpState>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
+    let known = ["prefix", "after", "limit", "keys_only", "watch", "from", "snapshot", "wait"];
     let query = Query::parse(query.as_deref(), &known)?;
     let prefix = query.text("prefix").unwrap_or_default();
     if query.flag("watch") {
-        return watch::watch(&door, prefix, &query, &headers).await;
+        return watch::watch(&state, prefix, &query, &headers).await;
     }
-    let mut listing = door.client(&headers).kv().list(prefix).after(query.text("after").unwrap_or_default());
+    let mut listing = state.client(&headers).kv().list(prefix).after(query.text("after").unwrap_or_default());
     if let Some(limit) = query.number("limit")? {
         listing = listing.limit(limit);
     }
     listing = if query.flag("keys_only") { listing.keys_only() } else { listing };
-    listing = if query.flag("stale") { listing.stale() } else { listing };
-    let page = door.answer(listing).await?;
+    let page = state.answer(listing).await?;
     let keys: Vec<_> = page.entries.iter().map(|(key, value)| document(key, value, !query.flag("keys_only"))).collect();
-    let answer = json!({ "schema": SCHEMA, "keys": keys, "more": page.more, "revision": page.revision.0 });
+    let answer = Keys { schema: Schema, keys, more: page.more, revision: page.revision.0 };
     let mut response = Json(answer).into_response();
     set_revision(&mut response, page.revision);
     Ok(response)
 }
 
 pub(super) async fn read(
-    State(door): State<Door>,
+    State(state): State<HttpState>,
     Path(key): Path<String>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Answer {
-    let query = Query::parse(query.as_deref(), &["stale", "watch", "from", "snapshot", "wait"])?;
+    let query = Query::parse(query.as_deref(), &["watch", "from", "snapshot", "wait"])?;
     if query.flag("watch") {
-        return watch::watch(&door, &key, &query, &headers).await;
+        return watch::watch(&state, &key, &query, &headers).await;
     }
-    let reading = door.client(&headers).kv().get(&key);
-    let reading = if query.flag("stale") { reading.stale() } else { reading };
-    let value = door.answer(reading).await?.ok_or_else(|| missing(&key))?;
+    let value = state.answer(state.client(&headers).kv().get(&key)).await?.ok_or_else(|| missing(&key))?;
     let wants_json =
         headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"application/json"));
     let (modified, created) = (value.modified, value.created);
-    let mut response = if wants_json {
-        let mut document = document(&key, &value, true);
-        document["schema"] = SCHEMA.into();
-        Json(document).into_response()
+    if !listed(&headers, header::IF_MATCH, modified).unwrap_or(true) {
+        return Err(Error::Conflict { current: modified }.into());
+    }
+    let mut response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else if wants_json {
+        Json(Key { schema: Some(Schema), ..document(&key, &value, true) }).into_response()
     } else {
-        // A stored page must not run as one in somebody's browser.
+        // A stored HTML page must not run in a user's browser.
         let headers = [("content-type", "application/octet-stream"), ("x-content-type-options", "nosniff")];
         (headers, value.value).into_response()
     };
     set_revision(&mut response, modified);
-    response.headers_mut().insert("x-created-revision", HeaderValue::from(created.0));
+    let headers = response.headers_mut();
+    headers.insert("x-created-revision", HeaderValue::from(created.0));
+    // A cache may store the value, but must check the revision every time.
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    headers.insert(header::VARY, HeaderValue::from_static("accept"));
     Ok(response)
 }
 
 pub(super) async fn write(
-    State(door): State<Door>,
+    State(state): State<HttpState>,
     Path(key): Path<String>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
-    body: Result<Bytes, BytesRejection>,
+    body: Body,
 ) -> Answer {
     let query = Query::parse(query.as_deref(), &["session", "ttl", "seq"])?;
     let expect = expectation(&headers)?;
-    let (owner, ttl) = (query.text("session").map(session).transpose()?, query.duration("ttl")?);
+    let (owner, ttl) = (query.text("session").map(sessions::parse).transpose()?, query.duration("ttl")?);
     if query.flag("seq") && expect != Expect::Any {
-        return Err(Diagnostic::new(Code::Usage, "`?seq` makes a new key, which is as nobody can expect it")
+        return Err(Diagnostic::new(Code::Usage, "`?seq` always creates a new key, so it has no precondition")
             .hint("send it without `If-Match` and `If-None-Match`"));
     }
     let value = value(body)?;
-    let kv = door.client(&headers).kv();
+    let kv = state.client(&headers).kv();
     if query.flag("seq") {
         let mut making = kv.create_seq(&key, value);
         making = if let Some(owner) = owner { making.owner(owner) } else { making };
         making = if let Some(ttl) = ttl { making.ttl(ttl) } else { making };
-        let (key, revision) = door.answer(making).await?;
-        return Ok(written(&key, revision));
+        let (key, revision) = state.answer(making).await?;
+        return Ok(written(&key, revision, true));
     }
-    let mut writing = kv.put(&key, value).expect(expect);
-    writing = if let Some(owner) = owner { writing.owner(owner) } else { writing };
-    writing = if let Some(ttl) = ttl { writing.ttl(ttl) } else { writing };
-    let revision = door.answer(writing).await.map_err(|error| about(&key, error))?;
-    Ok(written(&key, revision))
+    let put = |expect| {
+        let writing = kv.put(&key, value.clone()).expect(expect);
+        let writing = if let Some(owner) = owner { writing.owner(owner) } else { writing };
+        if let Some(ttl) = ttl { writing.ttl(ttl) } else { writing }
+    };
+    let (revision, is_new) = if expect == Expect::Any {
+        state.put_any(&key, put).await?
+    } else {
+        let revision = state.answer(put(expect)).await.map_err(|error| about(&key, error))?;
+        (revision, expect == Expect::Absent)
+    };
+    Ok(written(&key, revision, is_new))
 }
 
-pub(super) async fn remove(State(door): State<Door>, Path(key): Path<String>, headers: HeaderMap) -> Answer {
-    let removing = door.client(&headers).kv().delete(&key).expect(expectation(&headers)?);
-    let revision = door.answer(removing).await.map_err(|error| about(&key, error))?;
-    Ok(written(&key, revision))
+pub(super) async fn remove(State(state): State<HttpState>, Path(key): Path<String>, headers: HeaderMap) -> Answer {
+    let removing = state.client(&headers).kv().delete(&key).expect(expectation(&headers)?);
+    let revision = state.answer(removing).await.map_err(|error| about(&key, error))?;
+    Ok(written(&key, revision, false))
 }
 
-fn value(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Diagnostic> {
-    let limit = protocol::wire::MAX_VALUE;
-    match body {
-        Ok(value) if value.len() <= limit => Ok(value),
-        Ok(value) => Err(Error::TooLarge { len: value.len() as u64, limit: limit as u64 }.into()),
-        Err(_) => Err(Diagnostic::new(Code::TooLarge, format!("a value has at most {limit} bytes"))
-            .hint("store it elsewhere and put a reference")),
+impl HttpState {
+    /// Writes a key without a precondition. Also returns true if the key is new.
+    ///
+    /// The answer to a write contains only the revision. So each attempt has a precondition: first the state that this
+    /// node has applied, and after a conflict the opposite. If the key changes all the time, it is finally written
+    /// without a precondition, and counts as an existing key.
+    async fn put_any(&self, key: &str, put: impl Fn(Expect) -> Writing) -> Result<(Revision, bool), Diagnostic> {
+        let seen = self.node.client().timeout(LOOK).kv().list(key).limit(1).keys_only().stale().await;
+        if let Ok(seen) = seen {
+            let mut is_new = seen.entries.first().is_none_or(|(first, _)| first != key);
+            for _ in 0..TRIES {
+                match put(if is_new { Expect::Absent } else { Expect::Present }).await {
+                    Err(Error::Conflict { .. }) => is_new = !is_new,
+                    other => return Ok((self.answer(std::future::ready(other)).await?, is_new)),
+                }
+            }
+        }
+        Ok((self.answer(put(Expect::Any)).await?, false))
     }
 }
 
-/// A key as it is shown.
-fn document(key: &str, value: &Value, has_value: bool) -> serde_json::Value {
-    let mut document = json!({ "key": key, "revision": value.modified.0, "created": value.created.0 });
-    if has_value {
-        encoded(&mut document, "value", &value.value);
+fn value(body: Body) -> Result<Bytes, Diagnostic> {
+    let (value, limit) = (body::whole(body)?, protocol::wire::MAX_VALUE);
+    if value.len() > limit {
+        return Err(Error::TooLarge { len: value.len() as u64, limit: limit as u64 }.into());
     }
-    if let Some(owner) = value.owner {
-        document["session"] = owner.to_string().into();
-    }
-    if let Some(expires) = value.expires {
-        document["expires_ms"] = expires.0.into();
-    }
-    document
+    Ok(value)
 }
 
-fn session(text: &str) -> Result<SessionId, Diagnostic> {
-    number(text.trim_start_matches('s')).map(SessionId)
+/// Returns a key as it appears in lists and events.
+fn document(key: &str, value: &Value, has_value: bool) -> Key {
+    let (text, encoding) = if has_value { encoded(&value.value) } else { (None, None) };
+    Key {
+        schema: None,
+        key: key.to_owned(),
+        revision: value.modified.0,
+        created: value.created.0,
+        value: text,
+        value_encoding: encoding,
+        session: value.owner.map(|owner| owner.to_string()),
+        expires_ms: value.expires.map(|expires| expires.0),
+    }
 }
 
 fn number(text: &str) -> Result<u64, Diagnostic> {
-    text.parse().map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is no number", text.escape_debug())))
+    text.parse().map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not a number", text.escape_debug())))
 }
 
-fn written(key: &str, revision: Revision) -> Response {
-    let mut response = Json(json!({ "schema": SCHEMA, "key": key, "revision": revision.0 })).into_response();
+fn written(key: &str, revision: Revision, is_new: bool) -> Response {
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let answer = WrittenKey { schema: Schema, key: key.to_owned(), revision: revision.0 };
+    let mut response = (status, Json(answer)).into_response();
     set_revision(&mut response, revision);
     response
 }
@@ -157,23 +192,36 @@ fn set_revision(response: &mut Response, revision: Revision) {
     }
 }
 
+/// Returns true if one of the entity tags in the header matches this revision. Returns `None` if there is no such
+/// header.
+fn listed(headers: &HeaderMap, name: header::HeaderName, revision: Revision) -> Option<bool> {
+    let mut values = headers.get_all(name).iter().peekable();
+    values.peek()?;
+    let mut tags = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    Some(tags.any(|tag| bare(tag) == "*" || bare(tag) == revision.to_string()))
+}
+
+/// Returns the content of a weak or strong entity tag, such as `W/"7"`.
+fn bare(tag: &str) -> &str {
+    let tag = tag.trim();
+    tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"')
+}
+
 fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
-    let text = |name: header::HeaderName| {
-        headers.get(name).map(|value| value.to_str().unwrap_or("?").trim().trim_matches('"').to_owned())
-    };
+    let text = |name: header::HeaderName| headers.get(name).map(|value| bare(value.to_str().unwrap_or("?")).to_owned());
     match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
         (None, None) => Ok(Expect::Any),
         (None, Some(star)) if star == "*" => Ok(Expect::Absent),
         (Some(star), None) if star == "*" => Ok(Expect::Present),
         (Some(revision), None) => revision.parse().map(|revision| Expect::Revision(Revision(revision))).map_err(|_| {
-            Diagnostic::new(Code::Usage, format!("`If-Match: {}` is no revision", revision.escape_debug()))
-                .hint("send the number that came in X-Revision")
+            Diagnostic::new(Code::Usage, format!("`If-Match: {}` is not a revision", revision.escape_debug()))
+                .hint("send the number from the header `X-Revision`")
         }),
         (None, Some(other)) => Err(Diagnostic::new(
             Code::Usage,
-            format!("`If-None-Match: {}`: only * is understood", other.escape_debug()),
+            format!("`If-None-Match: {}`: a write supports only `*`", other.escape_debug()),
         )),
-        (Some(_), Some(_)) => Err(Diagnostic::new(Code::Usage, "`If-Match` and `If-None-Match` exclude each other")),
+        (Some(_), Some(_)) => Err(Diagnostic::new(Code::Usage, "`If-Match` and `If-None-Match` cannot be combined")),
     }
 }
 
@@ -184,3 +232,9 @@ fn about(key: &str, diagnostic: Diagnostic) -> Diagnostic {
 fn missing(key: &str) -> Diagnostic {
     Diagnostic::new(Code::NotFound, format!("no key `{}`", key.escape_debug()))
 }
+
+/// Time limit for the check if the key exists.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Number of attempts with a precondition.
+const TRIES: usize = 3;

@@ -1,4 +1,4 @@
-//! `POST /v1/txn`: several keys in one step.
+//! `POST /v1/txn`: reads and writes several keys in one step.
 //!
 //! ```json
 //! {"when": [{"key": "a", "revision": 7}, {"key": "b", "absent": true}, {"key": "c", "value": "x"}, {"session": "s42"},
@@ -7,101 +7,57 @@
 //!  "or_else": [{"get": "a"}]}
 //! ```
 //!
-//! Values that are no text are written in base64, with `"value_encoding": "base64"`.
+//! Values that are not text are sent as base64, with `"value_encoding": "base64"`.
 
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use axum::extract::rejection::BytesRejection;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
-use protocol::state::{Condition, Delete, Expect, KeyOperation, KeyResult, Put, Transaction};
+use protocol::state::{Condition, Delete, Expect, KeyOperation, KeyResult, Put};
 use protocol::{Fence, Revision};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::{document, session, set_revision};
+use super::{document, set_revision};
 use crate::diagnostic::{Code, Diagnostic};
-use crate::http::Door;
-use crate::http::json::{SCHEMA, from_base64};
+use crate::http::HttpState;
+use crate::http::body::{self, Body};
 use crate::http::problem::Answer;
+use crate::http::sessions;
+use crate::http::types::{
+    Encoding, Key, Schema, StepResult, Transaction, TransactionAnswer, TransactionCondition, TransactionStep, given,
+};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Wish {
-    #[serde(default)]
-    when: Vec<When>,
-    #[serde(default)]
-    then: Vec<Step>,
-    #[serde(default)]
-    or_else: Vec<Step>,
-}
-
-#[derive(Default, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct When {
-    key: Option<String>,
-    revision: Option<u64>,
-    absent: bool,
-    present: bool,
-    value: Option<String>,
-    value_encoding: Option<String>,
-    session: Option<String>,
-    /// A right, as claims name it; `fence` says which grant of it.
-    held: Option<String>,
-    fence: Option<u64>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct Step {
-    get: Option<String>,
-    put: Option<String>,
-    delete: Option<String>,
-    value: Option<String>,
-    value_encoding: Option<String>,
-    revision: Option<u64>,
-    absent: bool,
-    session: Option<String>,
-    ttl_ms: Option<u64>,
-    seq: bool,
-}
-
-pub(in crate::http) async fn run(
-    State(door): State<Door>,
-    headers: HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Answer {
-    let body = body.map_err(|_| Diagnostic::new(Code::TooLarge, "a transaction is smaller than that"))?;
-    let wish: Wish = serde_json::from_slice(&body).map_err(|error| malformed(format!("no transaction: {error}")))?;
-    let transaction = Transaction {
-        when: wish.when.into_iter().map(condition).collect::<Result<_, _>>()?,
-        then: wish.then.into_iter().map(step).collect::<Result<_, _>>()?,
-        or_else: wish.or_else.into_iter().map(step).collect::<Result<_, _>>()?,
+pub(in crate::http) async fn run(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let request: Transaction =
+        body::from_json(&body::whole(body)?).map_err(|error| malformed(format!("invalid transaction: {error}")))?;
+    let transaction = protocol::state::Transaction {
+        when: request.when.into_iter().map(condition).collect::<Result<_, _>>()?,
+        then: request.then.into_iter().map(step).collect::<Result<_, _>>()?,
+        or_else: request.or_else.into_iter().map(step).collect::<Result<_, _>>()?,
     };
-    let done = door.answer(door.client(&headers).kv().txn().of(transaction)).await?;
-    let results: Vec<Value> = done.results.iter().map(result).collect();
-    let held = done.held;
-    let answer = json!({ "schema": SCHEMA, "held": held, "revision": done.revision.0, "results": results });
+    let done = state.answer(state.client(&headers).kv().txn().of(transaction)).await?;
+    let results: Vec<_> = done.results.into_iter().map(result).collect();
+    let answer = TransactionAnswer { schema: Schema, held: done.held, revision: done.revision.0, results };
     let mut response = Json(answer).into_response();
     set_revision(&mut response, done.revision);
     Ok(response)
 }
 
-fn condition(when: When) -> Result<Condition, Diagnostic> {
-    if let When { held: Some(right), fence: Some(fence), .. } = &when {
-        let is_alone = When { held: when.held.clone(), fence: when.fence, ..When::default() } == when;
+fn condition(when: TransactionCondition) -> Result<Condition, Diagnostic> {
+    if let TransactionCondition { held: Some(right), fence: Some(fence), .. } = &when {
+        let alone = TransactionCondition { held: when.held.clone(), fence: when.fence, ..Default::default() };
+        let is_alone = when == alone;
         let right = right.parse().map_err(malformed)?;
         return if is_alone { Ok(Condition::Held { right, fence: Fence(*fence) }) } else { Err(no_condition()) };
     }
     if when.held.is_some() || when.fence.is_some() {
-        return Err(malformed("a right is named by `held` and its grant by `fence`".into()));
+        return Err(malformed("`held` and `fence` must be given together".into()));
     }
-    let value = when.value.map(|text| decode(text, when.value_encoding.as_deref())).transpose()?;
+    let value = when.value.map(|text| decode(text, when.value_encoding.as_ref())).transpose()?;
     match (when.key, when.session, when.revision, when.absent, when.present, value) {
-        (None, Some(id), None, false, false, None) => Ok(Condition::Lives(session(&id)?)),
+        (None, Some(id), None, false, false, None) => Ok(Condition::Lives(sessions::parse(&id)?)),
         (Some(key), None, Some(revision), false, false, None) => {
             Ok(Condition::Key { key, expect: Expect::Revision(Revision(revision)) })
         }
@@ -114,55 +70,49 @@ fn condition(when: When) -> Result<Condition, Diagnostic> {
 
 fn no_condition() -> Diagnostic {
     malformed(
-        "a condition names a session, or `held` and `fence`, or a key and one of `revision`, `absent`, `present`, `value`"
+        "a condition has `session`, or `held` and `fence`, or `key` and one of `revision`, `absent`, `present`, `value`"
             .into(),
     )
 }
 
-fn step(step: Step) -> Result<KeyOperation, Diagnostic> {
+fn step(step: TransactionStep) -> Result<KeyOperation, Diagnostic> {
     let expect = match (step.revision, step.absent) {
         (None, false) => Expect::Any,
         (None, true) => Expect::Absent,
         (Some(revision), false) => Expect::Revision(Revision(revision)),
-        (Some(_), true) => return Err(malformed("`revision` and `absent` exclude each other".into())),
+        (Some(_), true) => return Err(malformed("`revision` and `absent` cannot be combined".into())),
     };
     match (step.get, step.put, step.delete) {
         (Some(key), None, None) => Ok(KeyOperation::Get(key)),
         (None, None, Some(key)) => Ok(KeyOperation::Delete(Delete { key, expect })),
         (None, Some(key), None) => {
-            let value = decode(step.value.unwrap_or_default(), step.value_encoding.as_deref())?;
-            let owner = step.session.as_deref().map(session).transpose()?;
+            let value = decode(step.value.unwrap_or_default(), step.value_encoding.as_ref())?;
+            let owner = step.session.as_deref().map(sessions::parse).transpose()?;
             let ttl = step.ttl_ms.map(Duration::from_millis);
             Ok(KeyOperation::Put(Put { expect, owner, ttl, sequence: step.seq, ..Put::new(key, value) }))
         }
-        _ => Err(malformed("a step is one of `get`, `put`, `delete`".into())),
+        _ => Err(malformed("a step has exactly one of `get`, `put` and `delete`".into())),
     }
 }
 
-fn result(result: &KeyResult) -> Value {
-    match result {
-        KeyResult::Found(Some(value)) => {
-            let mut found = document("", value, true);
-            if let Some(fields) = found.as_object_mut() {
-                fields.remove("key");
-            }
-            found
+fn result(result: KeyResult) -> Option<StepResult> {
+    let result = match result {
+        KeyResult::Found(value) => {
+            let Key { revision, created, value, value_encoding, session, expires_ms, .. } = document("", &value?, true);
+            let (revision, created) = (Some(revision), Some(created));
+            StepResult { revision, created, value, value_encoding, session, expires_ms, ..StepResult::default() }
         }
-        KeyResult::Found(None) => Value::Null,
-        KeyResult::Written(key) => json!({ "written": key }),
-        KeyResult::Deleted(was_there) => json!({ "deleted": was_there }),
-    }
+        KeyResult::Written(key) => StepResult { written: Some(key), ..StepResult::default() },
+        KeyResult::Deleted(was_there) => StepResult { deleted: Some(was_there), ..StepResult::default() },
+    };
+    Some(result)
 }
 
-fn decode(text: String, encoding: Option<&str>) -> Result<Bytes, Diagnostic> {
-    match encoding {
-        None | Some("utf-8") => Ok(text.into()),
-        Some("base64") => from_base64(&text).map(Bytes::from).map_err(malformed),
-        Some(other) => Err(malformed(format!("`{}`: only utf-8 and base64 are understood", other.escape_debug()))),
-    }
+fn decode(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic> {
+    given(text, encoding).map_err(malformed)
 }
 
 fn malformed(why: String) -> Diagnostic {
     Diagnostic::new(Code::Usage, why)
-        .hint(r#"{"when": [{"key": "a", "revision": 7}], "then": [{"put": "a", "value": "1"}]}"#)
+        .hint(r#"for example {"when": [{"key": "a", "revision": 7}], "then": [{"put": "a", "value": "1"}]}"#)
 }

@@ -1,4 +1,4 @@
-//! The cluster, and what all routes have in common.
+//! Tests of the cluster routes, and of everything that all routes have in common.
 
 use super::*;
 
@@ -6,7 +6,7 @@ use super::*;
 async fn what_is_not_there_is_404_and_exit_5() {
     let fixture = fixture();
     for path in ["/v1/tasks/t999", "/v1/kv/none", "/v2/tasks"] {
-        let error = fixture.cluster.get(path).await.unwrap_err();
+        let error = fixture.cluster.get::<Value>(path).await.unwrap_err();
         assert_eq!((error.code, error.code.exit()), (Code::NotFound, 5), "{path}");
     }
     let error = fixture.once(Request::new(Method::PATCH, "/v1/tasks")).await.unwrap_err();
@@ -33,6 +33,20 @@ async fn malformed_and_oversized_bodies_are_refused_in_words() {
 }
 
 #[tokio::test]
+async fn join_tokens_are_for_workers_and_need_the_secret() {
+    let fixture = fixture();
+    let create = async |role: &str| {
+        let body = json!({ "role": role, "ttl_ms": 60_000 });
+        fixture.post("/v1/join-tokens", body).await.unwrap_err()
+    };
+    let error = create("voter").await;
+    assert!(error.code == Code::Invalid && error.message.contains("no role `voter`"), "{}", error.message);
+    let error = create("worker").await;
+    assert_eq!((error.code, error.is_retryable()), (Code::Conflict, false));
+    assert!(error.hint.unwrap().contains("--secret"));
+}
+
+#[tokio::test]
 async fn without_a_quorum_an_answer_says_whether_it_may_have_been_done() {
     let fixture = fixture();
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
@@ -45,6 +59,46 @@ async fn without_a_quorum_an_answer_says_whether_it_may_have_been_done() {
     let ready = fixture.once(Request::get("/readyz?verbose")).await.unwrap_err();
     assert!(ready.message.contains("[-]master failed") && ready.message.contains("[+]gossip ok"), "{}", ready.message);
     assert!(fixture.once(Request::get("/livez")).await.is_ok());
+}
+
+#[tokio::test]
+async fn every_question_is_answered_without_a_quorum_if_the_answer_may_be_old() {
+    let fixture = fixture();
+    let task = fixture.echo().await;
+    let session = fixture.session().await;
+    fixture.once(Request::new(Method::PUT, "/v1/kv/a").bytes("1")).await.unwrap();
+    fixture.post("/v1/counters/hits", json!({ "by": 1 })).await.unwrap();
+    fixture.post("/v1/locks/stock", json!({ "session": session })).await.unwrap();
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    let paths = [
+        "/v1/tasks?limit=3",
+        &format!("/v1/tasks/{task}"),
+        "/v1/kv?prefix=a",
+        "/v1/counters/hits",
+        "/v1/rights",
+        "/v1/locks/stock",
+        "/v1/sessions",
+        &format!("/v1/sessions/{session}"),
+        "/v1/roster",
+    ];
+    for path in paths {
+        let refused = fixture.once(Request::get(path)).await.unwrap_err();
+        assert_eq!(refused.code, Code::NoQuorum, "{path}");
+        assert!(refused.hint.unwrap().contains("--stale"), "{path}");
+        let link = if path.contains('?') { '&' } else { '?' };
+        let reply = fixture.once(Request::get(format!("{path}{link}stale"))).await.unwrap();
+        assert_eq!(
+            (reply.header("x-stale"), &reply.json::<Value>().unwrap()["stale"]),
+            (Some("true"), &json!(true)),
+            "{path}"
+        );
+    }
+    let value = fixture.once(Request::get("/v1/kv/a?stale=true")).await.unwrap();
+    assert_eq!((value.header("x-stale"), &value.body[..]), (Some("true"), &b"1"[..]));
+    let refused = fixture.once(Request::new(Method::PUT, "/v1/kv/a?stale").bytes("2")).await.unwrap_err();
+    assert_eq!(refused.code, Code::Usage, "an old answer is no ground for a write");
+    fixture.toy.has_quorum.store(true, Ordering::SeqCst);
+    assert_eq!(fixture.get("/v1/rights").await["stale"], Value::Null);
 }
 
 #[tokio::test]
@@ -88,12 +142,12 @@ async fn a_stopping_server_ends_long_waits() {
     let fixture = fixture();
     let id = fixture.echo().await;
     let waiting = fixture.cluster.clone();
-    let waiting = tokio::spawn(async move { waiting.get(format!("/v1/tasks/{id}?wait=60s")).await });
+    let waiting = tokio::spawn(async move { waiting.get::<Value>(format!("/v1/tasks/{id}?wait=60s")).await });
     while !waiting.is_finished() && fixture.toy.state.lock().unwrap().2 == 0 {
         tokio::task::yield_now().await;
     }
     fixture.server.stop().await;
-    // Either the wait was answered with what is known, or its connection had not been accepted yet.
+    // The wait was answered with the current state, unless its connection had not been accepted yet.
     if let Ok(task) = waiting.await.unwrap() {
         assert_eq!(task["state"], "pending");
     }
@@ -108,6 +162,37 @@ async fn metrics_are_prometheus_text() {
 }
 
 #[tokio::test]
+async fn metrics_show_tasks_by_kind_and_limits_by_name() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let limit = Request::new(Method::PUT, "/v1/limits/ceph").json(&json!({ "at_once": 1 }));
+    fixture.once(limit).await.unwrap();
+    for _ in 0..2 {
+        fixture.post("/v1/tasks", json!({ "kind": "tenure.echo", "limits": ["ceph"] })).await.unwrap();
+    }
+    let numbered = (0..protocol::state::StateFigures::KINDS_MAX).map(|number| format!("k{number:03}"));
+    let kinds = numbered.chain(["a\"b".to_owned(), "other".to_owned()]);
+    let tasks = kinds.map(|kind| protocol::state::TaskSpec::new(kind, "")).collect();
+    fixture.toy.call(Work::Write(Operation::Submit(tasks)), Duration::from_secs(1)).await.unwrap();
+    let reply = fixture.once(Request::get("/metrics")).await.unwrap();
+    let text = String::from_utf8(reply.body.to_vec()).unwrap();
+    for line in [
+        r#"tenure_tasks{kind="a\"b",state="pending"} 1"#,
+        r#"tenure_tasks{kind="k048",state="pending"} 1"#,
+        r#"tenure_tasks{kind="other",state="pending"} 4"#,
+        r#"tenure_ended_tasks{state="done"} 0"#,
+        r#"tenure_limit_permits{limit="ceph"} 1"#,
+        r#"tenure_limit_permits_max{limit="ceph"} 1"#,
+        r#"tenure_limit_waiting_tasks{limit="ceph"} 1"#,
+        r#"tenure_task_run_seconds_count 0"#,
+        r#"tenure_round_trip_seconds{peer="n2",peer_id="0000000000000002"} 0.0004"#,
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line}\n{text}");
+    }
+    assert!(!text.contains("k049"), "further kinds are summed up");
+}
+
+#[tokio::test]
 async fn a_verb_on_a_node_is_checked_before_it_is_recorded() {
     let fixture = fixture();
     fixture.toy.state.lock().unwrap().0.found(&[NodeId(1), NodeId(2), NodeId(3)], 3);
@@ -118,7 +203,7 @@ async fn a_verb_on_a_node_is_checked_before_it_is_recorded() {
     assert!(unknown.hint.as_deref().is_some_and(|hint| hint.contains("n1, n2, n3")), "{unknown:?}");
     assert_eq!(post("/v1/nodes/n1/praise").await.unwrap_err().code, Code::NotFound);
 
-    // No leader says who is here: whoever goes would take the majority along.
+    // Without a leader, no voter is known to be alive. So every removal could destroy the majority.
     let dangerous = post("/v1/nodes/n2/demote").await.unwrap_err();
     assert_eq!(dangerous.code, Code::Conflict);
     assert_eq!(
@@ -126,8 +211,8 @@ async fn a_verb_on_a_node_is_checked_before_it_is_recorded() {
         ["n1  does not answer, or its disk does not", "n3  does not answer, or its disk does not"]
     );
 
-    // By number, and for a voter no change at all.
-    let answer = post(&format!("/v1/nodes/{}/promote", NodeId(3))).await.unwrap().json().unwrap();
+    // The node is given by its id. It is a voter already, so nothing changes.
+    let answer: Value = post(&format!("/v1/nodes/{}/promote", NodeId(3))).await.unwrap().json().unwrap();
     assert_eq!((&answer["target"], &answer["node"]), (&json!(3), &json!(NodeId(3).to_string())));
     assert_eq!(fixture.get("/v1/roster").await["voters"].as_array().map(Vec::len), Some(3));
 }

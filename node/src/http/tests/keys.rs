@@ -1,4 +1,4 @@
-//! Keys over HTTP.
+//! Tests of the routes for keys.
 
 use super::*;
 
@@ -8,7 +8,7 @@ async fn keys_carry_revisions_and_preconditions() {
     let put = |value: &'static str| Request::new(Method::PUT, "/v1/kv/config%2Flimit").bytes(value);
     let first = fixture.once(put("10").header("if-none-match", "*")).await.unwrap();
     let revision = first.header("x-revision").unwrap().to_owned();
-    assert_eq!(first.json().unwrap()["key"], "config/limit");
+    assert_eq!(first.json::<Value>().unwrap()["key"], "config/limit");
     assert_eq!(fixture.once(put("11").header("if-none-match", "*")).await.unwrap_err().code, Code::Conflict);
     let second = fixture.once(put("12").header("if-match", &revision)).await.unwrap();
     let lost = fixture.once(put("13").header("if-match", &revision)).await.unwrap_err();
@@ -16,7 +16,7 @@ async fn keys_carry_revisions_and_preconditions() {
     let read = fixture.once(Request::get("/v1/kv/config/limit")).await.unwrap();
     assert_eq!((&read.body[..], read.header("x-revision")), (&b"12"[..], second.header("x-revision")));
     let json = fixture.once(Request::get("/v1/kv/config/limit").header("accept", "application/json")).await.unwrap();
-    assert_eq!(json.json().unwrap()["value"], "12");
+    assert_eq!(json.json::<Value>().unwrap()["value"], "12");
     let delete = fixture.once(Request::new(Method::DELETE, "/v1/kv/config/limit")).await.unwrap();
     assert!(delete.header("x-revision").is_some());
     let wrong = fixture.once(put("1").header("if-match", "soon")).await.unwrap_err();
@@ -30,7 +30,7 @@ async fn keys_have_owners_ends_and_names_of_their_own() {
     let session = session["session"].as_str().unwrap().to_owned();
     let put = |path: String| fixture.once(Request::new(Method::PUT, path).bytes("v"));
     put(format!("/v1/kv/a?session={session}")).await.unwrap();
-    let made = put("/v1/kv/job-?seq&ttl=30s".into()).await.unwrap().json().unwrap();
+    let made: Value = put("/v1/kv/job-?seq&ttl=30s".into()).await.unwrap().json().unwrap();
     let name = format!("job-{:020}", made["revision"].as_u64().unwrap());
     assert_eq!(made["key"], name.as_str());
     let all = fixture.get("/v1/kv").await;
@@ -47,8 +47,10 @@ async fn keys_have_owners_ends_and_names_of_their_own() {
     }
     for path in ["/v1/kv/%ff", "/v1/locks/a%c3", "/%80"] {
         let refused = fixture.once(Request::get(path)).await.unwrap_err();
-        assert_eq!((refused.code, refused.message.as_str()), (Code::Usage, "the path is no text"), "{path}");
+        assert_eq!((refused.code, refused.message.as_str()), (Code::Usage, "the path is not valid UTF-8"), "{path}");
     }
+    let refused = fixture.once(Request::get("/v1/kv?prefix=%ff")).await.unwrap_err();
+    assert_eq!((refused.code, refused.message.as_str()), (Code::Usage, "the query is not valid UTF-8"));
     for wrong in ["/v1/kv/a?session=me", "/v1/kv/a?ttl=soon", "/v1/kv/a?tll=3s"] {
         assert_eq!(put(wrong.into()).await.unwrap_err().code, Code::Usage, "{wrong}");
     }
@@ -57,7 +59,7 @@ async fn keys_have_owners_ends_and_names_of_their_own() {
 #[tokio::test]
 async fn a_transaction_answers_what_each_step_came_to() {
     let fixture = fixture();
-    let made = fixture.once(Request::new(Method::PUT, "/v1/kv/a").bytes("1")).await.unwrap().json().unwrap();
+    let made: Value = fixture.once(Request::new(Method::PUT, "/v1/kv/a").bytes("1")).await.unwrap().json().unwrap();
     let transaction = json!({
         "when": [{ "key": "a", "revision": made["revision"] }, { "key": "a", "value": "1" }, { "key": "b", "absent": true }],
         "then": [
@@ -122,7 +124,7 @@ async fn a_transaction_under_a_right_does_nothing_for_a_grant_that_is_over() {
 async fn a_wait_for_changes_that_do_not_come_is_empty_with_a_quorum_and_a_problem_without() {
     let fixture = fixture();
     let wait = || fixture.once(Request::get("/v1/kv?watch&from=0&wait=20ms"));
-    assert_eq!(wait().await.unwrap().json().unwrap()["changes"], json!([]));
+    assert_eq!(wait().await.unwrap().json::<Value>().unwrap()["changes"], json!([]));
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
     let error = wait().await.unwrap_err();
     assert_eq!((error.code, error.status()), (Code::NoQuorum, 503));
@@ -132,17 +134,18 @@ async fn a_wait_for_changes_that_do_not_come_is_empty_with_a_quorum_and_a_proble
 async fn a_node_serves_a_bounded_number_of_streams_and_says_so() {
     let fixture = fixture();
     let mut open = Vec::new();
-    for _ in 0..streams::STREAMS_MAX {
+    for _ in 0..STREAMS {
         open.push(fixture.stream("/v1/kv?watch").await);
     }
     for path in ["/v1/kv?watch", "/v1/kv/a?watch", "/v1/locks/a?watch"] {
         let error = fixture.once(Request::get(path)).await.unwrap_err();
         assert_eq!((error.code, error.status(), error.is_retryable()), (Code::Busy, 503, true), "{path}");
-        assert!(error.hint.is_some());
+        assert!(error.message.contains(&format!("at most {STREAMS} streams")), "{error:?}");
+        assert!(error.hint.as_ref().is_some_and(|hint| hint.contains("LimitNOFILE=")), "{error:?}");
     }
     assert!(fixture.once(Request::get("/v1/kv?watch&wait=1ms")).await.is_ok(), "one answer needs no place");
     open.clear();
-    // Soon the node hears that nobody listens.
+    // The node soon notices that the client has disconnected.
     while fixture.once(Request::get("/v1/kv?watch&from=soon")).await.unwrap_err().code == Code::Busy {
         tokio::task::yield_now().await;
     }

@@ -1,42 +1,66 @@
-//! The routes, over real sockets, against a site whose cluster is one state machine in memory.
+//! Tests of the HTTP routes over real sockets. One state machine in memory replaces the cluster.
 
+mod access;
+mod backup;
 mod cluster;
+mod dead_tasks;
+mod events;
 mod keys;
+mod limits;
+mod page;
+mod pauses;
 mod rights;
+mod schedules;
 mod sessions;
+mod standards;
+mod task_logs;
 mod tasks;
+mod workers;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use actors::KeptSession;
 use axum::http::Method;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::Work;
+use protocol::client::{Consistency, Work};
+use protocol::durable::{ConfState, GENESIS, SnapMeta};
 use protocol::effects::Role;
-use protocol::replica::Status;
+use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
+use protocol::replica::{Figures, Status, TaskTimes};
 use protocol::state::{
-    Answer, ClaimState, Command, MasterCommand, NodeView, Offer, OpenSession, Operation, Outcome, Query, State,
+    Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, MasterCommand, NodeView, Offer, OpenSession,
+    Operation, Outcome, Query, State,
 };
+use protocol::version::Version;
 use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::cli::{Cluster, Request};
 use crate::client::{Backend, Client};
 use crate::error::Error;
-use crate::site::{Identity, Member, Presence};
+use crate::http::client::{Cluster, Request};
+use crate::http_workers::HttpWorkers;
+use crate::node_access::{Identity, Member, Presence};
+use crate::readiness::Readiness;
+use crate::task_logs::{Limits, TaskLogs};
 
-/// One state machine instead of a cluster: commands are applied at once.
+/// A single state machine instead of a cluster. It applies commands at once.
 struct Toy {
     state: Mutex<(State, SessionId, u64)>,
     has_quorum: AtomicBool,
-    /// Whether every answer to a question takes half a second.
+    /// True if every query takes half a second.
     is_slow: AtomicBool,
+    /// The number of pages of tasks that clients have read.
+    pages: AtomicUsize,
+    /// The number of chunks of a frozen state that can be read before an error.
+    chunks: AtomicUsize,
+    /// The events, oldest first. Clients see those whose subjects begin with their prefix.
+    events: Mutex<Vec<ClusterEvent>>,
 }
 
 impl Toy {
@@ -49,6 +73,9 @@ impl Toy {
             state: Mutex::new((state, session, 0)),
             has_quorum: AtomicBool::new(true),
             is_slow: AtomicBool::new(false),
+            pages: AtomicUsize::new(0),
+            chunks: AtomicUsize::new(usize::MAX),
+            events: Mutex::default(),
         })
     }
 
@@ -58,19 +85,35 @@ impl Toy {
         guard.0.apply(time, command, &mut Vec::new())
     }
 
-    /// Opens a session of a node that runs `kind`.
+    /// Raises the cluster from the first version to the newest one.
+    fn upgrade(&self) {
+        let mut version = Version::FIRST;
+        while version < Version::NEWEST {
+            version = version.next();
+            self.apply(&Command::Raise { version });
+        }
+    }
+
+    /// Lets cluster time pass, and removes what has expired by then.
+    fn pass(&self, span: Duration) {
+        let mut guard = self.state.lock().unwrap();
+        let time = guard.0.time() + span;
+        guard.0.apply(time, &Command::Expire { before: time }, &mut Vec::new());
+    }
+
+    /// Opens the session of a node that runs `kind`.
     fn add_worker(&self, kind: &str) -> SessionId {
+        self.add_worker_at(NodeId(2), kind)
+    }
+
+    /// Does the same for the node with this id.
+    fn add_worker_at(&self, node: NodeId, kind: &str) -> SessionId {
         let offer = Offer { label: "n2".into(), slots: 2, kinds: [kind.to_owned()].into(), ..Offer::default() };
-        let (node, incarnation) = (NodeId(2), Incarnation(1));
-        self.apply(&Command::Master(MasterCommand::OpenNode {
-            node,
-            incarnation,
-            offer,
-            ttl: Duration::from_secs(60),
-        }));
+        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(60));
+        self.apply(&Command::Master(MasterCommand::OpenNode { node, incarnation, offer, ttl }));
         let guard = self.state.lock().unwrap();
         let Answer::Nodes(nodes) = guard.0.query(&Query::Nodes) else { panic!("no nodes") };
-        nodes[0].session
+        nodes.iter().find(|view| view.node == node).expect("it was opened").session
     }
 
     fn finish(&self, session: SessionId, task: TaskId, outcome: Outcome) {
@@ -78,6 +121,35 @@ impl Toy {
         self.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
         let fence = self.fence(task);
         self.apply(&Command::Master(MasterCommand::Finish { task, fence, outcome }));
+    }
+
+    /// Returns the payloads of all waiting tasks, as their workers get them. The tasks go on waiting.
+    fn payloads(&self) -> Vec<bytes::Bytes> {
+        let copy = Self::new();
+        copy.state.lock().unwrap().0 = self.state.lock().unwrap().0.clone();
+        let session = copy.add_worker("tenure.echo");
+        let mut changes = Vec::new();
+        let state = &mut copy.state.lock().unwrap().0;
+        for task in (1..).map(TaskId).take_while(|task| state.task_state(*task).is_some()).collect::<Vec<_>>() {
+            let assign = MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session };
+            state.apply(state.time(), &Command::Master(assign), &mut changes);
+        }
+        let assigned = changes.into_iter().filter_map(|change| match change {
+            ClusterChange::Assigned(task) => Some(task.spec.payload.clone()),
+            _ => None,
+        });
+        assigned.collect()
+    }
+
+    fn events_after(&self, query: &EventsAfter) -> EventPage {
+        let is_visible =
+            |event: &&ClusterEvent| event.subject.as_ref().is_none_or(|subject| subject.starts_with(&query.prefix));
+        let events = self.events.lock().unwrap();
+        let events =
+            events.iter().filter(|event| event.id > query.after).filter(is_visible).cloned().collect::<Vec<_>>();
+        let next = events.last().map_or(query.after, |last| last.id);
+        let missing_up_to = (query.after < EVENTS_BEGIN).then_some(EVENTS_BEGIN);
+        EventPage { events, next, has_more: false, missing_up_to }
     }
 
     fn fence(&self, task: TaskId) -> Fence {
@@ -91,12 +163,16 @@ impl Toy {
 impl Backend for Toy {
     fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         async move {
-            if !self.has_quorum.load(Ordering::SeqCst) {
+            let needs_quorum = !matches!(work, Work::Read(_, Consistency::Stale));
+            if needs_quorum && !self.has_quorum.load(Ordering::SeqCst) {
                 let maybe_applied = matches!(work, Work::Write(Operation::Delete(_)));
                 return Err(Error::NoQuorum { maybe_applied, waited: timeout, master: None });
             }
             if matches!(work, Work::Read(..)) && self.is_slow.load(Ordering::SeqCst) {
                 tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+            if matches!(work, Work::Read(Query::Tasks { .. } | Query::NewestTasks { .. }, _)) {
+                self.pages.fetch_add(1, Ordering::SeqCst);
             }
             match work {
                 Work::Write(operation) => {
@@ -107,18 +183,31 @@ impl Backend for Toy {
                     };
                     Ok(self.apply(&Command::Client { session, seq, first_incomplete: seq, operation }))
                 }
-                Work::Read(Query::Await(task), _) => loop {
-                    let answer = self.state.lock().unwrap().0.query(&Query::Task(task));
-                    match &answer {
-                        Answer::Task(view) if !view.state.is_final() => tokio::task::yield_now().await,
-                        _ => return Ok(answer),
-                    }
-                },
-                // Nothing ever happens to keys here: whoever watches waits until the time is over.
+                Work::Read(Query::Await(task), _) => {
+                    let end = async {
+                        loop {
+                            let answer = self.state.lock().unwrap().0.query(&Query::Task(task));
+                            match &answer {
+                                Answer::Task(view) if !view.state.is_final() => tokio::task::yield_now().await,
+                                _ => return answer,
+                            }
+                        }
+                    };
+                    let late = Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
+                    tokio::time::timeout(timeout, end).await.map_err(|_| late)
+                }
+                // Keys never change here, so a watch lasts until its time limit.
                 Work::Read(Query::Watch(_), _) => {
                     tokio::time::sleep(timeout).await;
                     Err(Error::NoQuorum { maybe_applied: false, waited: timeout, master: None })
                 }
+                Work::Read(Query::Events(query), _) => loop {
+                    let page = self.events_after(&query);
+                    if !query.waits || !page.events.is_empty() || page.missing_up_to.is_some() {
+                        return Ok(Answer::Events(Box::new(page)));
+                    }
+                    tokio::task::yield_now().await;
+                },
                 Work::Read(query, _) if query.waits() => loop {
                     let answer = self.state.lock().unwrap().0.query(&query);
                     match (&query, &answer) {
@@ -132,6 +221,21 @@ impl Backend for Toy {
                         _ => return Ok(answer),
                     }
                 },
+                // Nothing changes while a test reads the chunks.
+                Work::Read(Query::Freeze { number }, _) => {
+                    let guard = self.state.lock().unwrap();
+                    let state = &guard.0;
+                    let meta = SnapMeta { last: GENESIS, time: state.time(), conf: ConfState::default() };
+                    let (version, contents) = (state.version(), state.contents());
+                    let id = FrozenId { node: NodeId(1), number };
+                    Ok(Answer::Frozen(Box::new(FrozenState { id, meta, version, contents })))
+                }
+                Work::Read(Query::FrozenChunk { place, .. }, _) => {
+                    if place as usize >= self.chunks.load(Ordering::SeqCst) {
+                        return Err(Error::Busy);
+                    }
+                    Ok(Answer::FrozenChunk(self.state.lock().unwrap().0.image().nth(place as usize)))
+                }
                 Work::HandOver { .. } => Ok(Answer::Ok),
                 Work::Read(query, _) => Ok(self.state.lock().unwrap().0.query(&query)),
                 Work::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
@@ -150,14 +254,21 @@ impl Backend for Toy {
     fn host(&self) -> Option<protocol::state::Host> {
         None
     }
+
+    fn version(&self) -> BoxFuture<'_, Option<Version>> {
+        std::future::ready(Some(self.state.lock().unwrap().0.version())).boxed()
+    }
 }
 
-struct ToySite {
+struct ToyNode {
     toy: Arc<Toy>,
+    http_workers: Arc<HttpWorkers>,
+    task_logs: TaskLogs,
+    readiness: Readiness,
     identity: Identity,
 }
 
-impl Site for ToySite {
+impl NodeAccess for ToyNode {
     fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -175,10 +286,16 @@ impl Site for ToySite {
             leader: Some(NodeId(2)),
             master_fresh: has_quorum,
             part: protocol::effects::Part::Voter,
+            is_seated: true,
             voters: vec![NodeId(1), NodeId(2), NodeId(3)],
             ..Status::default()
         }))
         .boxed()
+    }
+
+    fn figures(&self) -> BoxFuture<'_, Option<Figures>> {
+        let state = self.toy.state.lock().unwrap().0.figures();
+        std::future::ready(Some(Figures { state, tasks: TaskTimes::default() })).boxed()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -188,12 +305,28 @@ impl Site for ToySite {
             name: format!("n{number}"),
             presence,
             link: format!("127.0.0.1:740{number}").parse().unwrap(),
-            http: None,
+            http: (number == 3).then(|| DEAD_HTTP.to_owned()),
             part: protocol::effects::Part::Voter,
             rtt: Some(Duration::from_micros(400)),
         };
         let second = if self.toy.has_quorum.load(Ordering::SeqCst) { Presence::Alive } else { Presence::Suspect };
         vec![member(1, Presence::Alive), member(2, second), member(3, Presence::Unreachable)]
+    }
+
+    fn forgetful(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
+    }
+
+    fn readiness(&self) -> &Readiness {
+        &self.readiness
+    }
+
+    fn http_workers(&self) -> &Arc<HttpWorkers> {
+        &self.http_workers
+    }
+
+    fn task_logs(&self) -> &TaskLogs {
+        &self.task_logs
     }
 
     fn is_leaving(&self) -> bool {
@@ -205,15 +338,45 @@ impl Site for ToySite {
     }
 }
 
+/// The place in the log where the events of the test node begin.
+const EVENTS_BEGIN: EventId = EventId { entry: 5, place: 0, seen: 0 };
+
+/// The HTTP address of the third node, which has died.
+const DEAD_HTTP: &str = "127.0.0.1:7483";
+
+/// Maximum number of streams of the test node.
+const STREAMS: usize = 16;
+
 struct Fixture {
     toy: Arc<Toy>,
+    http_workers: Arc<HttpWorkers>,
+    task_logs: TaskLogs,
     server: Server,
     cluster: Cluster,
-    _backstage: crate::backstage::Backstage,
+    _service_thread: crate::service_thread::ServiceThread,
 }
 
 fn fixture() -> Fixture {
+    protected(None, |_| {})
+}
+
+/// Returns a fixture whose server has this secret and other settings.
+fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection::Settings)) -> Fixture {
     let toy = Toy::new();
+    let http_workers = Arc::new(HttpWorkers::new(&Offer::default()));
+    let node = toy_node(&toy, &http_workers);
+    let task_logs = node.task_logs.clone();
+    let mut settings = protection::Settings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    change(&mut settings);
+    let service_thread = crate::service_thread::ServiceThread::start().unwrap();
+    let bounds = listening::Bounds { streams: STREAMS, ..listening::Bounds::of_this_process() };
+    let server = Server::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
+    let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
+    Fixture { toy, http_workers, task_logs, server, cluster, _service_thread: service_thread }
+}
+
+/// Returns a node whose cluster is `toy`.
+fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
     let identity = Identity {
         node: NodeId(1),
         incarnation: Incarnation(1),
@@ -224,12 +387,9 @@ fn fixture() -> Fixture {
         kinds: BTreeSet::from(["tenure.echo".to_owned()]),
         is_forgetful: false,
     };
-    let site = Arc::new(ToySite { toy: toy.clone(), identity });
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let backstage = crate::backstage::Backstage::start().unwrap();
-    let server = Server::start(listener, site, false, backstage.handle()).unwrap();
-    let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
-    Fixture { toy, server, cluster, _backstage: backstage }
+    let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None));
+    let task_logs = TaskLogs::start(None, Limits::default()).unwrap();
+    Arc::new(ToyNode { toy, http_workers, task_logs, readiness, identity })
 }
 
 impl Fixture {
@@ -241,8 +401,8 @@ impl Fixture {
         self.cluster.send(Request::post(path).json(&body)).await?.json()
     }
 
-    /// The very first answer, without retries.
-    async fn once(&self, request: Request) -> Result<crate::cli::http::Reply, Diagnostic> {
+    /// Returns the first answer, without retries.
+    async fn once(&self, request: Request) -> Result<crate::http::client::Reply, Diagnostic> {
         self.cluster.send_to(&self.server.address().to_string(), request).await
     }
 
@@ -253,13 +413,22 @@ impl Fixture {
 }
 
 impl Fixture {
-    /// Opens a session and names it.
+    /// Opens a session and returns its id.
     async fn session(&self) -> String {
         let opened = self.post("/v1/sessions", json!({ "ttl_ms": 60_000 })).await.unwrap();
         opened["session"].as_str().unwrap().to_owned()
     }
 
-    /// Begins a stream, and waits until the node has.
+    /// Sends raw bytes, and reads until the node closes the connection.
+    async fn raw(&self, request: impl AsRef<[u8]>) -> String {
+        let mut connection = TcpStream::connect(self.server.address()).await.unwrap();
+        connection.write_all(request.as_ref()).await.unwrap();
+        let mut answer = Vec::new();
+        connection.read_to_end(&mut answer).await.unwrap();
+        String::from_utf8_lossy(&answer).into_owned()
+    }
+
+    /// Opens a stream, and waits until the node has accepted it.
     async fn stream(&self, path: &str) -> Listener {
         let address = self.server.address();
         let mut connection = TcpStream::connect(address).await.unwrap();
@@ -271,14 +440,14 @@ impl Fixture {
     }
 }
 
-/// Whoever reads a stream.
+/// A client that reads a stream.
 struct Listener {
     connection: TcpStream,
     heard: String,
 }
 
 impl Listener {
-    /// Reads until this was heard.
+    /// Reads until the stream contains `word`.
     async fn until(&mut self, word: &str) {
         let mut buffer = [0; 4096];
         while !self.heard.contains(word) {

@@ -1,6 +1,16 @@
-//! Rights and counters over HTTP.
+//! Tests of the routes for rights and counters.
+
+use std::sync::atomic::AtomicUsize;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::BoxStream;
+use protocol::state::{RightId, RightKind};
 
 use super::*;
+use crate::http::right_watch::{Form, Readers};
+use crate::http::types::{Holder, Right, RightChanges};
 
 impl Fixture {
     async fn claim(&self, path: &str, claim: Value) -> Value {
@@ -12,7 +22,7 @@ impl Fixture {
     }
 }
 
-/// Where a claim is changed in the name of its session.
+/// Returns the path to change a claim in the name of its session.
 fn path(right: &str, what: &str, grant: &Value) -> String {
     format!("{right}/claims/{}{what}?session={}", grant["claim"].as_str().unwrap(), grant["session"].as_str().unwrap())
 }
@@ -70,7 +80,7 @@ async fn whoever_waited_in_vain_without_a_quorum_is_not_told_that_somebody_holds
     let fixture = fixture();
     let session = fixture.session().await;
     fixture.claim("/v1/locks/a", json!({ "session": session })).await;
-    // So long that it is seen in line before the wait is over, also on a slow machine.
+    // The wait is long enough to observe the waiting claim, even on a slow machine.
     let waits = Request::post("/v1/locks/a").json(&json!({ "session": session, "wait_ms": 5_000 }));
     let (refused, ()) = tokio::join!(fixture.once(waits), async {
         while fixture.get("/v1/locks/a").await["waiting"] != 1 {}
@@ -154,11 +164,11 @@ async fn a_large_group_is_shown_page_by_page() {
         }
     }
     assert_eq!(values, (0..20).map(|number| format!("{number:02}")).collect::<Vec<_>>());
-    // No event shows a part as if it were all.
+    // An incomplete list must not look like a complete one.
     let mut watch = fixture.stream("/v1/groups/g?watch").await;
     watch.until("after_fence=").await;
     assert!(watch.heard.contains("event: problem") && !watch.heard.contains("event: right"), "{}", watch.heard);
-    for wrong in ["/v1/groups/g?after_fence=c7", "/v1/groups/g?after_fence=7&after=7"] {
+    for wrong in ["/v1/groups/g?after_fence=c7", "/v1/groups/g?after_fence=7&after=7", "/v1/groups/g?watch=change"] {
         assert_eq!(fixture.once(Request::get(wrong)).await.unwrap_err().code, Code::Usage, "{wrong}");
     }
 }
@@ -203,7 +213,7 @@ async fn a_counter_counts_an_addition_under_a_key_once() {
     assert_eq!(fixture.get("/v1/counters/c").await["value"], 0);
     for _ in 0..2 {
         let sum = fixture.once(add(json!({ "by": 5 })).header("idempotency-key", "r1")).await.unwrap();
-        assert_eq!(sum.json().unwrap()["value"], 5);
+        assert_eq!(sum.json::<Value>().unwrap()["value"], 5);
     }
     fixture.once(add(json!({ "by": -1 }))).await.unwrap();
     assert_eq!(fixture.get("/v1/counters/c").await["value"], 4);
@@ -248,4 +258,250 @@ async fn without_a_quorum_nobody_is_said_to_stand_in_line() {
         let error = fixture.once(Request::get(path)).await.unwrap_err();
         assert_eq!((error.code, error.status()), (Code::NoQuorum, 503), "{path}");
     }
+}
+
+impl Fixture {
+    /// Adds a member to the group `g`.
+    async fn join(&self, session: &str, value: &str) -> Value {
+        self.claim("/v1/groups/g", json!({ "session": session, "value": value })).await
+    }
+}
+
+impl Listener {
+    /// Reads the next event, and returns its name and its document.
+    async fn event(&mut self) -> (String, Value) {
+        self.until("\n\n").await;
+        let end = self.heard.find("\n\n").unwrap() + 2;
+        parts(&self.heard.drain(..end).collect::<String>())
+    }
+}
+
+/// Returns the name and the document of an event.
+fn parts(event: &str) -> (String, Value) {
+    let field = |name: &'static str| event.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+    (field("event: ").to_owned(), serde_json::from_str(field("data: ")).unwrap())
+}
+
+fn values(holders: &[Holder]) -> Vec<&str> {
+    holders.iter().map(|holder| holder.value.as_deref().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn the_changes_of_a_group_add_up_to_its_list() {
+    let fixture = fixture();
+    let session = fixture.session().await;
+    let oldest = fixture.join(&session, "a").await;
+    fixture.join(&session, "b").await;
+    let mut watch = fixture.stream("/v1/groups/g?watch=changes").await;
+    let (name, right) = watch.event().await;
+    let mut right: Right = serde_json::from_value(right).unwrap();
+    assert_eq!((name.as_str(), values(&right.holders)), ("right", vec!["a", "b"]));
+    for (step, joined, updated, left) in [("join", "c", "", ""), ("set", "", "a2", ""), ("leave", "", "", "a2")] {
+        match step {
+            "join" => drop(fixture.join(&session, "c").await),
+            "set" => {
+                let set = Request::new(Method::PUT, path("/v1/groups/g", "", &oldest)).bytes("a2");
+                fixture.once(set).await.unwrap();
+            }
+            _ => fixture.free(&oldest, "/v1/groups/g").await,
+        }
+        let (name, changes) = watch.event().await;
+        let changes: RightChanges = serde_json::from_value(changes).unwrap();
+        let lists = [&changes.joined, &changes.updated, &changes.left].map(|holders| values(holders).concat());
+        assert_eq!((name.as_str(), lists), ("changed", [joined, updated, left].map(str::to_owned)));
+
+        right.revision = changes.revision;
+        right.holders.retain(|holder| changes.left.iter().all(|left| left.fence != holder.fence));
+        for updated in changes.updated {
+            let place = right.holders.iter().position(|holder| holder.fence == updated.fence).unwrap();
+            right.holders[place] = updated;
+        }
+        right.holders.extend(changes.joined);
+        let current: Right = serde_json::from_value(fixture.get("/v1/groups/g").await).unwrap();
+        assert_eq!(right, current, "{step}");
+    }
+}
+
+/// The test cluster behind a link that counts the calls, and can delay the answers about changes.
+struct Link {
+    toy: Arc<Toy>,
+    calls: AtomicUsize,
+    /// The number of changes that the cluster has reported.
+    changes: AtomicUsize,
+    is_delayed: AtomicBool,
+    /// Cloned by each query that waits for a change.
+    waiting: Arc<()>,
+}
+
+impl Backend for Link {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        Box::pin(async move {
+            self.calls.fetch_add(1, Ordering::SeqCst);
+            if !matches!(work, Work::Read(Query::AwaitRight { .. }, _)) {
+                return self.toy.call(work, timeout).await;
+            }
+            let _waiting = self.waiting.clone();
+            let answer = self.toy.call(work, timeout).await;
+            self.changes.fetch_add(1, Ordering::SeqCst);
+            while self.is_delayed.load(Ordering::SeqCst) {
+                tokio::task::yield_now().await;
+            }
+            answer
+        })
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        self.toy.keep(opening, timeout)
+    }
+
+    fn end(&self, session: SessionId) {
+        self.toy.end(session);
+    }
+
+    fn host(&self) -> Option<protocol::state::Host> {
+        self.toy.host()
+    }
+}
+
+/// The streams of the group `g` at one node, without HTTP.
+struct Watching {
+    link: Arc<Link>,
+    readers: Readers,
+}
+
+impl Watching {
+    fn new(fixture: &Fixture) -> Self {
+        let link = Link {
+            toy: fixture.toy.clone(),
+            calls: AtomicUsize::new(0),
+            changes: AtomicUsize::new(0),
+            is_delayed: AtomicBool::new(false),
+            waiting: Arc::new(()),
+        };
+        Self { link: Arc::new(link), readers: Readers::default() }
+    }
+
+    fn stream(&self, form: Form) -> BoxStream<'static, Bytes> {
+        let client = Client::new(self.link.clone(), protocol::Profile::WAN);
+        Box::pin(self.readers.follow(client, RightId::new(RightKind::Group, "g"), false, form))
+    }
+
+    /// Delays the next answer about a change, until `is_delayed` is false again.
+    async fn delay(&self, change: impl Future<Output = Value>) -> Value {
+        let before = self.link.changes.load(Ordering::SeqCst);
+        self.link.is_delayed.store(true, Ordering::SeqCst);
+        let answer = change.await;
+        while self.link.changes.load(Ordering::SeqCst) == before {
+            tokio::task::yield_now().await;
+        }
+        answer
+    }
+}
+
+async fn next(stream: &mut BoxStream<'static, Bytes>) -> (String, Value) {
+    parts(std::str::from_utf8(&stream.next().await.unwrap()).unwrap())
+}
+
+/// Returns the values in the next event, which must contain the whole group.
+async fn members(stream: &mut BoxStream<'static, Bytes>) -> String {
+    let (name, right) = next(stream).await;
+    assert_eq!(name, "right", "{right}");
+    values(&serde_json::from_value::<Right>(right).unwrap().holders).concat()
+}
+
+#[tokio::test]
+async fn all_streams_of_a_right_share_its_queries_and_events() {
+    let fixture = fixture();
+    let session = fixture.session().await;
+    let watching = Watching::new(&fixture);
+    let mut streams: Vec<_> = (0..50).map(|_| watching.stream(Form::Whole)).collect();
+    for stream in &mut streams {
+        assert_eq!(members(stream).await, "");
+    }
+    fixture.join(&session, "a").await;
+    let events: Vec<Bytes> =
+        join_all(streams.iter_mut().map(|stream| stream.next())).await.into_iter().flatten().collect();
+    assert_eq!(events.len(), 50);
+    assert!(events.iter().all(|event| event.as_ptr() == events[0].as_ptr()), "it is encoded once");
+    let calls = watching.link.calls.load(Ordering::SeqCst);
+    assert!(calls <= 3, "one for the first state, and one for each change: {calls}");
+    drop(streams);
+    while Arc::strong_count(&watching.link.waiting) > 1 {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn a_late_stream_begins_with_the_current_state_and_none_goes_back() {
+    let fixture = fixture();
+    let session = fixture.session().await;
+    let watching = Watching::new(&fixture);
+    let mut early = watching.stream(Form::Whole);
+    assert_eq!(members(&mut early).await, "");
+
+    // The delayed answer shows a member that has left before the second stream begins.
+    let gone = watching.delay(fixture.join(&session, "a")).await;
+    fixture.free(&gone, "/v1/groups/g").await;
+    let mut late = watching.stream(Form::Whole);
+    assert_eq!(members(&mut late).await, "");
+    watching.link.is_delayed.store(false, Ordering::SeqCst);
+    fixture.join(&session, "b").await;
+    for stream in [&mut early, &mut late] {
+        assert_eq!(members(stream).await, "b");
+    }
+
+    // The delayed answer lacks a member that has joined before the third stream begins.
+    watching.delay(fixture.join(&session, "c")).await;
+    fixture.join(&session, "d").await;
+    let mut last = watching.stream(Form::Whole);
+    for stream in [&mut early, &mut late, &mut last] {
+        assert_eq!(members(stream).await, "bcd");
+    }
+    watching.link.is_delayed.store(false, Ordering::SeqCst);
+    fixture.join(&session, "e").await;
+    assert_eq!(members(&mut early).await, "bcde");
+}
+
+#[tokio::test]
+async fn a_stream_that_misses_a_change_gets_the_whole_right_again() {
+    let fixture = fixture();
+    let session = fixture.session().await;
+    let watching = Watching::new(&fixture);
+    let (mut fast, mut slow) = (watching.stream(Form::Changes), watching.stream(Form::Changes));
+    for stream in [&mut fast, &mut slow] {
+        assert_eq!(members(stream).await, "");
+    }
+    for value in ["a", "b"] {
+        fixture.join(&session, value).await;
+        assert_eq!(next(&mut fast).await.0, "changed");
+    }
+    assert_eq!(members(&mut slow).await, "ab");
+    fixture.join(&session, "c").await;
+    assert_eq!(next(&mut fast).await, next(&mut slow).await, "both get the difference");
+}
+
+#[tokio::test]
+async fn a_problem_ends_the_streams_that_it_concerns() {
+    let fixture = fixture();
+    let session = fixture.session().await;
+    let watching = Watching::new(&fixture);
+    let mut early = watching.stream(Form::Whole);
+    assert_eq!(members(&mut early).await, "");
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    let mut late = watching.stream(Form::Whole);
+    let (name, problem) = next(&mut late).await;
+    assert_eq!((name.as_str(), &problem["code"]), ("problem", &json!("no-quorum")));
+    assert_eq!(late.next().await, None);
+    fixture.toy.has_quorum.store(true, Ordering::SeqCst);
+    fixture.join(&session, "a").await;
+    assert_eq!(members(&mut early).await, "a", "it waits for a quorum");
+
+    // These values do not fit into one event.
+    for _ in 0..20 {
+        fixture.join(&session, &"x".repeat(60_000)).await;
+    }
+    let events: Vec<Bytes> = early.by_ref().collect().await;
+    assert!(events.last().unwrap().starts_with(b"event: problem\n"));
+    fixture.once(Request::new(Method::DELETE, format!("/v1/sessions/{session}"))).await.unwrap();
+    assert_eq!(members(&mut watching.stream(Form::Whole)).await, "", "the next stream begins with a new query");
 }

@@ -1,4 +1,4 @@
-//! Sessions over HTTP.
+//! Tests of the routes for sessions.
 
 use super::*;
 
@@ -9,7 +9,7 @@ async fn a_session_is_opened_renewed_shown_and_ended() {
     let valid = opened["valid_for_ms"].as_u64().unwrap();
     assert!(valid < 5_455, "it is over for its owner before it is over: {valid}");
     let path = format!("/v1/sessions/{}", opened["session"].as_str().unwrap());
-    let renewed = fixture.cluster.send(Request::new(Method::PUT, path.clone())).await.unwrap().json().unwrap();
+    let renewed: Value = fixture.cluster.send(Request::new(Method::PUT, path.clone())).await.unwrap().json().unwrap();
     assert_eq!((&renewed["session"], &renewed["ttl_ms"]), (&opened["session"], &json!(6_000)));
     assert!(renewed["valid_for_ms"].as_u64().unwrap() < 5_455);
     let list = fixture.get("/v1/sessions").await;
@@ -50,7 +50,8 @@ async fn words_that_describe_no_session_are_refused() {
 
 #[tokio::test]
 async fn a_list_longer_than_a_page_is_read_to_its_end() {
-    use crate::cli::pages::{List, holders, rows};
+    use crate::http::client::pages::{holders, rows};
+    use crate::http::types::{RightRow, Session};
 
     let fixture = fixture();
     let about = protocol::state::About::default();
@@ -70,16 +71,14 @@ async fn a_list_longer_than_a_page_is_read_to_its_end() {
         claim(ours, "all".into(), protocol::state::Mode::Member, "here").await.unwrap();
     }
     let sessions = |after: Option<&str>, limit| {
-        let list = List { path: "/v1/sessions?", rows: "sessions", name: "session" };
-        rows(&fixture.cluster, list, after.map(str::to_owned), limit)
+        rows::<Session>(&fixture.cluster, "/v1/sessions?", after.map(str::to_owned), limit)
     };
     let all = sessions(None, u32::MAX).await.unwrap();
-    assert_eq!(all.len(), 1_006, "with that of the site itself");
+    assert_eq!(all.len(), 1_006, "with that of the node itself");
     assert_eq!(sessions(None, 1_002).await.unwrap(), all[..1_002]);
-    assert_eq!(sessions(all[1_002]["session"].as_str(), u32::MAX).await.unwrap(), all[1_003..]);
-    let locks = List { path: "/v1/rights?kind=lock", rows: "rights", name: "right" };
-    let locks = rows(&fixture.cluster, locks, None, u32::MAX).await.unwrap();
-    assert_eq!((locks.len(), &locks[1_004]["name"]), (1_005, &json!("1004")));
+    assert_eq!(sessions(Some(&all[1_002].session), u32::MAX).await.unwrap(), all[1_003..]);
+    let locks = rows::<RightRow>(&fixture.cluster, "/v1/rights?kind=lock", None, u32::MAX).await.unwrap();
+    assert_eq!((locks.len(), &locks[1_004].json["name"]), (1_005, &json!("1004")));
     let group = holders(&fixture.cluster, "/v1/groups/all").await.unwrap();
-    assert_eq!((group["holders"].as_array().map(Vec::len), &group["more"]), (Some(1_005), &json!(false)));
+    assert_eq!((group.holders.len(), group.more), (1_005, false));
 }

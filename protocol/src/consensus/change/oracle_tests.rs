@@ -1,15 +1,16 @@
-//! The configurations that etcd-io/raft reaches in every step of its own tests, compared with ours.
+//! Compares configuration changes with the test data of etcd-io/raft, step by step.
 //!
-//! A step is a list of operations (`v1 l2 r3 u4`) on one node each; ours is a target, so the operations are played on the
-//! target first. etcd knows simple changes of one voter as well; ours always pass through a joint configuration, so the
-//! driver below composes one of the same two functions, and refuses what needs more than one step there.
+//! A step there is a list of operations on single nodes (`v1 l2 r3 u4`). A change in this crate has a [`Target`]
+//! instead, so the operations are first applied to a target. etcd also has simple changes of one voter without a joint
+//! configuration. The test builds them from `enter` and `leave`, and refuses a step that etcd would not allow as a
+//! simple change.
 
 use std::fs;
 
 use super::*;
 use crate::consensus::oracle;
 
-/// The configuration after a step, or etcd's words for a refusal.
+/// Returns the configuration after a step, or the message with which etcd refuses it.
 fn step(conf: &ConfState, verb: &str, operations: &str) -> Result<ConfState, &'static str> {
     let target = played(conf, operations);
     match verb {
@@ -30,7 +31,7 @@ fn simple(conf: &ConfState, target: &Target) -> Result<ConfState, &'static str> 
         return Err("removed all voters");
     }
     if conf.voters.is_empty() {
-        // There is nothing to come from: this is how a cluster begins, by a genesis.
+        // There is no configuration yet. In this crate a cluster begins with a genesis.
         let (voters, learners) = (sorted(&target.voters), sorted(&target.learners));
         return Ok(ConfState { voters, learners, ..ConfState::default() });
     }
@@ -45,7 +46,7 @@ fn simple(conf: &ConfState, target: &Target) -> Result<ConfState, &'static str> 
     Ok(leave(&joint))
 }
 
-/// The target that the operations lead to.
+/// Returns the target of a list of operations.
 fn played(conf: &ConfState, operations: &str) -> Target {
     let mut target = Target { voters: conf.voters.clone(), learners: conf.learners.clone() };
     for word in operations.split_whitespace() {
@@ -66,7 +67,7 @@ fn played(conf: &ConfState, operations: &str) -> Target {
     target
 }
 
-/// A configuration in etcd's words.
+/// Formats a configuration as etcd does.
 fn written(conf: &ConfState) -> String {
     let list = |nodes: &[NodeId]| nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(" ");
     let mut words = format!("voters=({})", list(&conf.voters));
@@ -92,7 +93,7 @@ fn every_step_of_the_oracle_reaches_the_same_configuration() {
             let lines: Vec<&str> = case.lines().filter(|line| !line.starts_with('#')).collect();
             let Some(rule) = lines.iter().position(|line| *line == "----") else { continue };
             let verb = lines[0].split_whitespace().next().expect("a step has a verb");
-            // Whether a joint configuration is left by itself is etcd's choice for each; ours always is.
+            // In etcd, each joint configuration says if it is left automatically. Here that is always so.
             let expected = lines[rule + 1].trim_end_matches(" autoleave");
             let reached = step(&conf, verb, &lines[1..rule].join(" "));
             let ours = reached.as_ref().map_or_else(|why| (*why).to_owned(), written);

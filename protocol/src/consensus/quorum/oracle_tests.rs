@@ -1,7 +1,7 @@
-//! The answers of etcd-io/raft to every case of its own quorum tests, compared with ours.
+//! Compares quorum calculations with the test data of etcd-io/raft.
 //!
-//! Three cases have no voters. There an empty quorum decides everything, which is handy inside a joint one; ours decides
-//! nothing, so that a node without a configuration can never act. These cases say where the two differ, and nothing else does.
+//! The only difference is in three cases without voters. In etcd, an empty set of voters decides everything, which is
+//! useful inside a joint configuration. Here it decides nothing, so that a node without a configuration can never act.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use std::fs;
 use super::*;
 use crate::consensus::oracle;
 
-/// One case: what is asked, and the last line of the answer.
+/// A test case: the question, and the last line of the expected answer.
 struct Case {
     asked: String,
     answer: String,
@@ -20,7 +20,7 @@ fn cases(text: &str) -> Vec<Case> {
     let lines: Vec<&str> = text.lines().collect();
     for (place, _) in lines.iter().enumerate().filter(|(_, line)| **line == "----") {
         let answer = lines[place + 1..].iter().take_while(|line| !line.is_empty()).last();
-        // Spaces inside parentheses go, so that every argument is one word.
+        // Removes the spaces inside parentheses, so that every argument is one word.
         let asked = lines[place - 1].replace(", ", ",");
         cases.push(Case { asked, answer: answer.expect("every case has an answer").to_string() });
     }
@@ -38,7 +38,7 @@ fn nodes(asked: &str, key: &str) -> Vec<NodeId> {
     list(asked, key).unwrap_or_default().into_iter().map(node).collect()
 }
 
-/// Our answer in their words.
+/// Returns the answer of this crate in the format of etcd.
 fn ours(asked: &str) -> String {
     let conf = ConfState { voters: nodes(asked, "cfg"), outgoing: nodes(asked, "cfgj"), ..ConfState::default() };
     let values = list(asked, "idx").or_else(|| list(asked, "votes")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Evidence of death, and what it moves.
+//! Tests of evidence and proof of a worker's death, and of the attempts that they take back.
 
 use super::*;
 
@@ -21,14 +21,32 @@ fn evidence_of_death_moves_at_least_once_attempts_at_once_and_no_others() {
     assert_eq!(bench.grant(single).0, B);
 }
 
-/// The client sessions in the process of a node's first run may end without proof.
+#[test]
+fn proof_of_death_ends_all_attempts_of_a_run_at_once() {
+    let mut bench = Bench::with_workers(&[(B, 2)]);
+    let [twice, single] = bench.submit_all(vec![echo(), once()])[..] else { panic!("two tasks") };
+    bench.settle();
+    let session = bench.session(B);
+    // The link may still seem to be up, but the kernel's report is more reliable.
+    bench.step(Input::Proof { session });
+    let commands = bench.proposed();
+    assert_eq!(releases(&commands), [(twice, ReleaseCause::Evidence)]);
+    bench.commit(&commands);
+    assert!(!bench.is_granted(twice) && !bench.is_granted(single));
+    assert!(matches!(bench.state.task_state(single), Some(TaskState::Lost { .. })));
+    bench.proposed();
+    bench.step(Input::Proof { session });
+    assert_eq!(bench.proposed(), [], "it is over already");
+}
+
+/// Returns the command that ends the client sessions in the first process of a node, unless they require proof.
 fn released(node: NodeId) -> Command {
     Command::Master(MasterCommand::EndReleased(Host { node, incarnation: Incarnation(1) }))
 }
 
 #[test]
 fn evidence_of_death_goes_into_the_log_once_and_again_only_if_it_was_dropped() {
-    // F12: which client sessions end is for the log to say.
+    // The log decides which client sessions end (F12).
     let mut bench = Bench::with_workers(&[(B, 1)]);
     bench.link_down(B);
     bench.evidence(B);

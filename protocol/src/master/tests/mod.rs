@@ -1,10 +1,12 @@
-//! One sentence per rule. The log is a real [`State`] to which proposals are applied when the test says so.
+//! Tests of the master. The name of each test states one rule. The log is a real [`State`] to which proposals are
+//! applied when the test says so.
 
 mod loss;
 mod placement;
 mod reconciliation;
 mod results;
 mod sessions;
+mod setbacks;
 
 use std::time::Duration;
 
@@ -17,19 +19,20 @@ use crate::message::Body;
 use crate::profile::Profile;
 use crate::replica;
 use crate::state::{
-    Answer, Begun, ClusterChange, Command, Delivery, Host, MasterCommand, Offer, Operation, Outcome, Put, Refused,
-    ReleaseCause, State, TaskSpec, TaskState, Ticket,
+    Answer, Begun, ClusterChange, Command, Delivery, Host, MasterCommand, Offer, Operation, Outcome, PauseOperation,
+    Put, Refused, ReleaseCause, State, TaskSpec, TaskState, Ticket,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Seq, SessionId, TaskId};
-use crate::worker::{Held, ToMaster};
+use crate::worker::{Held, LAST_WORDS, ToMaster};
 
 const OWN: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);
+const D: NodeId = NodeId(4);
 const LAN: Profile = Profile::LAN;
 const MS: Duration = Duration::from_millis(1);
 
-/// A master, the log it proposes to, and what it said since it was last asked.
+/// A master, the log to which it proposes, and its messages since the test last read them.
 struct Bench {
     mastership: Mastership,
     state: State,
@@ -40,7 +43,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// A master in epoch 1, linked to B and C; no worker has said anything.
+    /// Creates a master in epoch 1 with links to B and C. No worker has sent a message.
     fn new() -> Self {
         let mut state = State::default();
         let now = Nanos(60_000_000_000);
@@ -62,7 +65,7 @@ impl Bench {
         bench
     }
 
-    /// The workers of these nodes are here, with so many slots each.
+    /// Creates a master with workers on these nodes, each with this number of slots.
     fn with_workers(workers: &[(NodeId, u32)]) -> Self {
         let mut bench = Self::new();
         for &(node, slots) in workers {
@@ -120,7 +123,7 @@ impl Bench {
         self.hear(from, ToMaster::Renew { epoch, session, held: held.to_vec(), seen: Fence(seen), sent });
     }
 
-    /// What was proposed since.
+    /// Returns the commands that were proposed since the last call.
     fn proposed(&mut self) -> Vec<Command> {
         std::mem::take(&mut self.effects.local)
             .into_iter()
@@ -136,15 +139,16 @@ impl Bench {
             .collect()
     }
 
-    /// Commits these and tells the master.
+    /// Commits these commands and tells the master.
     fn commit(&mut self, commands: &[Command]) -> Vec<Answer> {
         let mut changes = Vec::new();
         let answers = commands.iter().map(|command| self.state.apply(time(self.now), command, &mut changes)).collect();
-        self.step(Input::Applied { epoch: self.epoch, time: time(self.now), changes });
+        let (time, waiting) = (time(self.now), self.state.waiting_tasks());
+        self.step(Input::Applied { epoch: self.epoch, time, waiting, changes });
         answers
     }
 
-    /// Commits whatever is proposed until nothing more is.
+    /// Commits all proposals until there are no more.
     fn settle(&mut self) {
         for _ in 0..100 {
             let commands = self.proposed();
@@ -160,6 +164,11 @@ impl Bench {
         self.client.1 = self.client.1.next();
         let (session, seq) = self.client;
         self.commit(&[Command::Client { session, seq, first_incomplete: seq, operation }]).remove(0)
+    }
+
+    /// Executes an operator's order to start no attempts, or to start them again.
+    fn pause(&mut self, operation: PauseOperation) {
+        assert_eq!(self.operate(Operation::Pause(operation)), Answer::Ok);
     }
 
     fn submit(&mut self, spec: TaskSpec) -> TaskId {
@@ -183,7 +192,7 @@ impl Bench {
             .collect()
     }
 
-    /// Who was told to run what.
+    /// Returns the nodes that were told to run a task, with the tasks.
     fn dispatched(&mut self) -> Vec<(NodeId, TaskId)> {
         self.said()
             .into_iter()
@@ -194,7 +203,7 @@ impl Bench {
             .collect()
     }
 
-    /// Who was told to stop what.
+    /// Returns the nodes that were told to stop an attempt, with the fences.
     fn cancelled(&mut self) -> Vec<(NodeId, Fence)> {
         self.said()
             .into_iter()
@@ -210,7 +219,7 @@ impl Bench {
         view.nodes.iter().find(|session| session.node == node).expect("the node has a session").session
     }
 
-    /// The worker and the grant of a task.
+    /// Returns the worker and the grant of a task.
     fn grant(&self, task: TaskId) -> (NodeId, Held) {
         match self.state.task_state(task) {
             Some(TaskState::Assigned { number, fence, node, .. }) => {

@@ -1,29 +1,31 @@
-//! Who gets what, and when.
+//! Tests of the placement of tasks on workers.
 
 use super::*;
+use crate::state::{TaskLimits, TaskPlan};
 
-/// A submission of so many tasks that is about to become an entry, and what the master is asked about it.
-fn coming(bench: &mut Bench, count: usize) -> (Command, Vec<Coming>) {
-    coming_as(bench, vec![echo(); count])
+/// Returns a submission of this many tasks that is about to become an entry, and the question to the master about it.
+fn incoming(bench: &mut Bench, count: usize) -> (Command, Vec<IncomingTask>) {
+    incoming_as(bench, vec![echo(); count])
 }
 
-fn coming_as(bench: &mut Bench, specs: Vec<TaskSpec>) -> (Command, Vec<Coming>) {
+fn incoming_as(bench: &mut Bench, specs: Vec<TaskSpec>) -> (Command, Vec<IncomingTask>) {
     bench.client.1 = bench.client.1.next();
     let (session, seq) = bench.client;
-    let coming = specs.iter().zip(0..).map(|(spec, place)| Coming {
+    let incoming = specs.iter().zip(0..).map(|(spec, place)| IncomingTask {
         ticket: Ticket { client: session, seq, place },
         kind: spec.kind.clone(),
         needs: spec.needs.clone(),
         priority: spec.priority,
+        retries: spec.retries,
     });
-    let tasks = coming.collect();
+    let tasks = incoming.collect();
     (Command::Client { session, seq, first_incomplete: seq, operation: Operation::Submit(specs) }, tasks)
 }
 
 #[test]
 fn what_is_about_to_be_recorded_is_granted_in_the_same_entry_as_far_as_there_is_room() {
     let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
-    let (submission, tasks) = coming(&mut bench, 3);
+    let (submission, tasks) = incoming(&mut bench, 3);
     let epoch = bench.epoch;
     bench.step(Input::Submitting { epoch, tasks: tasks.clone() });
     let mut entry = vec![submission];
@@ -46,7 +48,7 @@ fn what_is_about_to_be_recorded_is_granted_in_the_same_entry_as_far_as_there_is_
 fn of_what_is_about_to_be_recorded_the_highest_priority_is_granted_first() {
     let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
     let specs = [0, 100, 0, 100].map(|priority| TaskSpec { priority, ..echo() });
-    let (submission, tasks) = coming_as(&mut bench, specs.to_vec());
+    let (submission, tasks) = incoming_as(&mut bench, specs.to_vec());
     let epoch = bench.epoch;
     bench.step(Input::Submitting { epoch, tasks });
     let mut entry = vec![submission];
@@ -58,7 +60,7 @@ fn of_what_is_about_to_be_recorded_the_highest_priority_is_granted_first() {
 #[test]
 fn a_grant_whose_submission_was_refused_takes_no_room() {
     let mut bench = Bench::with_workers(&[(B, 1)]);
-    let (_, tasks) = coming(&mut bench, 1);
+    let (_, tasks) = incoming(&mut bench, 1);
     let epoch = bench.epoch;
     bench.step(Input::Submitting { epoch, tasks });
     let grant = bench.proposed();
@@ -79,7 +81,7 @@ fn what_comes_does_not_overtake_what_waits() {
     let outcome = Outcome::done(Bytes::new());
     bench.hear(B, ToMaster::Finish { task: first, fence: held.fence, outcome });
     let finish = bench.proposed();
-    let (_, tasks) = coming(&mut bench, 1);
+    let (_, tasks) = incoming(&mut bench, 1);
     let epoch = bench.epoch;
     bench.step(Input::Submitting { epoch, tasks });
     assert_eq!(bench.proposed(), []);
@@ -213,10 +215,15 @@ fn what_was_on_its_way_to_a_worker_that_says_goodbye_goes_to_another_one() {
 #[test]
 fn no_more_than_a_bounded_number_of_decisions_is_under_way() {
     let mut bench = Bench::with_workers(&[(B, 10_000)]);
+    let mut tasks = Vec::new();
     for _ in 0..2 {
-        bench.submit_all(vec![echo(); UNDER_WAY_MAX]);
+        tasks.extend(bench.submit_all(vec![echo(); UNDER_WAY_MAX]));
     }
-    assert_eq!(bench.proposed().len(), UNDER_WAY_MAX);
+    let first = bench.proposed();
+    assert_eq!(first.len(), UNDER_WAY_MAX);
+    bench.commit(&first);
+    bench.settle();
+    assert!(tasks.iter().all(|task| bench.is_granted(*task)), "the others follow as soon as there is room for them");
 }
 
 #[test]
@@ -244,11 +251,182 @@ fn what_was_decided_or_applied_in_another_epoch_changes_nothing() {
     bench.said();
     let mut changes = Vec::new();
     bench.state.clone().apply(time(bench.now), &old[0], &mut changes);
-    bench.step(Input::Applied { epoch: Epoch(1), time: time(bench.now), changes });
+    let (time, waiting) = (time(bench.now), bench.state.waiting_tasks());
+    bench.step(Input::Applied { epoch: Epoch(1), time, waiting, changes });
     bench.step(Input::End { epoch: Epoch(1) });
     assert_eq!(bench.mastership.epoch(), Some(Epoch(3)));
     assert_eq!(bench.dispatched(), []);
     bench.hello(B, 1, &[]);
     bench.settle();
     assert_eq!(bench.dispatched(), [(B, task)]);
+}
+
+#[test]
+fn slots_that_belong_to_certain_kinds_are_used_by_them_alone() {
+    let mut bench = Bench::new();
+    let labels = [("tenure.slots resize".to_owned(), "0 1".to_owned())].into();
+    let kinds = ["echo".to_owned(), "resize".to_owned()].into();
+    bench.hello_offering(B, Offer { slots: 3, kinds, labels, ..offer() }, &[]);
+    bench.settle();
+    bench.said();
+    let resize = || TaskSpec::new("resize", "");
+    let tasks = bench.submit_all(vec![resize(), resize(), echo(), echo(), echo()]);
+    bench.settle();
+    assert_eq!(bench.dispatched(), [(B, tasks[0]), (B, tasks[2]), (B, tasks[3])]);
+    let (_, held) = bench.grant(tasks[0]);
+    let outcome = Outcome::done(Bytes::new());
+    bench.hear(B, ToMaster::Finish { task: tasks[0], fence: held.fence, outcome });
+    bench.settle();
+    assert_eq!(bench.dispatched(), [(B, tasks[1])]);
+}
+
+#[test]
+fn a_paused_kind_starts_nothing_until_it_is_resumed() {
+    let mut bench = Bench::with_workers(&[(B, 1)]);
+    let backoff = TaskSpec { backoff: MS, ..echo() };
+    let task = bench.submit(backoff);
+    bench.settle();
+    let (node, held) = bench.grant(task);
+    bench.pause(PauseOperation::PauseKind("echo".into()));
+    let outcome = Outcome::Failed { message: "no".into(), retry: true, output: Bytes::new() };
+    bench.hear(node, ToMaster::Finish { task, fence: held.fence, outcome });
+    bench.settle();
+    bench.wait(LAN.renewal);
+    let fresh = bench.submit(echo());
+    bench.settle();
+    assert!(![task, fresh].iter().any(|&task| bench.is_granted(task)), "neither a retry nor a new task");
+    let (_, tasks) = incoming(&mut bench, 1);
+    bench.step(Input::Submitting { epoch: bench.epoch, tasks });
+    assert_eq!(bench.proposed(), [], "nothing is granted with its submission either");
+    // The next master knows of it, too.
+    bench.step(Input::End { epoch: Epoch(1) });
+    bench.begin(2);
+    bench.hello(B, 1, &[]);
+    bench.settle();
+    assert!(!bench.is_granted(task) && !bench.is_granted(fresh));
+    bench.pause(PauseOperation::ResumeKind("echo".into()));
+    bench.settle();
+    assert!(bench.is_granted(task), "the oldest begins at once");
+}
+
+#[test]
+fn a_task_that_loses_its_permits_takes_no_slot() {
+    let mut bench = Bench::new();
+    bench.hello_offering(B, Offer { kinds: ["echo".to_owned(), "other".to_owned()].into(), ..offer() }, &[]);
+    bench.settle();
+    let limits = TaskLimits { one_per: Some("customer-17".into()), ..TaskLimits::default() };
+    let plans = [(0, TaskPlan { limits, ..TaskPlan::default() })].into();
+    let tasks = vec![TaskSpec { backoff: Duration::ZERO, ..echo() }];
+    bench.operate(Operation::SubmitPlanned { tasks, plans });
+    bench.settle();
+    let task = TaskId(1);
+    let (_, held) = bench.grant(task);
+    let outcome = Outcome::Failed { message: "no".into(), retry: true, output: Bytes::new() };
+    bench.hear(B, ToMaster::Finish { task, fence: held.fence, outcome });
+    let finish = bench.proposed();
+    bench.commit(&finish);
+    let retry = bench.proposed();
+    let is_grant = |command: &Command| matches!(command, Command::Master(MasterCommand::Assign { .. }));
+    assert!(retry.iter().any(is_grant), "{retry:?}");
+    bench.pause(PauseOperation::PauseKind("echo".into()));
+    let other = bench.submit(TaskSpec::new("other", ""));
+    bench.commit(&retry);
+    bench.settle();
+    assert!(bench.is_granted(other) && !bench.is_granted(task));
+    let (_, held) = bench.grant(other);
+    bench.hear(B, ToMaster::Finish { task: other, fence: held.fence, outcome: done() });
+    bench.pause(PauseOperation::ResumeKind("echo".into()));
+    bench.settle();
+    assert!(bench.is_granted(task));
+}
+
+#[test]
+fn a_drained_worker_finishes_its_attempts_and_gets_no_more() {
+    let mut bench = Bench::with_workers(&[(B, 2), (C, 1)]);
+    let first = bench.submit(echo());
+    bench.settle();
+    let (node, held) = bench.grant(first);
+    assert_eq!(node, B);
+    bench.pause(PauseOperation::DrainWorker(B));
+    let tasks = bench.submit_all(vec![echo(); 2]);
+    bench.settle();
+    assert_eq!((bench.grant(tasks[0]).0, bench.is_granted(tasks[1])), (C, false));
+    bench.hear(B, ToMaster::Finish { task: first, fence: held.fence, outcome: done() });
+    bench.settle();
+    assert!(!bench.is_granted(tasks[1]));
+    bench.pause(PauseOperation::ResumeWorker(B));
+    bench.settle();
+    assert_eq!(bench.grant(tasks[1]).0, B);
+}
+
+/// Returns tasks of these priorities that wait for a worker, in the order of their submission.
+fn waiting(bench: &mut Bench, priorities: &[(i32, usize)]) -> Vec<TaskId> {
+    let specs = priorities.iter().flat_map(|&(priority, count)| vec![TaskSpec { priority, ..echo() }; count]);
+    bench.submit_all(specs.collect())
+}
+
+/// Lets one task after the other run to its end, and returns the first ones in the order in which they began.
+fn run_one_by_one(bench: &mut Bench, tasks: &[TaskId], count: usize) -> Vec<TaskId> {
+    let run = |_| {
+        let task = tasks.iter().copied().find(|&task| bench.is_granted(task)).expect("one is granted");
+        let (node, held) = bench.grant(task);
+        bench.hear(node, ToMaster::Finish { task, fence: held.fence, outcome: done() });
+        bench.settle();
+        task
+    };
+    (0..count).map(run).collect()
+}
+
+#[test]
+fn one_of_eight_placements_is_for_the_oldest_task() {
+    let mut bench = Bench::new();
+    let tasks = waiting(&mut bench, &[(-5, 1), (-3, 1), (5, 20)]);
+    bench.hello(B, 1, &[]);
+    bench.settle();
+    let order = run_one_by_one(&mut bench, &tasks, 17);
+    assert_eq!((order[7], order[15]), (tasks[0], tasks[1]));
+    assert_eq!((order[0], order[6], order[8], order[16]), (tasks[2], tasks[8], tasks[9], tasks[16]));
+}
+
+#[test]
+fn old_tasks_have_their_turns_within_one_placement_too() {
+    let mut bench = Bench::new();
+    let tasks = waiting(&mut bench, &[(0, 3), (1, 3), (5, 40)]);
+    bench.hello(B, 24, &[]);
+    bench.settle();
+    let granted: Vec<bool> = tasks[..6].iter().map(|&task| bench.is_granted(task)).collect();
+    assert_eq!(granted, [true, true, true, false, false, false]);
+}
+
+/// Returns a task of this tenant.
+fn of_tenant(tenant: &str) -> TaskSpec {
+    let mut spec = echo();
+    spec.set_tenant(tenant);
+    spec
+}
+
+#[test]
+fn tenants_take_turns_however_many_tasks_each_has() {
+    let mut bench = Bench::new();
+    let mut specs = vec![of_tenant("large"); 20];
+    specs.extend(vec![of_tenant("small"); 2]);
+    specs.extend([echo(), TaskSpec { priority: 1, ..of_tenant("large") }]);
+    let tasks = bench.submit_all(specs);
+    bench.hello(B, 1, &[]);
+    bench.settle();
+    let order = run_one_by_one(&mut bench, &tasks, 7);
+    // The priority comes first. Then those come first that have had no turn.
+    let expected = [23, 20, 22, 0, 21, 1, 2].map(|place: usize| tasks[place]);
+    assert_eq!(order, expected);
+}
+
+#[test]
+fn tenants_share_the_slots_of_one_placement() {
+    let mut bench = Bench::new();
+    let large = bench.submit_all(vec![of_tenant("large"); 20]);
+    let small = bench.submit_all(vec![of_tenant("small"); 3]);
+    bench.hello(B, 8, &[]);
+    bench.settle();
+    let count = |tasks: &[TaskId]| tasks.iter().filter(|&&task| bench.is_granted(task)).count();
+    assert_eq!((count(&large), count(&small)), (5, 3));
 }

@@ -1,4 +1,4 @@
-//! What a worker holds against what the log says.
+//! Tests of reconciliation: the attempts that a worker holds are compared with its grants in the log.
 
 use super::*;
 
@@ -84,7 +84,7 @@ fn an_attempt_that_lasts_too_long_is_taken_back_and_stopped() {
     bench.settle();
     let (_, held) = bench.grant(task);
     bench.said();
-    bench.wait(100 * MS);
+    bench.wait(100 * MS + LAST_WORDS);
     assert_eq!(bench.proposed(), [], "its worker stops it first");
     bench.wait(LAN.heartbeat);
     let commands = bench.proposed();

@@ -1,4 +1,4 @@
-//! Results are judged, each once.
+//! Tests of results: each is judged once. Also tests of dispatches that find no room on a link.
 
 use super::*;
 
@@ -58,7 +58,8 @@ fn a_void_decision_is_not_repeated_at_once() {
     let assign = bench.proposed();
     let Command::Master(MasterCommand::Assign { attempt, .. }) = assign[0] else { panic!("{assign:?}") };
     let changes = vec![ClusterChange::Void { task: Some(attempt.task) }];
-    bench.step(Input::Applied { epoch: Epoch(1), time: time(bench.now), changes });
+    let (time, waiting) = (time(bench.now), bench.state.waiting_tasks());
+    bench.step(Input::Applied { epoch: Epoch(1), time, waiting, changes });
     assert_eq!(bench.proposed(), []);
     bench.wait(LAN.heartbeat);
     assert_eq!(bench.proposed(), assign);
@@ -71,7 +72,7 @@ fn large_results_go_into_the_log_a_few_at_a_time_and_each_once() {
     bench.settle();
     let mut recorded = Vec::new();
     loop {
-        // The master takes a few, and the worker says the others again.
+        // The master accepts a few results, and the worker sends the others again.
         for &task in tasks.iter().filter(|task| !recorded.contains(*task)) {
             let (node, held) = bench.grant(task);
             bench.hear(node, ToMaster::Finish { task, fence: held.fence, outcome: Outcome::done(vec![7; 1 << 20]) });
@@ -99,7 +100,7 @@ fn a_dispatch_that_found_no_room_on_the_link_goes_as_soon_as_there_is_some() {
     let tasks = bench.submit_all(vec![spec; 8]);
     bench.settle();
     assert_eq!(bench.dispatched().len(), 8);
-    // One went out.
+    // Only the first dispatch was sent.
     for &task in &tasks[1..] {
         let (node, held) = bench.grant(task);
         bench.step(Input::Unsent { node, task, fence: held.fence });
@@ -112,12 +113,12 @@ fn a_dispatch_that_found_no_room_on_the_link_goes_as_soon_as_there_is_some() {
     bench.step(Input::Writable { node: B });
     let next: Vec<TaskId> = bench.dispatched().into_iter().map(|(_, task)| task).collect();
     assert_eq!(next, tasks[3..6]);
-    // Nobody says that there is room: the reports show what is missing.
+    // The link does not report that it has room, but the worker's report shows what is missing.
     let held: Vec<Held> = tasks[..6].iter().map(|task| bench.grant(*task).1).collect();
     bench.renew(B, &held, held[5].fence.0);
     let next: Vec<TaskId> = bench.dispatched().into_iter().map(|(_, task)| task).collect();
     assert_eq!(next, tasks[6..]);
-    // A new link begins anew.
+    // On a new link, nothing counts as unsent.
     bench.link_down(B);
     bench.link_up(B);
     bench.step(Input::Writable { node: B });

@@ -1,6 +1,7 @@
-//! Hello, renewal, silence and goodbye.
+//! Tests of worker sessions: hello, renewal, expiry and goodbye.
 
 use super::*;
+use crate::master::live_tasks::READ_MAX;
 
 #[test]
 fn a_master_says_so_at_once_on_every_new_link_and_again_to_whoever_is_silent() {
@@ -63,7 +64,7 @@ fn a_renewal_is_not_answered_by_an_entry_that_is_older_than_its_question() {
     bench.wait(LAN.heartbeat);
     let first = bench.proposed();
     bench.said();
-    // Said to be dropped, although it was not: it is applied after the worker has asked again.
+    // The proposal is reported as dropped, although it was not. It is applied after the worker has asked again.
     bench.step(Input::Dropped { epoch: Epoch(1) });
     let stamped = time(bench.now);
     bench.wait(LAN.renewal);
@@ -72,7 +73,8 @@ fn a_renewal_is_not_answered_by_an_entry_that_is_older_than_its_question() {
     bench.wait(LAN.heartbeat);
     let mut changes = Vec::new();
     bench.state.apply(stamped, &first[0], &mut changes);
-    bench.step(Input::Applied { epoch: Epoch(1), time: stamped, changes });
+    let waiting = bench.state.waiting_tasks();
+    bench.step(Input::Applied { epoch: Epoch(1), time: stamped, waiting, changes });
     let welcomes = |said: Vec<(NodeId, ToWorker)>| -> Vec<Nanos> {
         said.into_iter()
             .filter_map(|(_, message)| if let ToWorker::Welcome { sent, .. } = message { Some(sent) } else { None })
@@ -185,4 +187,37 @@ fn what_a_node_asked_for_is_forgotten_with_its_link() {
     bench.step(Input::Dropped { epoch: bench.epoch });
     bench.wait(LAN.heartbeat);
     assert_eq!(bench.proposed(), [], "if it is still there, it asks again");
+}
+
+fn has_unread(bench: &Bench) -> bool {
+    bench.mastership.master.as_ref().is_some_and(|master| master.live_tasks.has_unread())
+}
+
+#[test]
+fn a_new_master_works_while_it_reads_the_tasks_that_had_an_attempt_before() {
+    let each = READ_MAX + 1;
+    let count = 2 * each;
+    let mut bench = Bench::with_workers(&[(B, each as u32), (C, each as u32)]);
+    let tasks = bench.submit_all(vec![echo(); count]);
+    bench.settle();
+    for node in [B, C] {
+        let session = bench.session(node);
+        bench.hear(node, ToMaster::Goodbye { session, begun: Begun::default() });
+        bench.settle();
+    }
+
+    bench.begin(2);
+    assert!(has_unread(&bench));
+    let cancelled = tasks[count - 1];
+    bench.operate(Operation::Cancel { task: cancelled, reason: String::new() });
+    assert!(has_unread(&bench), "it reads a part of them in each step");
+    assert!(bench.mastership.next_deadline() <= bench.now, "it continues by itself");
+    bench.wait(Duration::ZERO);
+    assert!(!has_unread(&bench));
+
+    bench.link_up(D);
+    bench.hello(D, count as u32, &[]);
+    bench.settle();
+    let granted = tasks.iter().filter(|task| bench.is_granted(**task)).count();
+    assert_eq!(granted, count - 1, "all but the cancelled one");
 }

@@ -1,11 +1,11 @@
-//! The policy, one sentence a test. Node 1 leads unless said otherwise.
+//! Tests of the policy. The name of each test states one rule. Node 1 leads unless a test says otherwise.
 
 use super::*;
 use crate::durable::ConfState;
 use crate::state::{Command, MAX_VOTERS, Operation, RosterChange, State};
 use crate::types::{ClusterTime, Seq};
 
-/// A cluster as its leader sees it, and a hand that fulfils what the policy asks for.
+/// A cluster as its leader sees it. It carries out the steps that the policy returns.
 struct Bench {
     state: State,
     session: crate::types::SessionId,
@@ -13,14 +13,14 @@ struct Bench {
     leader: NodeId,
     voters: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
-    /// Nodes that are here.
+    /// Nodes that are present.
     here: BTreeSet<NodeId>,
     slow: BTreeSet<NodeId>,
     lost: BTreeSet<NodeId>,
     unfit: BTreeSet<NodeId>,
-    /// What an operator asks for while the next change is under way.
+    /// Changes that an operator requests while the next step is in progress.
     meanwhile: Vec<RosterChange>,
-    /// What was done, step by step: voters and learners.
+    /// The voters and learners after each step.
     steps: Vec<String>,
 }
 
@@ -68,7 +68,7 @@ impl Bench {
         }
     }
 
-    /// Dead for so long that it is given up.
+    /// Makes a node dead for so long that it is given up.
     fn lose(&mut self, node: u64) -> &mut Self {
         self.here.remove(&NodeId(node));
         self.lost.insert(NodeId(node));
@@ -95,7 +95,7 @@ impl Bench {
         })
     }
 
-    /// Does what the policy says until it says nothing more; answers with the steps and the last word.
+    /// Carries out the steps of the policy until there are no more. Returns them and the last answer.
     fn run(&mut self) -> (Vec<String>, Next) {
         self.steps.clear();
         loop {
@@ -281,7 +281,7 @@ fn d4_a_member_that_forgets_is_called_only_by_name() {
     assert_eq!(bench.steps(), ["123|5", "125|"]);
     assert_eq!(bench.promote(4).steps(), ["125|4", "1245|"]);
 
-    // It may have been called before it said so.
+    // The node may have become a learner before it was known to be ephemeral.
     let mut bench = Bench::new(&[1, 2, 3], &[4]);
     bench.slow = nodes(&[4]);
     bench.lose(3).run();
@@ -301,7 +301,7 @@ fn an_excluded_member_is_never_called() {
 #[test]
 fn a_promised_seat_waits_for_the_node_it_was_promised_to() {
     let mut bench = Bench::new(&[1, 2, 3], &[5]);
-    assert_eq!(bench.promote(4).obstacle(), format!("{} to be here", NodeId(4)));
+    assert_eq!(bench.promote(4).obstacle(), format!("{} to become reachable", NodeId(4)));
     assert_eq!(bench.steps, [""; 0]);
     bench.here.insert(NodeId(4));
     assert_eq!(bench.steps(), ["123|4", "1234|"]);
@@ -324,7 +324,7 @@ fn a_seat_promised_while_another_node_takes_it_keeps_no_successor_out() {
     assert_eq!(bench.obstacle(), format!("{} to catch up", NodeId(5)));
     bench.slow.clear();
     bench.meanwhile = vec![RosterChange::Promote(NodeId(6))];
-    assert_eq!(bench.obstacle(), format!("{} to be here", NodeId(6)));
+    assert_eq!(bench.obstacle(), format!("{} to become reachable", NodeId(6)));
     assert_eq!(bench.voters, nodes(&[1, 2, 4, 5]));
     bench.here.insert(NodeId(7));
     bench.lose(4).run();

@@ -1,20 +1,20 @@
-//! Keys and their values: the metadata that a cluster keeps for its applications.
+//! Keys and their values: metadata that the cluster stores for applications.
 //!
 //! # Invariants
 //!
-//! * `created <= modified`, and both are revisions: a key that was deleted and made again never has an old one.
-//! * A key with an owner stands in `owned` once, one with an end in `expiries` once, and no other does.
-//! * Every change of a key is told with the revision under which it happened; all of a revision are told together.
+//! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
+//! * `owned` contains exactly the keys with an owner, and `expiries` exactly those with an expiry, each once.
+//! * Every change of a key is reported with its revision. All changes of one revision are reported together.
 
 mod transaction;
-mod words;
+mod types;
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-pub use self::words::*;
+pub use self::types::*;
 
 use super::clients::Clients;
 use super::digest::{Sum, Tag, fingerprint};
@@ -32,22 +32,22 @@ use crate::wire::MAX_VALUE;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keys {
     values: OrdMap<Arc<str>, Stored>,
-    /// What goes with which session.
+    /// The keys that each session owns.
     owned: OrdMap<SessionId, Owned>,
     expiries: OrdSet<(ClusterTime, Arc<str>)>,
     bytes: u64,
     digest: Sum,
 }
 
-/// What a write depends on beside the keys.
-pub(super) struct Ground<'a> {
+/// Data outside the keys that a write is checked against.
+pub(super) struct WriteContext<'a> {
     /// The time of the write.
     pub(super) time: ClusterTime,
-    /// How many bytes all keys may take.
+    /// The greatest total size of all keys, in bytes.
     pub(super) limit: u64,
-    /// Who may own something.
+    /// The client sessions, which can own keys.
     pub(super) clients: &'a Clients,
-    /// Who holds what.
+    /// The rights, for conditions of transactions.
     pub(super) rights: &'a Rights,
 }
 
@@ -62,17 +62,18 @@ struct Stored {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Owned {
     keys: OrdSet<Arc<str>>,
-    /// What the keys themselves take: they go under one revision, and that must fit into one message.
+    /// Total length of these keys in bytes, without values. All of them are removed under one revision, and that report
+    /// must fit into one message.
     bytes: usize,
 }
 
 impl Keys {
-    /// Sets a key under this revision if what is there is what was expected. Nothing is changed by one that is refused.
+    /// Sets a key under this revision if its precondition holds. A refused write changes nothing.
     pub(super) fn put(
         &mut self,
         put: &Put,
         revision: Revision,
-        ground: &Ground<'_>,
+        context: &WriteContext<'_>,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<(), Refused> {
         let key = put.key_at(revision);
@@ -82,17 +83,17 @@ impl Keys {
         let old = self.values.get(&*key).map(|stored| &stored.value);
         expected(put.expect, old.map_or(Revision(0), |old| old.modified))?;
         let (bytes, freed) = (weight(&key, &put.value), old.map_or(0, |old| weight(&key, &old.value)));
-        if bytes > freed && self.bytes - freed + bytes > ground.limit {
+        if bytes > freed && self.bytes - freed + bytes > context.limit {
             return Err(full());
         }
         if let Some(owner) = put.owner {
-            ground.clients.require(owner)?;
+            context.clients.require(owner)?;
             if old.is_none_or(|old| old.owner != Some(owner)) {
                 self.check_owner(owner, &key)?;
             }
         }
         let created = old.map_or(revision, |old| old.created);
-        let expires = put.ttl.map(|ttl| ground.time + ttl);
+        let expires = put.ttl.map(|ttl| context.time + ttl);
         let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
         let key: Arc<str> = key.into();
         self.set(key.clone(), value.clone());
@@ -100,7 +101,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Removes a key under this revision if what is there is what was expected.
+    /// Removes a key under this revision if its precondition holds.
     pub(super) fn delete(
         &mut self,
         delete: &Delete,
@@ -127,7 +128,7 @@ impl Keys {
         }
     }
 
-    /// A session ended: everything that belonged to it goes under one revision.
+    /// Removes all keys of a session that has ended, under one revision.
     pub(super) fn end_session(&mut self, session: SessionId, revision: Revision, changes: &mut Vec<ClusterChange>) {
         let Some(owned) = self.owned.get(&session).cloned() else { return };
         let spared = usize::from(is_on(Bug::EphemeralOutlivesSession));
@@ -136,7 +137,7 @@ impl Keys {
         }
     }
 
-    /// Removes one key whose time is over, and says whether there was one.
+    /// Removes one expired key. Returns false if there is none.
     pub(super) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
         let Some((_, key)) = self.expiries.get_min().filter(|(expires, _)| *expires <= time).cloned() else {
             return false;
@@ -146,7 +147,7 @@ impl Keys {
         true
     }
 
-    /// Takes a key as it was elsewhere; says whether it can stand here.
+    /// Adds a key from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, key: Arc<str>, value: Value, newest: Revision, clients: &Clients) -> bool {
         let is_sound = check_key(&key).is_ok()
             && value.value.len() <= MAX_VALUE
@@ -160,17 +161,17 @@ impl Keys {
         true
     }
 
-    /// All of this as records of an image.
+    /// Returns all keys as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.values.into_iter().map(|(key, stored)| Item::Key(key, stored.value))
     }
 
-    /// A key's value.
+    /// Returns a key's value.
     pub(super) fn get(&self, key: &str) -> Option<&Value> {
         self.values.get(key).map(|stored| &stored.value)
     }
 
-    /// Some keys in order, and whether there are more. One is always shown if there is one.
+    /// Returns a page of keys in their order, and true if there are more. The page contains at least one key if there is one.
     pub(super) fn page(&self, list: &List) -> (Vec<(String, Value)>, bool) {
         let limit = usize::try_from(list.limit).unwrap_or(usize::MAX).clamp(1, MAX_PAGE);
         let begin = if list.after.as_str() >= list.prefix.as_str() && !list.after.is_empty() {
@@ -194,32 +195,32 @@ impl Keys {
         (entries, false)
     }
 
-    /// How many keys this session owns.
+    /// Returns the number of keys that this session owns.
     pub(super) fn owned_by(&self, session: SessionId) -> u32 {
         self.owned.get(&session).map_or(0, |owned| owned.keys.len() as u32)
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
         self.values.len()
     }
 
-    /// How many bytes they take.
+    /// Returns the size of all keys, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// When the first key goes, if nobody writes it again.
+    /// Returns the time at which the first key expires unless it is written again.
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
         self.expiries.get_min().map(|(expires, _)| *expires)
     }
 
-    /// The hash of all keys.
+    /// Returns the hash of all keys.
     pub(super) fn digest(&self) -> u64 {
         self.digest.value()
     }
 
-    /// The revision that a key is at, zero if there is none.
+    /// Returns the revision of a key's last write; zero if the key does not exist.
     fn revision_of(&self, key: &str) -> Revision {
         self.get(key).map_or(Revision(0), |value| value.modified)
     }
@@ -257,7 +258,7 @@ impl Keys {
         changes.push(ClusterChange::Key(KeyChange { revision, key, what: KeyEvent::Deleted(why) }));
     }
 
-    /// Takes what a key was out of all books.
+    /// Removes a value from the indexes, the size and the hash.
     fn forget(&mut self, key: &Arc<str>, Stored { value, digest }: &Stored) {
         self.digest.remove(*digest);
         self.bytes -= weight(key, &value.value);
@@ -282,7 +283,7 @@ impl Value {
     }
 }
 
-/// Compares what is there with what was expected; revision zero means that nothing is there.
+/// Checks a precondition against the current revision of a key. Revision zero means that the key does not exist.
 fn expected(expect: Expect, current: Revision) -> Result<(), Refused> {
     let holds = match expect {
         Expect::Any => true,
@@ -300,7 +301,7 @@ fn weight(key: &str, value: &[u8]) -> u64 {
 
 #[cfg(test)]
 impl Keys {
-    /// Recomputes hash, size and indexes from the values, and compares.
+    /// Computes hash, size and indexes again from the values, and compares them.
     pub(super) fn assert_coherent(&self, clients: &Clients) {
         let mut again = Self::default();
         for (key, stored) in &self.values {

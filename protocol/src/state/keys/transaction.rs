@@ -1,10 +1,10 @@
-//! Transactions: several keys in one step.
+//! Transactions: reads and writes of several keys in one step.
 //!
-//! A transaction works on a copy, which costs nothing, and the copy takes the original's place if no step was refused.
+//! A transaction works on a copy of the keys, which is cheap. The copy replaces the original if no operation was refused.
 
 use std::collections::BTreeSet;
 
-use super::{Ground, Keys, expected};
+use super::{Keys, WriteContext, expected};
 use crate::mutants::{Bug, is_on};
 use crate::state::limits::{MAX_STEPS, MAX_TRANSACTION_READ, check_key, check_size};
 use crate::state::{ClusterChange, Condition, KeyOperation, KeyResult, Refused, Step, Transacted, Transaction};
@@ -12,19 +12,19 @@ use crate::types::Revision;
 use crate::wire::MAX_VALUE;
 
 impl Keys {
-    /// Does one of the branches, or nothing at all.
+    /// Executes one of the two branches completely, or changes nothing.
     pub(in crate::state) fn transact(
         &mut self,
         transaction: &Transaction,
-        ground: &Ground<'_>,
+        context: &WriteContext<'_>,
         step: &mut Step<'_>,
     ) -> Result<Transacted, Refused> {
         transaction.check()?;
-        let held = transaction.when.iter().all(|condition| self.holds(condition, ground));
+        let held = transaction.when.iter().all(|condition| self.holds(condition, context));
         let branch = if held { &transaction.then } else { &transaction.or_else };
         let (revision, mut draft) = (step.upcoming(), self.clone());
         let mut changes = Vec::new();
-        let results = draft.perform(self, branch, revision, ground, &mut changes)?;
+        let results = draft.perform(self, branch, revision, context, &mut changes)?;
         let revision = if changes.is_empty() { *step.revision } else { step.grant() };
         *self = draft;
         step.changes.append(&mut changes);
@@ -36,7 +36,7 @@ impl Keys {
         before: &Self,
         branch: &[KeyOperation],
         revision: Revision,
-        ground: &Ground<'_>,
+        context: &WriteContext<'_>,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Vec<KeyResult>, Refused> {
         let mut written = BTreeSet::new();
@@ -54,7 +54,7 @@ impl Keys {
                 KeyOperation::Put(put) => {
                     let key = put.key_at(revision);
                     write_once(&mut written, &key)?;
-                    self.put(put, revision, ground, changes)?;
+                    self.put(put, revision, context, changes)?;
                     KeyResult::Written(key)
                 }
                 KeyOperation::Delete(delete) => {
@@ -69,18 +69,18 @@ impl Keys {
         Ok(results)
     }
 
-    fn holds(&self, condition: &Condition, ground: &Ground<'_>) -> bool {
+    fn holds(&self, condition: &Condition, context: &WriteContext<'_>) -> bool {
         match condition {
             Condition::Key { key, expect } => expected(*expect, self.revision_of(key)).is_ok(),
             Condition::Value { key, value } => self.get(key).is_some_and(|found| found.value == *value),
-            Condition::Lives(session) => ground.clients.require(*session).is_ok(),
-            Condition::Held { right, fence } => ground.rights.is_held(right, *fence),
+            Condition::Lives(session) => context.clients.require(*session).is_ok(),
+            Condition::Held { right, fence } => context.rights.is_held(right, *fence),
         }
     }
 }
 
 impl Transaction {
-    /// Refuses one that makes no sense in one of its branches, whichever would be taken.
+    /// Refuses a transaction if one of its branches is invalid, even if the other one would be executed.
     fn check(&self) -> Result<(), Refused> {
         check_size(self.when.len(), MAX_STEPS)?;
         for condition in &self.when {
@@ -122,7 +122,7 @@ fn check_branch(branch: &[KeyOperation]) -> Result<(), Refused> {
     check_size(bytes, MAX_VALUE)
 }
 
-/// Two writes of one key under one revision could not be told apart.
+/// Refuses a second write to the same key, because two writes under one revision could not be distinguished.
 fn write_once(written: &mut BTreeSet<String>, key: &str) -> Result<(), Refused> {
     if written.insert(key.into()) {
         return Ok(());

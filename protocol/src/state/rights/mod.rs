@@ -1,18 +1,19 @@
-//! Rights that sessions hold: locks, elections, semaphores, groups, barriers, once, queues.
+//! Rights that sessions can hold: locks, elections, semaphores, groups, barriers, onces and queues.
 //!
-//! All are one machine. A session claims a right, stands in line, is granted it under a fence, and gives it back or ends.
-//! The kinds differ in who may hold together with whom (`record`), and in what a holder may do beside that.
+//! All kinds follow the same steps. A session claims a right, waits, and is granted the right under a fence. The claim
+//! ends when the session releases it or ends. The kinds differ in the claims that can hold the right together
+//! (`record`), and in the further operations of a holder.
 //!
 //! # Invariants
 //!
-//! * No claim without a live session: when a session ends, all of its claims go under the revision of that end, and only
-//!   then whoever is next is granted anything (F5).
-//! * Every grant has a revision of its own as its fence, so fences of a right grow.
-//! * A right that nobody uses has no record, unless it is settled or has items.
-//! * A claim is ended, settled or changed by its own session only, or ends with it.
+//! * Every claim belongs to a live session. When a session ends, all of its claims end under the revision of that end.
+//!   Only after that are the rights granted to the next claims (F5).
+//! * Every grant has a revision of its own as its fence, so the fences of a right grow.
+//! * A right without claims has no record, unless it is settled or has items.
+//! * Only the session that owns a claim can release, settle or change it.
 
 mod record;
-mod words;
+mod types;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 
-pub use self::words::*;
+pub use self::types::*;
 
 pub(super) use self::record::{Head, ItemKey, Standing};
 use self::record::{Held, Record, item_weight};
@@ -37,24 +38,25 @@ use crate::state::{Answer, ClusterChange, Refused};
 use crate::types::{ClaimId, Fence, Revision, SessionId};
 use crate::wire::MAX_VALUE;
 
-/// All rights that somebody uses.
+/// All rights that are in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rights {
     records: OrdMap<RightId, Arc<Record>>,
-    /// What each session claims.
+    /// The claims of each session.
     owned: OrdMap<SessionId, OrdMap<ClaimId, RightId>>,
-    books: Books,
+    totals: Totals,
 }
 
-/// Size and hash of all records.
+/// Total size and hash of all records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Books {
+struct Totals {
     bytes: u64,
     digest: Sum,
 }
 
 impl Rights {
-    /// Does what a client asks; whoever owns a claim was seen to live. `room` is how many bytes may be added.
+    /// Executes a client's operation. The caller has checked that the session of a new claim exists. `room` is the
+    /// number of bytes that may be added.
     pub(super) fn execute(
         &mut self,
         operation: &RightOperation,
@@ -80,18 +82,19 @@ impl Rights {
         }
     }
 
-    /// Which of these are no claims of this session, or not any more.
+    /// Returns those of the claims that have ended or never belonged to this session.
     pub(super) fn ended(&self, session: SessionId, claims: &[ClaimId]) -> Vec<ClaimId> {
         let owned = self.owned.get(&session);
         claims.iter().copied().filter(|claim| owned.is_none_or(|owned| !owned.contains_key(claim))).collect()
     }
 
-    /// How many claims this session has.
+    /// Returns the number of claims of this session.
     pub(super) fn owned_by(&self, session: SessionId) -> u32 {
         self.owned.get(&session).map_or(0, |owned| owned.len() as u32)
     }
 
-    /// Ends all claims of a session under the newest revision, which is that of its end, and then grants what became free.
+    /// Ends all claims of a session under the newest revision, which is that of the session's end. Then grants the free
+    /// rights to the next claims.
     pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
         if is_on(Bug::ClaimsOutliveSessions) {
             return;
@@ -144,7 +147,7 @@ impl Rights {
         step.grant();
         self.owned.entry(session).or_default().insert(id, right.clone());
         let mut record = self.open(right);
-        self.books.add_claim(right, id, &standing);
+        self.totals.add_claim(right, id, &standing);
         record.insert(id, standing);
         self.put_back(right, record, *step.revision);
         let granted = self.advance(right.clone(), Vec::new(), step);
@@ -186,9 +189,9 @@ impl Rights {
         }
         let revision = step.grant();
         let mut record = self.open(right);
-        self.books.remove_claim(right, id, record.claim(id).expect("found above"));
+        self.totals.remove_claim(right, id, record.claim(id).expect("found above"));
         record.set_value(id, value.clone());
-        self.books.add_claim(right, id, record.claim(id).expect("found above"));
+        self.totals.add_claim(right, id, record.claim(id).expect("found above"));
         self.put_back(right, record, revision);
         self.advance(right.clone(), Vec::new(), step);
         Ok(revision)
@@ -220,7 +223,7 @@ impl Rights {
         let mut ended = Vec::from_iter(self.end_claim(right, &mut record, id));
         if let Some(key) = item {
             let value = record.drop_item(key).expect("a live grant holds its item");
-            self.books.remove_item(right, key, &value);
+            self.totals.remove_item(right, key, &value);
         } else {
             record.head.settled = Some(outcome.clone());
             for claim in record.waiting() {
@@ -248,7 +251,7 @@ impl Rights {
         let revision = step.grant();
         let key = (std::cmp::Reverse(priority), revision);
         let mut record = self.open(queue);
-        self.books.add_item(queue, key, value);
+        self.totals.add_item(queue, key, value);
         record.push(key, value.clone());
         self.put_back(queue, record, revision);
         self.advance(queue.clone(), Vec::new(), step);
@@ -265,14 +268,14 @@ impl Rights {
         record.head.settled = None;
         for key in record.free().take(MAX_FORGOTTEN) {
             let value = record.drop_item(key).expect("it is in the index of items");
-            self.books.remove_item(right, key, &value);
+            self.totals.remove_item(right, key, &value);
         }
         self.put_back(right, record, revision);
         self.advance(right.clone(), Vec::new(), step);
         Ok(revision)
     }
 
-    /// Grants a right to whoever is next, and tells what became of its claims.
+    /// Grants a right to the next claims, if it is free, and reports its granted and ended claims.
     fn advance(
         &mut self,
         right: RightId,
@@ -287,9 +290,9 @@ impl Rights {
                 let fence = if is_on(Bug::FencesRepeat) { Fence(step.revision.0) } else { step.grant().into() };
                 let round = granted.first().map_or(fence, |(_, first)| *first);
                 let item = record.first_item().filter(|_| right.kind == RightKind::Queue);
-                self.books.remove_claim(&right, id, record.claim(id).expect("it is in line"));
+                self.totals.remove_claim(&right, id, record.claim(id).expect("it is in line"));
                 record.grant(id, Held { fence, round, item });
-                self.books.add_claim(&right, id, record.claim(id).expect("it was in line"));
+                self.totals.add_claim(&right, id, record.claim(id).expect("it was in line"));
                 granted.push((id, fence));
             }
             self.put_back(&right, record, *step.revision);
@@ -299,27 +302,27 @@ impl Rights {
         granted
     }
 
-    /// Takes a record out to change it, an empty one if there is none.
+    /// Takes a record out of the map for a change. Returns an empty record if there is none.
     fn open(&mut self, right: &RightId) -> Record {
         let Some(record) = self.records.remove(right) else { return Record::default() };
-        self.books.remove_head(right, &record.head);
+        self.totals.remove_head(right, &record.head);
         Arc::unwrap_or_clone(record)
     }
 
-    /// Ends the change of a record.
+    /// Puts a changed record back into the map, unless it is empty.
     fn put_back(&mut self, right: &RightId, mut record: Record, revision: Revision) {
         if record.is_empty() {
             return;
         }
         record.head.modified = revision;
-        self.books.add_head(right, &record.head);
+        self.totals.add_head(right, &record.head);
         self.records.insert(right.clone(), Arc::new(record));
     }
 
-    /// Ends a claim, if it stands.
+    /// Removes a claim from its record and its session, if it exists.
     fn end_claim(&mut self, right: &RightId, record: &mut Record, id: ClaimId) -> Option<(ClaimId, SessionId)> {
         let claim = record.remove(id)?;
-        self.books.remove_claim(right, id, &claim);
+        self.totals.remove_claim(right, id, &claim);
         if let Some(owned) = self.owned.get_mut(&claim.session) {
             owned.remove(&id);
             if owned.is_empty() {
@@ -329,19 +332,19 @@ impl Rights {
         Some((id, claim.session))
     }
 
-    /// What is known of a right, with a page of holders that have greater fences than `after`.
+    /// Returns a right as users see it, with a page of holders that have greater fences than `after`.
     pub(super) fn view(&self, right: &RightId, after: Fence) -> RightView {
         self.records.get(right).map_or_else(RightView::default, |record| record.view(after))
     }
 
-    /// The rights that are in use, in order.
+    /// Returns a page of the rights that are in use, in order.
     pub(super) fn page(&self, after: Option<&RightId>, limit: u32) -> Vec<RightLine> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let rest = self.records.range::<(Bound<&RightId>, Bound<&RightId>), RightId>((begin, Bound::Unbounded));
         rest.take(MAX_PAGE.min(limit as usize)).map(|(right, record)| record.line(right)).collect()
     }
 
-    /// Where a claim stands.
+    /// Returns the state of a claim.
     pub(super) fn claim_state(&self, right: &RightId, id: ClaimId) -> ClaimState {
         let Some(record) = self.records.get(right) else { return ClaimState::Gone };
         match (record.claim(id), &record.head.settled) {
@@ -352,28 +355,28 @@ impl Rights {
         }
     }
 
-    /// Says whether a grant is live: the condition of whatever must happen only under it.
+    /// Returns true if a grant is live. Transactions use this as a condition for writes that must happen only under the grant.
     pub(super) fn is_held(&self, right: &RightId, fence: Fence) -> bool {
         let is_held = |record: &Arc<Record>| record.is_held(fence) || is_on(Bug::HeldByAnybody);
         self.records.get(right).is_some_and(is_held)
     }
 
-    /// How many rights are in use.
+    /// Returns the number of rights that are in use.
     pub(super) fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// How many bytes they take.
+    /// Returns the size of all rights, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.books.bytes
+        self.totals.bytes
     }
 
-    /// The hash of all rights.
+    /// Returns the hash of all rights.
     pub(super) fn digest(&self) -> u64 {
-        self.books.digest.value()
+        self.totals.digest.value()
     }
 
-    /// What this session holds by this claim.
+    /// Returns the grant of this claim, if the claim belongs to this session and holds the right.
     fn find_held(&self, right: &RightId, session: SessionId, id: ClaimId) -> Result<Held, Refused> {
         let record = self.records.get(right);
         let claim = record.and_then(|record| record.claim(id)).filter(|claim| claim.session == session);
@@ -383,7 +386,7 @@ impl Rights {
 
     // ---- images ----
 
-    /// All of this as parts of an image: each right, then its items, then its claims.
+    /// Returns all rights as records of a snapshot image: each right, then its items, then its claims.
     pub(super) fn into_items(self) -> impl Iterator<Item = Part> {
         self.records.into_iter().flat_map(|(right, record)| {
             let items = record.items().map(|(key, value)| Part::Queued(key, value.clone()));
@@ -393,29 +396,29 @@ impl Rights {
         })
     }
 
-    /// Takes a right as it was elsewhere; says whether it can stand here.
+    /// Adds a right from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, right: RightId, head: Head) -> bool {
         let is_settled = head.settled.as_ref();
         let is_sound = check_key(&right.name).is_ok()
             && !self.records.contains_key(&right)
             && is_settled.is_none_or(|outcome| right.kind == RightKind::Once && outcome.len() <= MAX_OUTCOME);
-        self.books.add_head(&right, &head);
+        self.totals.add_head(&right, &head);
         self.records.insert(right, Arc::new(Record::new(head)));
         is_sound
     }
 
-    /// Takes an item of a queue as it was elsewhere; says whether it can stand here.
+    /// Adds an item of a queue from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore_item(&mut self, queue: &RightId, key: ItemKey, value: Bytes) -> bool {
         let Some(record) = self.records.get_mut(queue).map(Arc::make_mut) else { return false };
         if record.item(key).is_some() || queue.kind != RightKind::Queue || value.len() > MAX_VALUE {
             return false;
         }
-        self.books.add_item(queue, key, &value);
+        self.totals.add_item(queue, key, &value);
         record.push(key, value);
         true
     }
 
-    /// Takes a claim as it was elsewhere; says whether it can stand here.
+    /// Adds a claim from a snapshot image. Returns false if it is invalid, a duplicate, or contradicts another grant.
     pub(super) fn restore_claim(&mut self, right: &RightId, id: ClaimId, claim: Standing) -> bool {
         let Some(record) = self.records.get_mut(right).map(Arc::make_mut) else { return false };
         let is_free = match claim.held {
@@ -429,7 +432,7 @@ impl Rights {
         if !is_free || is_known || check_mode(right.kind, claim.mode).is_err() || claim.value.len() > MAX_CLAIM_VALUE {
             return false;
         }
-        self.books.add_claim(right, id, &claim);
+        self.totals.add_claim(right, id, &claim);
         let owned = self.owned.entry(claim.session).or_default();
         owned.insert(id, right.clone());
         let is_within = owned.len() <= MAX_OWNED;
@@ -438,7 +441,7 @@ impl Rights {
     }
 }
 
-impl Books {
+impl Totals {
     fn add_head(&mut self, right: &RightId, head: &Head) {
         self.digest.add(fingerprint(Tag::Right, &(right, head)));
         self.bytes += head.weight(&right.name);
@@ -470,7 +473,7 @@ impl Books {
     }
 }
 
-/// Refuses a way to hold that a right of this kind does not know.
+/// Refuses a mode that does not fit the kind of the right.
 fn check_mode(kind: RightKind, mode: Mode) -> Result<(), Refused> {
     let range = 1..=MAX_PARTIES;
     match (kind, mode) {
@@ -491,7 +494,7 @@ fn invalid<T>(why: &str) -> Result<T, Refused> {
 
 #[cfg(test)]
 impl Rights {
-    /// Recomputes size, hash and indexes from the records, and compares.
+    /// Computes size, hash and indexes again from the records, and compares them.
     pub(super) fn assert_coherent(&self) {
         let mut fresh = Self::default();
         for part in self.clone().into_items().scan(None, |right, part| {
@@ -515,12 +518,12 @@ impl Rights {
         }
     }
 
-    /// Whose claim this is.
+    /// Returns the session that owns a claim.
     pub(super) fn owner(&self, right: &RightId, id: ClaimId) -> Option<SessionId> {
         self.records.get(right)?.claim(id).map(|claim| claim.session)
     }
 
-    /// The sessions that claim something.
+    /// Returns the sessions that have claims.
     pub(super) fn owners(&self) -> Vec<SessionId> {
         self.owned.keys().copied().collect()
     }

@@ -1,9 +1,9 @@
-//! One right: who holds it, who is in line, and who is next.
+//! The record of one right: its claims and items, and the rules by which claims are granted.
 //!
 //! # Invariants
 //!
-//! * Claims are granted in the order in which they were made: nobody passes whoever is first in line, free or not.
-//! * `waiting`, `holders`, `used` and `free` follow from `claims` and `items`.
+//! * Claims are granted in the order in which they were made. A waiting claim blocks all later ones, even if they could be granted.
+//! * `waiting`, `holders`, `used` and `free` are computed from `claims` and `items`.
 
 use std::cmp::Reverse;
 use std::ops::Bound;
@@ -12,13 +12,13 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::words::{Holder, Mode, RightId, RightKind, RightLine, RightView};
+use super::types::{Holder, Mode, RightId, RightKind, RightLine, RightView};
 use crate::mutants::{Bug, is_on};
 use crate::state::limits::{CLAIM_BYTES, ITEM_BYTES, MAX_PAGE, MAX_PAGE_BYTES, RIGHT_BYTES};
 use crate::state::{Grant, Item, Refused};
 use crate::types::{ClaimId, Fence, Revision, SessionId};
 
-/// See the module. A record that nobody uses is [empty](Record::is_empty) and goes.
+/// One right with its claims and items. A record that becomes [empty](Record::is_empty) is removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) head: Head,
@@ -26,13 +26,13 @@ pub(super) struct Record {
     items: OrdMap<ItemKey, Bytes>,
     waiting: OrdSet<ClaimId>,
     holders: OrdMap<Fence, ClaimId>,
-    /// How many permits are held.
+    /// Number of permits that are held.
     used: u64,
-    /// Items that nobody holds.
+    /// Items without a holder.
     free: OrdSet<ItemKey>,
 }
 
-/// What is true of the right as a whole.
+/// The data of a right that belongs to no claim or item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct Head {
     /// The revision of the last change.
@@ -41,7 +41,7 @@ pub(in crate::state) struct Head {
     pub(super) settled: Option<Bytes>,
 }
 
-/// A claim, and where it stands.
+/// A claim and its grant, if it has one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct Standing {
     pub(in crate::state) session: SessionId,
@@ -50,7 +50,7 @@ pub(in crate::state) struct Standing {
     pub(super) held: Option<Held>,
 }
 
-/// What a claim holds.
+/// The grant of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::state) struct Held {
     pub(super) fence: Fence,
@@ -58,11 +58,11 @@ pub(in crate::state) struct Held {
     pub(super) item: Option<ItemKey>,
 }
 
-/// An item's place in its queue: higher priority first, then older.
+/// The position of an item in its queue. Higher priorities come first, and older items before newer ones.
 pub(in crate::state) type ItemKey = (Reverse<i32>, Revision);
 
 impl Record {
-    /// A right without claims and items.
+    /// Returns a right without claims and items.
     pub(super) fn new(head: Head) -> Self {
         Self { head, ..Self::default() }
     }
@@ -76,7 +76,7 @@ impl Record {
         self.claims.insert(id, claim);
     }
 
-    /// Removes a claim; an item that it held is back in its place.
+    /// Removes a claim. If it held an item of a queue, the item becomes free at its old position.
     pub(super) fn remove(&mut self, id: ClaimId) -> Option<Standing> {
         let claim = self.claims.remove(&id)?;
         match claim.held {
@@ -90,7 +90,7 @@ impl Record {
         Some(claim)
     }
 
-    /// Grants the right to a claim in line.
+    /// Grants the right to a waiting claim.
     pub(super) fn grant(&mut self, id: ClaimId, held: Held) {
         self.waiting.remove(&id);
         let claim = self.claims.get_mut(&id).expect("whoever is in line has a claim");
@@ -107,12 +107,12 @@ impl Record {
         }
     }
 
-    /// Changes what a claim says of itself.
+    /// Changes the value of a claim.
     pub(super) fn set_value(&mut self, id: ClaimId, value: Bytes) {
         self.claims.get_mut(&id).expect("the caller has seen it").value = value;
     }
 
-    /// Adds an item that nobody holds.
+    /// Adds an item without a holder.
     pub(super) fn push(&mut self, key: ItemKey, value: Bytes) {
         self.items.insert(key, value);
         self.free.insert(key);
@@ -124,7 +124,8 @@ impl Record {
         self.items.remove(&key)
     }
 
-    /// Who is to be granted now, in this order; whoever comes after them may not pass those who are not.
+    /// Returns the claims that must be granted in the present state, in this order. The first waiting claim that cannot
+    /// be granted blocks all later ones.
     pub(super) fn next(&self, kind: RightKind) -> Vec<ClaimId> {
         if kind == RightKind::Barrier {
             return self.next_round();
@@ -157,7 +158,7 @@ impl Record {
         next
     }
 
-    /// Everybody, if enough are in line. Those of earlier rounds who have not left do not count.
+    /// Returns the parties of the next round of a barrier, if enough claims wait. Holders from earlier rounds are not counted.
     fn next_round(&self) -> Vec<ClaimId> {
         let enough = self.waiting.get_min().map(|id| self.claims[id].mode.parties());
         match enough {
@@ -166,12 +167,12 @@ impl Record {
         }
     }
 
-    /// The item that goes first.
+    /// Returns the first item without a holder.
     pub(super) fn first_item(&self) -> Option<ItemKey> {
         self.free.get_min().copied()
     }
 
-    /// Refuses a claim that counts otherwise than those who use the right now.
+    /// Refuses a claim whose limit or number of parties differs from that of the existing claims.
     pub(super) fn check_mode(&self, mode: Mode) -> Result<(), Refused> {
         let used = self.claims.get_min().map(|(_, claim)| claim.mode);
         match (used, mode) {
@@ -185,17 +186,17 @@ impl Record {
         }
     }
 
-    /// A claim.
+    /// Returns a claim.
     pub(super) fn claim(&self, id: ClaimId) -> Option<&Standing> {
         self.claims.get(&id)
     }
 
-    /// The value of an item, held or not.
+    /// Returns the value of an item, with or without a holder.
     pub(super) fn item(&self, key: ItemKey) -> Option<&Bytes> {
         self.items.get(&key)
     }
 
-    /// What a claim was granted, as it is shown.
+    /// Returns a grant as users see it.
     pub(super) fn show(&self, held: Held) -> Grant {
         let item = held.item.and_then(|key| {
             let value = self.items.get(&key)?.clone();
@@ -204,52 +205,52 @@ impl Record {
         Grant { fence: held.fence, round: held.round, item }
     }
 
-    /// The newest grant that is live; zero if nobody holds the right.
+    /// Returns the fence of the newest live grant; zero if the right has no holder.
     pub(super) fn newest(&self) -> Fence {
         self.holders.get_max().map_or(Fence(0), |(fence, _)| *fence)
     }
 
-    /// Says whether this grant is live.
+    /// Returns true if the grant with this fence is live.
     pub(super) fn is_held(&self, fence: Fence) -> bool {
         self.holders.contains_key(&fence)
     }
 
-    /// Says whether there is nothing to remember.
+    /// Returns true if the record contains nothing that must be stored.
     pub(super) fn is_empty(&self) -> bool {
         self.claims.is_empty() && self.items.is_empty() && self.head.settled.is_none()
     }
 
-    /// How many claims there are.
+    /// Returns the number of claims.
     pub(super) fn len(&self) -> usize {
         self.claims.len()
     }
 
-    /// All claims.
+    /// Returns all claims.
     pub(super) fn claims(&self) -> impl Iterator<Item = (ClaimId, &Standing)> {
         self.claims.iter().map(|(&id, claim)| (id, claim))
     }
 
-    /// All items.
+    /// Returns all items.
     pub(super) fn items(&self) -> impl Iterator<Item = (ItemKey, &Bytes)> {
         self.items.iter().map(|(&key, value)| (key, value))
     }
 
-    /// Says whether there is such an item and nobody holds it.
+    /// Returns true if this item exists and has no holder.
     pub(super) fn is_free(&self, key: ItemKey) -> bool {
         self.free.contains(&key)
     }
 
-    /// Items that nobody holds.
+    /// Returns the items without a holder.
     pub(super) fn free(&self) -> impl Iterator<Item = ItemKey> + use<> {
         self.free.clone().into_iter()
     }
 
-    /// Claims in line.
+    /// Returns the claims that wait.
     pub(super) fn waiting(&self) -> impl Iterator<Item = ClaimId> + use<> {
         self.waiting.clone().into_iter()
     }
 
-    /// As it is shown, with a page of holders that have greater fences than this.
+    /// Returns the right as users see it, with a page of holders that have greater fences than `after`.
     pub(super) fn view(&self, after: Fence) -> RightView {
         let mut room = MAX_PAGE_BYTES;
         let behind = |fence| self.holders.range((Bound::Excluded(fence), Bound::Unbounded));
@@ -272,7 +273,7 @@ impl Record {
         }
     }
 
-    /// The record in a list.
+    /// Returns the right as it is shown in a list.
     pub(super) fn line(&self, right: &RightId) -> RightLine {
         let first = self.holders.get_min().map(|(fence, id)| (self.claims[id].session, *fence));
         RightLine {
@@ -294,21 +295,21 @@ impl Record {
 }
 
 impl Head {
-    /// How many bytes the right counts for beside claims and items.
+    /// Returns the size that the right counts for, without its claims and items, in bytes.
     pub(super) fn weight(&self, name: &str) -> u64 {
         RIGHT_BYTES + (name.len() + self.settled.as_ref().map_or(0, Bytes::len)) as u64
     }
 }
 
 impl Standing {
-    /// How many bytes the claim counts for.
+    /// Returns the size that the claim counts for, in bytes.
     pub(super) fn weight(&self) -> u64 {
         CLAIM_BYTES + self.value.len() as u64
     }
 }
 
 impl Mode {
-    /// How many permits it takes.
+    /// Returns the number of permits that a claim with this mode takes.
     fn permits(self) -> u64 {
         match self {
             Self::Permits { count, .. } => u64::from(count),
@@ -324,7 +325,7 @@ impl Mode {
     }
 }
 
-/// How many bytes an item counts for.
+/// Returns the size that an item counts for, in bytes.
 pub(super) fn item_weight(value: &Bytes) -> u64 {
     ITEM_BYTES + value.len() as u64
 }

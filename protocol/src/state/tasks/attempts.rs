@@ -1,24 +1,27 @@
-//! The rules by which tasks move: grant, result, taking back, cancel.
+//! Rules by which a task changes its state: grants, results, taken-back attempts and cancellation.
 //!
-//! An outcome is judged by task and fence alone (F13): whoever holds the fence that the task stands under decides how the
-//! attempt ended, however late and through whichever master it comes; everybody else is refused, once for all.
+//! An outcome is judged only by task and fence (F13). If the fence is that of the task's live grant, the outcome
+//! counts, even if it is late or was sent through a new master. A repetition of the recorded outcome is acknowledged
+//! again. All other outcomes are refused for good.
 //!
 //! # Invariants
 //!
-//! * A task has at most one live grant, and each grant a fence of its own, greater than all before.
-//! * A task that may run once is granted again only where the last attempt certainly never started (F8).
-//! * A task that has ended stays as it is.
+//! * A task has at most one live grant. Each grant has a fence of its own, greater than all earlier ones.
+//! * A task that may run only once is granted again only if the last attempt certainly never started (F8).
+//! * A task that has ended never changes its state.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::Tasks;
 use super::record::{Fate, Record, kept_line, kept_text};
+use super::undo::UNDO_PAUSE;
 use crate::mutants::{Bug, is_on};
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::effects::{Metadata, check_result};
-use crate::state::limits::{MAX_BACKOFF, MAX_BYTES_WITH_RESULTS, MAX_DEATHS};
+use crate::state::limits::{MAX_BACKOFF, MAX_DEATHS};
 use crate::state::{
     Answer, Assigned, ClusterChange, Delivery, HistoryEvent, Outcome, Refused, ReleaseCause, Step, TaskState,
 };
@@ -26,7 +29,8 @@ use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, Tas
 use crate::wire::MAX_VALUE;
 
 impl Tasks {
-    /// Grants an attempt, if the task waits for exactly this one. The caller has found the session alive.
+    /// Grants an attempt, if the task is pending and this is its next attempt. The caller has checked that the worker's
+    /// session exists.
     pub(in crate::state) fn assign(
         &mut self,
         attempt: Attempt,
@@ -34,28 +38,33 @@ impl Tasks {
         node: NodeId,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
-        let record = self.live_record_mut(attempt.task)?;
+        let record = self.live_record(attempt.task)?;
         match *record.state() {
             TaskState::Pending { not_before }
                 if not_before <= step.time && record.attempts.checked_add(1) == Some(attempt.number) => {}
             TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
-            _ => return Err(elsewhere(record)),
+            _ => return Err(elsewhere(&record)),
         }
+        let is_held_back = self.plans.holds_back(attempt.task) || self.permits.holds_back(attempt.task);
+        if is_held_back || self.plans.is_overdue(attempt.task, step.time) {
+            return Err(elsewhere(&record));
+        }
+        let record = self.live_record_mut(attempt.task)?;
         let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
         record.attempts = number;
         record.remember(number, fence);
         record.note(since, number, HistoryEvent::Assigned(node));
         self.counts.attempts += 1;
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
-        let grant = Assigned { number, fence, node, session, since };
-        step.changes.push(ClusterChange::Assigned { attempt, grant });
+        let assigned = self.live_record(attempt.task)?.for_master();
+        step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
         Ok(())
     }
 
-    /// Takes an attempt back on the master's word, if it holds this fence and the cause may end it.
+    /// Takes an attempt back by a decision of the master, if the attempt has this fence and the cause is sufficient.
     ///
-    /// The end of a session takes its attempts back in the same entry (see [`Tasks::end_session`]). So where the cause is
-    /// `SessionEnded` and the attempt still stands, the session lives and the decision is void.
+    /// The cause `SessionEnded` is never sufficient here. The end of a session takes back its attempts in the same
+    /// entry (see [`Tasks::end_session`]), so an attempt that is still live belongs to a live session.
     pub(in crate::state) fn release(
         &mut self,
         id: TaskId,
@@ -64,14 +73,14 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let record = self.live_record(id)?;
-        let Some(grant) = record.grant().filter(|grant| grant.fence == fence) else { return Err(elsewhere(record)) };
+        let Some(grant) = record.grant().filter(|grant| grant.fence == fence) else { return Err(elsewhere(&record)) };
         let may_end_it = match cause {
             ReleaseCause::Evidence => record.spec().delivery == Delivery::AtLeastOnce || is_on(Bug::EvidenceMovesAll),
             ReleaseCause::SessionEnded => false,
             ReleaseCause::NotHeld | ReleaseCause::TimedOut | ReleaseCause::HandedBack => true,
         };
         if !may_end_it {
-            return Err(elsewhere(record));
+            return Err(elsewhere(&record));
         }
         self.take_back(id, grant, cause, step);
         Ok(())
@@ -85,12 +94,12 @@ impl Tasks {
         step: &mut Step<'_>,
     ) {
         for id in self.held.get(&session).cloned().unwrap_or_default() {
-            let grant = self.live_record(id).ok().and_then(Record::grant).expect("a held task has a grant");
+            let grant = self.live_record(id).ok().and_then(|record| record.grant()).expect("a held task has a grant");
             self.take_back(id, grant, cause(grant.fence), step);
         }
     }
 
-    /// Judges the outcome of an attempt. What it writes is written if its result is recorded here and now.
+    /// Judges the outcome of an attempt. Its effects are applied only if this report is the one that records the result.
     pub(in crate::state) fn finish(
         &mut self,
         (id, fence): (TaskId, Fence),
@@ -98,12 +107,12 @@ impl Tasks {
         metadata: &mut Metadata<'_>,
         step: &mut Step<'_>,
     ) -> Answer {
-        let Some(kept) = self.records.get(&id) else {
+        let Some(stored) = self.records.get(&id) else {
             judged(id, fence, false, step);
             return Answer::Refused(Refused::NotFound);
         };
         let (grant, fate, why) = {
-            let record = kept.record();
+            let record = stored.record();
             let why = if record.state().is_final() { Refused::Ended } else { elsewhere(&record) };
             (record.grant(), record.fate(fence), why)
         };
@@ -117,7 +126,7 @@ impl Tasks {
                 self.judge(id, grant, outcome, metadata, step);
                 return Answer::Ok;
             }
-            // Its worker has not heard so yet.
+            // The outcome was recorded before, but the worker has not received the acknowledgement.
             Some((_, Fate::Judged)) => {
                 judged(id, fence, true, step);
                 return Answer::Ok;
@@ -134,7 +143,7 @@ impl Tasks {
         Answer::Refused(why)
     }
 
-    /// Ends a task by a client's wish.
+    /// Ends a task at the request of a client.
     pub(in crate::state) fn cancel(
         &mut self,
         id: TaskId,
@@ -161,17 +170,20 @@ impl Tasks {
         step: &mut Step<'_>,
     ) {
         judged(id, grant.fence, true, step);
-        let full = self.bytes > MAX_BYTES_WITH_RESULTS;
+        let full = self.bytes > metadata.quota.with_results();
+        let is_overdue = self.plans.is_overdue(id, step.time);
         let record = self.live_record_mut(id).expect("the caller has found it");
         record.set_fate(grant.fence, Fate::Judged);
-        // What cannot be kept fails the attempt as a whole, and for good: the next one would produce the same.
+        // A result that cannot be stored fails the task without a retry, because another attempt would produce the same result.
         let (message, retry, output) = match outcome {
+            _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
             Outcome::Done { output, .. } if full && !output.is_empty() => {
                 ("the cluster is full: there is no room for the result".into(), false, Bytes::new())
             }
             Outcome::Done { output, effects } => {
                 let performed = check_result(output, effects).and_then(|()| {
-                    metadata.perform(effects, step).map_err(|why| format!("an effect was refused: {why}"))
+                    let performed = metadata.perform(effects, step);
+                    performed.map_err(|why| format!("an effect was refused: {}", metadata.quota.named_in(why)))
                 });
                 match performed {
                     Ok(()) => {
@@ -192,7 +204,7 @@ impl Tasks {
         self.fail(id, grant, retry, TaskState::Failed { message, output, at: step.time }, true, step);
     }
 
-    /// Refuses an outcome that came after its attempt was taken back. The task may have ended since.
+    /// Records that an outcome was refused because its attempt had been taken back. The task may have ended since then.
     fn note_late(&mut self, attempt: Attempt, fence: Fence, now: ClusterTime) {
         let mut record = self.remove(attempt.task).expect("the caller has found it");
         record.reopen();
@@ -203,14 +215,10 @@ impl Tasks {
         self.counts.results_refused += 1;
     }
 
-    /// A task that has not ended.
-    fn live_record(&self, id: TaskId) -> Result<&Record, Refused> {
-        self.records.get(&id).ok_or(Refused::NotFound)?.live().ok_or(Refused::Ended)
-    }
-
-    /// The same, to be changed.
-    fn live_record_mut(&mut self, id: TaskId) -> Result<&mut Record, Refused> {
-        self.records.get_mut(&id).ok_or(Refused::NotFound)?.live_mut().ok_or(Refused::Ended)
+    /// Returns the record of a task that has not ended.
+    fn live_record(&self, id: TaskId) -> Result<Cow<'_, Record>, Refused> {
+        let record = self.records.get(&id).ok_or(Refused::NotFound)?.record();
+        if record.state().is_final() { Err(Refused::Ended) } else { Ok(record) }
     }
 
     fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, step: &mut Step<'_>) {
@@ -239,7 +247,7 @@ impl Tasks {
         }
     }
 
-    /// An attempt failed: the task waits for another one, or ends as `verdict` says.
+    /// Handles a failed attempt: the task waits for its next attempt, or ends with the state `verdict`.
     fn fail(
         &mut self,
         id: TaskId,
@@ -259,20 +267,44 @@ impl Tasks {
     }
 
     fn wait(&mut self, id: TaskId, grant: Assigned, not_before: ClusterTime, step: &mut Step<'_>) {
+        let is_undone = self.undo_next(id, not_before, Duration::ZERO, step);
+        let not_before = if is_undone && !is_on(Bug::RunsBesideUndo) { ClusterTime::NEVER } else { not_before };
         self.transit(id, TaskState::Pending { not_before });
+        let setbacks = self.live_record(id).ok().and_then(|record| record.setbacks());
         let attempt = Attempt { task: id, number: grant.number };
-        step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before });
+        step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, setbacks });
+        if self.permits.holds_back(id) {
+            step.changes.push(ClusterChange::HeldBack(id));
+        }
     }
 
-    fn end(&mut self, id: TaskId, grant: Option<Assigned>, state: TaskState, by_worker: bool, step: &mut Step<'_>) {
+    pub(super) fn end(
+        &mut self,
+        id: TaskId,
+        grant: Option<Assigned>,
+        state: TaskState,
+        by_worker: bool,
+        step: &mut Step<'_>,
+    ) {
+        let has_result = matches!(state, TaskState::Done { .. });
+        let may_still_run = !by_worker && !matches!(state, TaskState::Lost { .. });
         self.transit(id, state);
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
+        if has_result && !is_on(Bug::UndoesResults) {
+            self.undo.forget(id);
+        } else if grant.is_some() {
+            let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
+            self.undo_next(id, ClusterTime::NEVER, pause, step);
+        }
+        self.follow_undo(id, step);
     }
 }
 
-/// The wait before the next attempt: it doubles with every failure and is spread by up to a quarter, so that tasks that
-/// failed together do not come back together. The draw is a hash of the attempt, because all replicas must draw the same.
+/// Returns the wait before the next attempt.
+///
+/// The wait doubles with every failure. A random part of up to a quarter is added, so that tasks that failed together
+/// do not retry together. It is a hash of the attempt, because all replicas must compute the same value.
 pub(in crate::state) fn backoff(attempt: Attempt, failures: u32, base: Duration) -> Duration {
     let cap = MAX_BACKOFF.max(base);
     let wait = base.saturating_mul(1u32 << failures.saturating_sub(1).min(20)).min(cap);
@@ -281,7 +313,7 @@ pub(in crate::state) fn backoff(attempt: Attempt, failures: u32, base: Duration)
     Duration::from_millis(wait_ms.saturating_add(jitter_ms))
 }
 
-/// The refusal of a decision about an attempt that is not the current one.
+/// Returns the refusal of a decision about an attempt that is not the current one.
 fn elsewhere(record: &Record) -> Refused {
     Refused::Conflict { current: Revision(record.grant().map_or(0, |grant| grant.fence.0)) }
 }

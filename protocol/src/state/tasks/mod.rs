@@ -1,23 +1,41 @@
-//! Tasks: recorded, granted, judged, kept for a while, forgotten.
+//! Tasks and their records, from the submission until the record expires.
 //!
-//! A task is pending or granted until it ends, and its record is kept for as long as its submitter asked for after that.
-//! "Running" is never recorded: it follows from a live grant. This file holds the records and the ways to find them;
-//! `attempts` holds the rules by which they move, `record` what one of them consists of, `kept` how it is held, `words` what is
-//! said about them.
+//! A task is pending or assigned until it ends. After that, its record is stored for the time that its submitter asked
+//! for. There is no state "running": it follows from a live grant.
 //!
-//! The **backlog** is what comes and goes with the load: the tasks that have not ended, and those that have and are kept only
-//! because all are for a moment. It is bounded apart from all that clients wish to be kept.
+//! The **backlog** consists of the tasks that have not ended, and of ended tasks that are stored only for the minimum
+//! time. It grows and shrinks with the load, and has a limit of its own, separate from that of the data that clients
+//! want to keep. All task records together have a share of the quota (`Shares` in `limits`).
+//!
+//! This file contains the records and their indexes. `attempts` has the rules by which tasks change their state,
+//! `record` the content of one record, `stored_task` its form in memory, `waiting` the queues for the master,
+//! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `permits` and
+//! `admission` the limits by name, `undo` the tasks that undo an attempt, `kinds` the numbers of tasks of each kind, and
+//! `types` the types of requests and answers.
 //!
 //! # Invariants
 //!
-//! * Every change of a record's state goes through `transit`, so counts and indexes always agree with the records.
-//! * A once key stands as long as the record of its task does; the record of a task that has not ended is never removed.
+//! * Every change of a task's state goes through `transit`, so counts and indexes always agree with the records.
+//! * A once key exists as long as the record of its task. The record of a task that has not ended is never removed.
 
+mod admission;
 mod attempts;
-mod kept;
+mod dead;
+mod kinds;
+mod limit;
+mod permits;
+mod plans;
 mod record;
-mod words;
+mod returned;
+mod search;
+mod setbacks;
+mod stored_task;
+mod types;
+mod undo;
+mod waiting;
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -27,51 +45,85 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 pub(super) use self::attempts::backoff;
-use self::kept::Kept;
+pub use self::dead::{Description, replay_key, replayed_task};
+use self::kinds::KindCounts;
+pub use self::kinds::KindView;
+pub use self::limit::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
+use self::permits::Permits;
+pub(super) use self::permits::{LimitedTask, Window};
+pub(super) use self::plans::Conditions;
+use self::plans::Plans;
+pub use self::plans::{PlanView, TaskPlan, When};
 pub(super) use self::record::Record;
-use self::record::spec_weight;
-pub use self::words::{
-    Delivery, HistoryEvent, HistoryLine, Outcome, ReleaseCause, Submitted, TaskSpec, TaskState, TaskView, Ticket,
+pub use self::returned::ReturnedTasks;
+pub use self::search::{Purge, TaskFilter, TaskRange};
+pub use self::setbacks::Setbacks;
+pub(super) use self::stored_task::PackedTask;
+use self::stored_task::{StoredTask, Weights};
+pub use self::types::{
+    Delivery, HistoryEvent, HistoryLine, Outcome, ReleaseCause, Submitted, TaskSpec, TaskStage, TaskState, TaskView,
+    Ticket,
 };
+use self::undo::Undo;
+pub(super) use self::undo::Undoing;
+pub use self::waiting::{Need, Place, WaitingTasks};
 use super::Step;
 use super::digest::{Sum, Tag, fingerprint};
-use super::image::Item;
-use super::limits::{MAX_BACKLOG, MAX_KEY, MAX_PAGE, MAX_PAGE_BYTES, PACKED_BYTES, TASK_BYTES, check_batch, full};
+use super::image::{Entry, Item};
+use super::limits::{
+    MAX_BACKLOG, MAX_KEY, MAX_PAGE, MAX_PAGE_BYTES, PACKED_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, Share,
+    TASK_BYTES, check_batch, full,
+};
+use crate::mutants::{Bug, is_on};
 use crate::state::{ClusterChange, LiveTask, Refused, Summary};
 use crate::types::{ClusterTime, SessionId, TaskId};
+use crate::version::Version;
 
 /// All tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tasks {
-    records: OrdMap<TaskId, Kept>,
+    records: OrdMap<TaskId, StoredTask>,
     last_id: TaskId,
     once: OrdMap<Arc<str>, TaskId>,
-    /// Pending or granted.
-    live: OrdSet<TaskId>,
-    /// Granted, by the worker's session.
+    /// Pending tasks without an attempt, except those that their plan or a limit holds back.
+    waiting: WaitingTasks,
+    /// Pending tasks that have had an attempt, except those that a limit holds back.
+    returned: OrdSet<TaskId>,
+    /// Assigned tasks, by the worker's session.
     held: OrdMap<SessionId, OrdSet<TaskId>>,
-    /// Ended, by the end of their time.
+    /// Ended tasks, by the time at which their records expire.
     ended: OrdSet<(ClusterTime, TaskId)>,
+    plans: Plans,
+    undo: Undo,
+    permits: Permits,
     counts: Counts,
+    kinds: KindCounts,
+    /// The rules for the sizes of records, which depend on the cluster version.
+    weights: Weights,
+    /// Size of all records, in bytes.
     bytes: u64,
-    /// How many of the bytes are in the backlog.
+    /// Size of the records of the backlog, in bytes.
     backlog: u64,
     digest: Sum,
 }
 
-/// What is counted: the first four describe the records, the others only grow.
+/// Numbers of tasks, results and attempts. The first four and `cancelled` count the existing records; the others only grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 struct Counts {
     pending: u64,
     assigned: u64,
     done: u64,
+    /// Tasks that ended without a result. Cancelled tasks are included.
     failed: u64,
     results_recorded: u64,
     results_refused: u64,
     attempts: u64,
+    /// Excluded from the hash, because nodes of the first release do not have this count.
+    #[serde(skip)]
+    cancelled: u64,
 }
 
-/// What is in no record and does not follow from them.
+/// Numbers that cannot be computed from the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Totals {
     last_id: TaskId,
@@ -81,147 +133,242 @@ pub(super) struct Totals {
 }
 
 impl Tasks {
-    /// Records all of these tasks or none. `room` is how many bytes may be added.
+    /// Records all of these tasks or none. `plans` has the plans of some of them, by their places in the submission.
+    /// `room` is the number of bytes that may be added, and `share` is that of all tasks.
     pub(super) fn submit(
         &mut self,
         specs: &[TaskSpec],
+        plans: &BTreeMap<u32, TaskPlan>,
         room: u64,
+        share: Share,
         step: &mut Step<'_>,
     ) -> Result<Vec<Submitted>, Refused> {
         check_batch(specs)?;
-        if self.fresh_weight(specs) > room {
+        self.check_plans(specs, plans)?;
+        let fresh = self.fresh_weight(specs) + self.plans_weight(specs, plans);
+        if !share.has_room(fresh) {
+            let (taken, ended) = (share.in_words(), self.ended.len());
+            return Err(Refused::Quota(format!(
+                "the cluster is full: tasks and the once keys of counters take {taken}, and {ended} of the tasks have \
+                 ended; keep tasks for a shorter time, or set a higher quota"
+            )));
+        }
+        if fresh > room {
             return Err(full());
         }
-        Ok(specs.iter().map(|spec| self.record(spec, step)).collect())
+        Ok((0..).zip(specs).map(|(place, spec)| self.record(spec, plans.get(&place), step)).collect())
     }
 
-    /// Removes the record whose time ended first, if that is not after `time`. Says whether there was one.
+    /// Removes the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
+    /// tasks wait for the end of a task and have not been told of it.
     pub(super) fn forget_one(&mut self, time: ClusterTime) -> bool {
+        if self.plans.has_news() {
+            return false;
+        }
         let Some(&(_, id)) = self.ended.get_min().filter(|(end, _)| *end <= time) else { return false };
         self.ended.remove_min();
-        let record = self.remove(id).expect("every ended task in the index has a record");
-        if let Some(key) = &record.spec().once_key {
-            self.once.remove(key.as_str());
-        }
-        *self.counts.of(record.state()) -= 1;
-        self.digest.remove(record.digest());
+        self.erase(id);
         true
     }
 
-    /// What was counted elsewhere and is in no record.
+    /// Takes over the numbers that cannot be computed from the records, from a snapshot image.
     pub(super) fn restore_totals(&mut self, totals: Totals) {
         let Totals { last_id, results_recorded, results_refused, attempts } = totals;
         self.last_id = last_id;
         self.counts = Counts { results_recorded, results_refused, attempts, ..self.counts };
     }
 
-    /// Takes a task as it was elsewhere, its input apart if it was sent so; says whether it can stand here.
+    /// Moves the last used task id to a greater number, so that the ids between them are never used.
+    pub(in crate::state) fn pass_over(&mut self, beyond: impl Fn(TaskId) -> TaskId) {
+        let next = beyond(self.last_id);
+        assert!(next > self.last_id, "a number names one task");
+        self.last_id = next;
+    }
+
+    /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, mut record: Record, payload: Option<Bytes>) -> bool {
         let is_sound = record.restore(payload, &mut self.digest);
         let id = record.id();
         let has_long_key = record.spec().once_key.as_ref().is_some_and(|key| key.len() > MAX_KEY);
-        if !is_sound || has_long_key || id > self.last_id || self.records.contains_key(&id) {
+        let is_known = id > self.last_id || self.records.contains_key(&id);
+        // A plan comes after all tasks, because its effect depends on the tasks that have ended.
+        if !is_sound || has_long_key || is_known || !self.plans.is_empty() {
             return false;
         }
         let earlier = record.spec().once_key.as_ref().map(|key| self.once.insert(key.as_str().into(), id));
-        *self.counts.of(record.state()) += 1;
+        self.counts.change(record.state(), |count| *count += 1);
+        self.kinds.change(&record.spec().kind, None, record.state().stage());
         self.index(id, &record);
         self.insert(id, record);
         earlier.flatten().is_none()
     }
 
-    /// All of this as records of an image.
-    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.records.into_iter().flat_map(|(_, kept)| {
-            let (payload, record) = kept.into_record().parts();
-            payload.map(Item::Payload).into_iter().chain([Item::Task(record)])
-        })
+    /// Returns all tasks as records of a snapshot image, then their plans and undo records, and then the limits.
+    pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
+        let tasks = self.records.into_iter().flat_map(|(_, stored)| {
+            let (payload, task) = match stored {
+                StoredTask::Packed(task) => (None, Entry::PackedTask(task)),
+                StoredTask::Whole(record) => {
+                    let (payload, record) = record.parts();
+                    (payload, Entry::Item(Item::Task(record)))
+                }
+            };
+            payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
+        });
+        let plans = self.plans.into_items().chain(self.undo.into_items());
+        tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
-    /// What is in no record.
+    /// Returns the numbers that cannot be computed from the records.
     pub(super) fn totals(&self) -> Totals {
         let Counts { results_recorded, results_refused, attempts, .. } = self.counts;
         Totals { last_id: self.last_id, results_recorded, results_refused, attempts }
     }
 
-    /// Where a task stands, if there is a record of it.
+    /// Returns the state of a task, if its record exists.
     pub(super) fn state(&self, id: TaskId) -> Option<TaskState> {
-        self.records.get(&id).map(|kept| kept.record().state().clone())
+        self.records.get(&id).map(|stored| stored.record().state().clone())
     }
 
-    /// A task as it is shown.
+    /// Returns true if a task is in one of the indexes from which the master places tasks.
+    pub(super) fn is_queued(&self, id: TaskId) -> bool {
+        let is_fresh = |stored: &StoredTask| {
+            let record = stored.record();
+            let place = (Reverse(record.spec().priority), id);
+            self.waiting.queue(&Need::of(record.spec())).is_some_and(|queue| queue.contains(&place))
+        };
+        self.returned.contains(&id) || self.records.get(&id).is_some_and(is_fresh)
+    }
+
+    /// Returns a task as users see it.
     pub(super) fn view(&self, id: TaskId) -> Option<TaskView> {
-        self.records.get(&id).map(|kept| kept.record().view())
+        self.records.get(&id).map(|stored| stored.record().view())
     }
 
-    /// A page of tasks with ids above `after`, oldest first. It ends early where results are large, but is empty only at the end.
+    /// Returns a page of tasks with ids above `after`, oldest first. The page is shorter than `limit` if results are
+    /// large, and empty only at the end.
     pub(super) fn page(&self, after: TaskId, limit: u32) -> Vec<TaskView> {
         page(self.records.range((Bound::Excluded(after), Bound::Unbounded)), limit)
     }
 
-    /// A page of tasks with ids below `before`, newest first; otherwise the same.
+    /// Returns a page of tasks with ids below `before`, newest first. Its length follows the same rule.
     pub(super) fn newest(&self, before: Option<TaskId>, limit: u32) -> Vec<TaskView> {
         page(self.records.range((Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded))).rev(), limit)
     }
 
-    /// All tasks that have not ended, oldest first.
-    pub(super) fn live(&self) -> Vec<LiveTask> {
-        self.live.iter().filter_map(|id| self.records.get(id)?.live()).map(|record| record.for_master()).collect()
+    /// Returns the tasks that wait for their first attempt. The copy is cheap.
+    pub(super) fn waiting(&self) -> WaitingTasks {
+        self.waiting.clone()
     }
 
-    /// How many attempts a session holds.
+    /// Returns the pending tasks that have had an attempt. The copy is cheap.
+    pub(super) fn returned(&self) -> ReturnedTasks {
+        if is_on(Bug::ForgetsReturned) {
+            return ReturnedTasks::default();
+        }
+        ReturnedTasks::new(self.returned.clone(), self.records.clone())
+    }
+
+    /// Returns the assigned tasks.
+    pub(super) fn assigned(&self) -> Vec<LiveTask> {
+        self.held.values().flatten().filter_map(|id| Some(self.records.get(id)?.record().for_master())).collect()
+    }
+
+    /// Returns the number of attempts that are granted to a session.
     pub(super) fn held_by(&self, session: SessionId) -> u32 {
         self.held.get(&session).map_or(0, |tasks| tasks.len() as u32)
     }
 
-    /// When the time of the first kept record ends.
+    /// Returns the time at which the first record expires, or the first plan or limit has something to do.
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
-        self.ended.get_min().map(|&(end, _)| end)
+        let expiry = self.ended.get_min().map(|&(end, _)| end);
+        expiry.into_iter().chain(self.plans.next_time()).chain(self.permits.next_time()).min()
     }
 
     /// Writes the counts of tasks into a summary.
     pub(super) fn count(&self, summary: &mut Summary) {
-        let Counts { pending, assigned, done, failed, results_recorded, results_refused, attempts } = self.counts;
+        let Counts { pending, assigned, done, failed, results_recorded, results_refused, attempts, .. } = self.counts;
         (summary.pending, summary.assigned, summary.done, summary.failed) = (pending, assigned, done, failed);
         (summary.results_recorded, summary.results_refused) = (results_recorded, results_refused);
         summary.attempts = attempts;
     }
 
-    /// Says whether the backlog has room for these tasks. What is recorded already needs none.
-    pub(super) fn has_room(&self, specs: &[TaskSpec]) -> bool {
-        let fresh = self.fresh_weight(specs);
-        fresh == 0 || self.backlog + fresh <= MAX_BACKLOG
+    /// Returns the number of cancelled tasks whose records still exist.
+    pub(super) fn cancelled(&self) -> u64 {
+        self.counts.cancelled
     }
 
-    /// How many bytes those of these tasks count for that are not recorded yet.
+    /// Returns true if the backlog has room for these tasks and plans. Tasks that a once key has recorded already need no
+    /// room.
+    pub(super) fn has_room(&self, specs: &[TaskSpec], plans: &BTreeMap<u32, TaskPlan>, quota: Quota) -> bool {
+        let fresh = self.fresh_weight(specs) + self.plans_weight(specs, plans);
+        fresh == 0 || self.backlog() + fresh <= self.backlog_limit(quota)
+    }
+
+    /// Returns the size of the backlog, in bytes.
+    pub(super) fn backlog(&self) -> u64 {
+        self.backlog + self.master_bytes() + self.plans.bytes() + self.undo.bytes() + self.permits.backlog()
+    }
+
+    /// Returns the greatest size of the backlog, in bytes.
+    pub(super) fn backlog_limit(&self, quota: Quota) -> u64 {
+        match self.weights {
+            Weights::First => MAX_BACKLOG,
+            Weights::Current => quota.for_backlog(),
+        }
+    }
+
+    /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
     fn fresh_weight(&self, specs: &[TaskSpec]) -> u64 {
-        let is_fresh =
-            |spec: &&TaskSpec| spec.once_key.as_ref().is_none_or(|key| !self.once.contains_key(key.as_str()));
-        specs.iter().filter(is_fresh).map(spec_weight).sum()
+        let fresh: Vec<&TaskSpec> = specs.iter().filter(|spec| self.is_fresh(spec)).collect();
+        let queues = match self.weights {
+            Weights::First => 0,
+            Weights::Current => self.waiting.bytes_of_new(fresh.iter().copied()),
+        };
+        queues + fresh.iter().map(|spec| self.weights.of_new(spec)).sum::<u64>()
     }
 
-    /// How many bytes all records take.
+    /// Returns true if no once key leads from this task to a recorded one.
+    pub(super) fn is_fresh(&self, spec: &TaskSpec) -> bool {
+        spec.once_key.as_ref().is_none_or(|key| !self.once.contains_key(key.as_str()))
+    }
+
+    /// Returns the size of all tasks, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes + self.master_bytes() + self.plans.bytes() + self.undo.bytes() + self.permits.bytes()
     }
 
-    /// About how many bytes they take in an image: it has nothing of what stands around a record in memory.
+    /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
+    /// and a copy of each task that has had an attempt.
+    fn master_bytes(&self) -> u64 {
+        match self.weights {
+            Weights::First => 0,
+            Weights::Current => self.waiting.bytes() + RETURNED_BYTES * self.returned.len() as u64,
+        }
+    }
+
+    /// Returns the approximate size of all records in a snapshot image, in bytes. The additional memory around each
+    /// record is not included.
     pub(super) fn image_bytes(&self) -> u64 {
-        let around = self.live.len() as u64 * (TASK_BYTES - IMAGE_BYTES) + self.ended.len() as u64 * PACKED_BYTES;
-        self.bytes.saturating_sub(around)
+        let whole = TASK_BYTES - IMAGE_BYTES;
+        let pending = if self.weights == Weights::First { whole } else { QUEUED_BYTES };
+        let around =
+            self.counts.assigned * whole + self.counts.pending * pending + self.ended.len() as u64 * PACKED_BYTES;
+        self.bytes.saturating_sub(around) + self.undo.bytes()
     }
 
-    /// The hash of all records.
+    /// Returns the hash of all records.
     pub(super) fn digest(&self) -> u64 {
-        self.digest.value()
+        let parts = [self.plans.digest(), self.undo.digest(), self.permits.digest()];
+        parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
     }
 
-    /// The hash of everything that is counted here and is in no record.
+    /// Returns the hash of the last task id and of all counts.
     pub(super) fn head(&self) -> u64 {
         fingerprint(Tag::Head, &(self.last_id, self.counts))
     }
 
-    fn record(&mut self, spec: &TaskSpec, step: &mut Step<'_>) -> Submitted {
+    fn record(&mut self, spec: &TaskSpec, plan: Option<&TaskPlan>, step: &mut Step<'_>) -> Submitted {
         if let Some(&task) = spec.once_key.as_ref().and_then(|key| self.once.get(key.as_str())) {
             return Submitted { task, fresh: false };
         }
@@ -229,81 +376,142 @@ impl Tasks {
         let id = self.last_id;
         let mut record = Record::new(id, spec, step.grant(), step.time);
         record.seal(&mut self.digest);
-        step.changes.push(ClusterChange::Submitted(Box::new(record.for_master())));
+        step.changes.push(ClusterChange::Submitted(id));
         if let Some(key) = &spec.once_key {
             self.once.insert(key.as_str().into(), id);
         }
         self.counts.pending += 1;
-        self.live.insert(id);
+        self.kinds.change(&spec.kind, None, TaskStage::Pending);
+        self.waiting.insert(spec, id);
         self.insert(id, record);
+        if let Some(plan) = plan {
+            self.plan(id, plan, step.time);
+            self.add_limits(id, &plan.limits, spec.priority);
+        }
         Submitted { task: id, fresh: true }
     }
 
-    /// Lets a task stand elsewhere. The caller has changed its record already as the rule demands, and it is sealed here.
+    /// Returns the record of a task that has not ended, unpacked for a change. The change must end with
+    /// [`Tasks::transit`], which packs the record again if possible.
+    fn live_record_mut(&mut self, id: TaskId) -> Result<&mut Record, Refused> {
+        let stored = self.records.get_mut(&id).ok_or(Refused::NotFound)?;
+        let before = stored.weight(self.weights);
+        if stored.open() {
+            let after = stored.weight(self.weights);
+            self.bytes = self.bytes - before + after;
+            self.backlog = self.backlog - before + after;
+        }
+        stored.live_mut().ok_or(Refused::Ended)
+    }
+
+    /// Moves a task to another state, and updates counts and indexes. The caller has changed the rest of the record
+    /// already. This function updates the record's hash.
     fn transit(&mut self, id: TaskId, state: TaskState) {
-        let kept = self.records.get_mut(&id).expect("only a recorded task moves");
-        self.bytes -= kept.weight();
-        self.backlog -= kept.weight();
-        let record = kept.live_mut().expect("a task that has ended stays as it is");
+        let stored = self.records.get_mut(&id).expect("only a recorded task moves");
+        self.bytes -= stored.weight(self.weights);
+        self.backlog -= stored.weight(self.weights);
+        let record = stored.live_mut().expect("a task that has ended stays as it is");
         let old = record.set_state(state);
         record.seal(&mut self.digest);
-        *self.counts.of(&old) -= 1;
-        *self.counts.of(record.state()) += 1;
-        let (grant, end, is_backlog) = (record.grant(), record.end(), record.is_backlog());
-        kept.settle();
-        self.bytes += kept.weight();
-        self.backlog += if is_backlog { kept.weight() } else { 0 };
-
-        if let TaskState::Assigned { session, .. } = old
-            && let Some(tasks) = self.held.get_mut(&session)
-        {
-            tasks.remove(&id);
-            if tasks.is_empty() {
-                self.held.remove(&session);
+        self.counts.change(&old, |count| *count -= 1);
+        self.counts.change(record.state(), |count| *count += 1);
+        self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
+        match old {
+            TaskState::Assigned { session, .. } => {
+                if let Some(tasks) = self.held.get_mut(&session) {
+                    tasks.remove(&id);
+                    if tasks.is_empty() {
+                        self.held.remove(&session);
+                    }
+                }
             }
+            _ if self.returned.remove(&id).is_some() => {}
+            _ if self.plans.holds_back(id) => self.waiting.remove_held_back(record.spec()),
+            // After an attempt, a task that a limit holds back is in no index here.
+            _ if self.permits.holds_back(id) && record.attempts > 0 => {}
+            _ if self.permits.holds_back(id) => self.waiting.remove_held_back(record.spec()),
+            _ => self.waiting.remove(record.spec(), id),
         }
-        if let Some(grant) = grant {
-            self.held.entry(grant.session).or_default().insert(id);
+        match (record.grant(), record.end()) {
+            (Some(grant), _) => {
+                self.held.entry(grant.session).or_default().insert(id);
+                self.permits.on_start(id, grant.since);
+            }
+            (None, Some(end)) => drop(self.ended.insert((end, id))),
+            (None, None) if self.permits.on_return(id, record.not_before()) => {}
+            (None, None) => drop(self.returned.insert(id)),
         }
-        if let Some(end) = end {
-            self.live.remove(&id);
-            self.ended.insert((end, id));
+        if record.state().is_final() {
+            self.plans.on_end(id);
+            self.permits.on_end(id, record.state().stage().is_dead());
         }
+        let is_backlog = record.is_backlog();
+        stored.settle();
+        self.bytes += stored.weight(self.weights);
+        self.backlog += if is_backlog { stored.weight(self.weights) } else { 0 };
     }
 
-    /// Puts a sealed record where none is.
+    /// Adds a sealed record for a task that has none.
     fn insert(&mut self, id: TaskId, record: Record) {
         let is_backlog = record.is_backlog();
-        let kept = Kept::from(record);
-        self.bytes += kept.weight();
-        self.backlog += if is_backlog { kept.weight() } else { 0 };
-        self.records.insert(id, kept);
+        let stored = StoredTask::from(record);
+        self.bytes += stored.weight(self.weights);
+        self.backlog += if is_backlog { stored.weight(self.weights) } else { 0 };
+        self.records.insert(id, stored);
     }
 
-    /// Takes a record away, to be changed and put back.
+    /// Takes a record out of the map, so that it can be changed and added again.
     fn remove(&mut self, id: TaskId) -> Option<Record> {
-        let kept = self.records.remove(&id)?;
-        let weight = kept.weight();
-        let record = Arc::unwrap_or_clone(kept.into_record());
+        let stored = self.records.remove(&id)?;
+        let weight = stored.weight(self.weights);
+        let record = Arc::unwrap_or_clone(stored.into_record());
         self.bytes -= weight;
         self.backlog -= if record.is_backlog() { weight } else { 0 };
         Some(record)
     }
 
-    /// Makes a record that was taken from elsewhere known to the indexes.
+    /// Removes the record of an ended task that is no longer in the index of ended tasks.
+    fn erase(&mut self, id: TaskId) {
+        let record = self.remove(id).expect("every ended task in the index has a record");
+        if let Some(key) = &record.spec().once_key {
+            self.once.remove(key.as_str());
+        }
+        self.permits.forget(id);
+        self.counts.change(record.state(), |count| *count -= 1);
+        self.digest.remove(record.digest());
+    }
+
+    /// Adds a restored record to the indexes.
     fn index(&mut self, id: TaskId, record: &Record) {
-        if let TaskState::Assigned { session, .. } = *record.state() {
-            self.held.entry(session).or_default().insert(id);
+        match (record.grant(), record.end()) {
+            (Some(grant), _) => drop(self.held.entry(grant.session).or_default().insert(id)),
+            (None, Some(end)) => drop(self.ended.insert((end, id))),
+            (None, None) if record.attempts > 0 => drop(self.returned.insert(id)),
+            (None, None) => self.waiting.insert(record.spec(), id),
         }
-        match record.end() {
-            Some(end) => drop(self.ended.insert((end, id))),
-            None => drop(self.live.insert(id)),
+    }
+
+    /// Weighs all records by the rules of a cluster version that has just begun.
+    pub(super) fn weigh_for(&mut self, version: Version) {
+        let weights = Weights::of(version);
+        if weights == self.weights {
+            return;
         }
+        // The records of ended tasks weigh the same by all rules.
+        let live = self.held.values().flatten().chain(&self.returned).copied();
+        let held_back = self.plans.held_back().chain(self.permits.held_back());
+        let live = live.chain(self.waiting.ids()).chain(held_back).filter_map(|id| self.records.get(&id));
+        let (before, after) = live.fold((0, 0), |(before, after), stored| {
+            (before + stored.weight(self.weights), after + stored.weight(weights))
+        });
+        self.weights = weights;
+        self.bytes = self.bytes - before + after;
+        self.backlog = self.backlog - before + after;
     }
 }
 
 impl Totals {
-    /// Says whether nothing here has come near the end of its numbers.
+    /// Returns true if no number is greater than `most`.
     pub(super) fn is_sound(&self, most: u64) -> bool {
         let Self { last_id, results_recorded, results_refused, attempts } = *self;
         last_id.0.max(results_recorded).max(results_refused).max(attempts) <= most
@@ -311,7 +519,15 @@ impl Totals {
 }
 
 impl Counts {
-    /// The count of the records that stand there.
+    /// Applies `change` to every count that includes a record in this state.
+    fn change(&mut self, state: &TaskState, change: fn(&mut u64)) {
+        change(self.of(state));
+        if matches!(state, TaskState::Cancelled { .. }) {
+            change(&mut self.cancelled);
+        }
+    }
+
+    /// Returns the count of the records in this state.
     fn of(&mut self, state: &TaskState) -> &mut u64 {
         match state {
             TaskState::Pending { .. } => &mut self.pending,
@@ -322,10 +538,10 @@ impl Counts {
     }
 }
 
-/// The tasks that come first, as far as they fit into one answer.
-fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a Kept)>, limit: u32) -> Vec<TaskView> {
+/// Returns views of the first tasks, as many as fit into one answer.
+fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a StoredTask)>, limit: u32) -> Vec<TaskView> {
     let mut bytes = 0;
-    let records = records.take(MAX_PAGE.min(limit as usize)).map(|(_, kept)| kept.record());
+    let records = records.take(MAX_PAGE.min(limit as usize)).map(|(_, stored)| stored.record());
     let fitting = records.take_while(|record| {
         let is_first = bytes == 0;
         bytes += record.shown_bytes();
@@ -334,31 +550,52 @@ fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a Kept)>, limit: u32) -
     fitting.map(|record| record.view()).collect()
 }
 
-/// About what a task that has not ended takes in an image beside its content.
+/// Approximate size of an assigned task in a snapshot image in addition to its content, in bytes.
 const IMAGE_BYTES: u64 = 64;
 
 #[cfg(test)]
 impl Tasks {
-    /// Recomputes hashes, counts and indexes from the records, and compares.
+    /// Computes hashes, counts and indexes again from the records, and compares them.
     pub(super) fn assert_coherent(&self) {
         let Counts { results_recorded, results_refused, attempts, .. } = self.counts;
         let mut fresh = Self {
             records: self.records.clone(),
             last_id: self.last_id,
             counts: Counts { results_recorded, results_refused, attempts, ..Counts::default() },
+            weights: self.weights,
             ..Self::default()
         };
-        for (&id, kept) in self.records.iter() {
-            let record = kept.record();
-            kept.assert_coherent();
+        for (&id, stored) in self.records.iter() {
+            let record = stored.record();
+            stored.assert_coherent();
             fresh.digest.add(record.digest());
-            fresh.bytes += kept.weight();
-            fresh.backlog += if record.is_backlog() { kept.weight() } else { 0 };
-            *fresh.counts.of(record.state()) += 1;
+            fresh.bytes += stored.weight(self.weights);
+            fresh.backlog += if record.is_backlog() { stored.weight(self.weights) } else { 0 };
+            fresh.counts.change(record.state(), |count| *count += 1);
+            fresh.kinds.change(&record.spec().kind, None, record.state().stage());
             if let Some(key) = &record.spec().once_key {
                 fresh.once.insert(key.as_str().into(), id);
             }
             fresh.index(id, &record);
+        }
+        for item in self.plans.clone().into_items().chain(self.undo.clone().into_items()) {
+            let is_sound = match item {
+                Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),
+                Item::Date(ahead_ms) => fresh.restore_date(ahead_ms),
+                Item::Undoing(task, undoing) => fresh.restore_undoing(task, undoing),
+                Item::Undo(task, number, spec) => fresh.restore_undo(task, number, spec),
+                other => unreachable!("{other:?} is neither a plan nor an undo record"),
+            };
+            assert!(is_sound, "a plan or an undo record could not be restored");
+        }
+        self.permits.paused_kinds().for_each(|kind| fresh.pause_kind(kind, true));
+        for item in self.permits.clone().into_items() {
+            let is_sound = match item {
+                Item::Limit(name, limit, window) => fresh.restore_limit(&name, limit, window),
+                Item::LimitedTask(task, limited) => fresh.restore_limited(task, limited),
+                other => unreachable!("{other:?} is no limit"),
+            };
+            assert!(is_sound, "a limit could not be restored");
         }
         assert_eq!(&fresh, self, "an index, count or hash of the tasks drifted");
     }

@@ -1,19 +1,20 @@
-//! One task: what was asked for, where it stands, and what happened to it so far.
+//! The record of one task: its description, its state, and the history of its attempts.
 //!
 //! # Invariants
 //!
-//! * An attempt's fate is decided once; the fence of an attempt whose fate is decided opens nothing any more.
-//! * History, remembered attempts and texts are bounded, whatever a task goes through.
+//! * The outcome of an attempt is decided once. After that, the attempt's fence has no effect.
+//! * History, stored attempts and texts are bounded, however many attempts a task has.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::limits::{MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
-use crate::state::{Assigned, HistoryEvent, HistoryLine, LiveTask, TaskSpec, TaskState, TaskView};
+use crate::state::{Assigned, HistoryEvent, HistoryLine, LiveTask, Setbacks, TaskSpec, TaskState, TaskView};
 use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
 use crate::wire::MAX_VALUE;
 
@@ -26,18 +27,18 @@ pub(in crate::state) struct Record {
     /// The revision of its submission.
     recorded: Revision,
     submitted: ClusterTime,
-    /// Attempts granted.
+    /// Number of attempts granted.
     pub(super) attempts: u32,
-    /// Attempts that failed or ran out of time: they count against the retries.
+    /// Attempts that failed or timed out. They count as used retries.
     pub(super) failures: u32,
-    /// Attempts whose worker died: they count against the task's innocence, not against its retries.
+    /// Attempts whose worker died. They do not count as used retries, but the task fails when there are too many.
     pub(super) deaths: u32,
     /// The last attempts, oldest first.
     past: VecDeque<Past>,
     history: VecDeque<HistoryLine>,
-    /// Lines ever written, also those that are gone.
+    /// Number of history lines ever written, including removed ones.
     lines: u64,
-    // Hashes of the parts that are long or rarely change, so that a change does not go over all of them.
+    // Hashes of the parts that are long or rarely change, so that a change does not hash the whole record again.
     #[serde(skip)]
     spec_digest: u64,
     #[serde(skip)]
@@ -48,7 +49,7 @@ pub(in crate::state) struct Record {
     digest: u64,
 }
 
-/// One attempt, remembered by its fence.
+/// One attempt, which is found by its fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Past {
     number: u32,
@@ -56,21 +57,21 @@ struct Past {
     fate: Fate,
 }
 
-/// What became of an attempt.
+/// The result of judging an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Fate {
-    /// Its worker has the right to it.
+    /// The attempt is live: its worker may run it and report an outcome.
     Held,
     /// Its outcome was recorded.
     Judged,
-    /// The right was taken back; no outcome came so far.
+    /// The attempt was taken back, and no outcome has arrived since.
     TakenBack,
-    /// The right was taken back, and an outcome that came later was refused.
+    /// The attempt was taken back, and a later outcome was refused.
     Refused,
 }
 
 impl Record {
-    /// A task that was just submitted; it waits from now on.
+    /// Returns the record of a new task, which is pending.
     pub(super) fn new(id: TaskId, spec: &TaskSpec, recorded: Revision, now: ClusterTime) -> Self {
         let state = TaskState::Pending { not_before: now };
         Self {
@@ -92,10 +93,11 @@ impl Record {
         }
     }
 
-    /// Puts the task where it stands from now on, and returns where it stood.
+    /// Sets the state of the task and returns the previous one.
     pub(super) fn set_state(&mut self, state: TaskState) -> TaskState {
         if let TaskState::Done { .. } = state {
-            // Nobody needs the input of a task that is done; that of a failed one may go again some day.
+            // The input of a successful task is never needed again. The input of a failed task is kept, because a later
+            // version may run the task again.
             Arc::make_mut(&mut self.spec).payload = Bytes::new();
             self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
         }
@@ -103,7 +105,14 @@ impl Record {
         std::mem::replace(&mut self.state, state)
     }
 
-    /// Remembers a new attempt.
+    /// Lets the record expire as soon as possible after the end of the task.
+    pub(super) fn forget_soon(&mut self) {
+        let spec = Arc::make_mut(&mut self.spec);
+        spec.keep = Duration::ZERO;
+        self.spec_digest = fingerprint(Tag::Spec, spec);
+    }
+
+    /// Stores a new attempt.
     pub(super) fn remember(&mut self, number: u32, fence: Fence) {
         if self.past.len() == MAX_PAST {
             self.past.pop_front();
@@ -111,14 +120,14 @@ impl Record {
         self.past.push_back(Past { number, fence, fate: Fate::Held });
     }
 
-    /// Decides what became of an attempt.
+    /// Sets the fate of an attempt.
     pub(super) fn set_fate(&mut self, fence: Fence, fate: Fate) {
         if let Some(past) = self.past.iter_mut().rev().find(|past| past.fence == fence) {
             past.fate = fate;
         }
     }
 
-    /// Writes a line of history.
+    /// Adds a line to the history.
     pub(super) fn note(&mut self, at: ClusterTime, attempt: u32, what: HistoryEvent) {
         if self.history.len() == MAX_HISTORY
             && let Some(oldest) = self.history.pop_front()
@@ -131,24 +140,25 @@ impl Record {
         self.lines += 1;
     }
 
-    /// Brings the record's hash up to date after a change, there and in the sum.
+    /// Updates the record's hash after a change, in the record and in the sum.
     pub(super) fn seal(&mut self, sum: &mut Sum) {
         sum.remove(self.digest);
         self.digest = self.fingerprint();
         sum.add(self.digest);
     }
 
-    /// A record that was read from bytes of our own, sealed as it was. The hashes of its parts are still to be taken if it is to change.
+    /// Sets the hash of a record that was unpacked. The hashes of its parts are still missing; `reopen` computes them before a change.
     pub(super) fn sealed(self, digest: u64) -> Self {
         Self { digest, ..self }
     }
 
-    /// Makes a record ready for a change that was read from bytes of our own.
+    /// Prepares an unpacked record for a change: computes the hashes of its parts.
     pub(super) fn reopen(&mut self) {
         self.rehash(self.lines - self.history.len() as u64);
     }
 
-    /// Makes a record whole that was read from an image, with its input if that was apart; says whether it is sound.
+    /// Completes a record from a snapshot image: adds its input, if that was a separate record, and computes all
+    /// hashes. Returns false if the record is invalid.
     pub(super) fn restore(&mut self, payload: Option<Bytes>, sum: &mut Sum) -> bool {
         if let Some(payload) = payload {
             Arc::make_mut(&mut self.spec).payload = payload;
@@ -159,7 +169,7 @@ impl Record {
         self.history.len() <= MAX_HISTORY && self.past.len() <= MAX_PAST
     }
 
-    /// The record as an image holds it: its input apart if both input and result are large.
+    /// Returns the record for a snapshot image. The input is separate if the record would be too large for a message.
     pub(super) fn parts(self: Arc<Self>) -> (Option<Bytes>, Arc<Self>) {
         if self.content_bytes() <= MAX_VALUE {
             return (None, self);
@@ -169,22 +179,27 @@ impl Record {
         (Some(payload), Arc::new(rest))
     }
 
-    /// Which task it is.
+    /// Returns the task's id.
     pub(super) fn id(&self) -> TaskId {
         self.id
     }
 
-    /// What was asked for.
+    /// Returns the task as its submitter described it.
     pub(super) fn spec(&self) -> &TaskSpec {
         &self.spec
     }
 
-    /// Where it stands.
+    /// Returns the time of its submission.
+    pub(super) fn submitted(&self) -> ClusterTime {
+        self.submitted
+    }
+
+    /// Returns the state of the task.
     pub(super) fn state(&self) -> &TaskState {
         &self.state
     }
 
-    /// Until when the record is kept, if the task has ended.
+    /// Returns the time at which the record expires, if the task has ended.
     pub(super) fn end(&self) -> Option<ClusterTime> {
         match self.state {
             TaskState::Pending { .. } | TaskState::Assigned { .. } => None,
@@ -195,12 +210,12 @@ impl Record {
         }
     }
 
-    /// What became of the attempt with this fence, and its number, if it is remembered.
+    /// Returns the number and the fate of the attempt with this fence, if it is still stored.
     pub(super) fn fate(&self, fence: Fence) -> Option<(u32, Fate)> {
         self.past.iter().rev().find(|past| past.fence == fence).map(|past| (past.number, past.fate))
     }
 
-    /// The live grant, if there is one.
+    /// Returns the live grant, if there is one.
     pub(super) fn grant(&self) -> Option<Assigned> {
         match self.state {
             TaskState::Assigned { number, fence, node, session, since } => {
@@ -210,32 +225,33 @@ impl Record {
         }
     }
 
-    /// The attempt of a grant of this task.
+    /// Returns the attempt that belongs to a grant of this task.
     pub(super) fn attempt(&self, grant: &Assigned) -> Attempt {
         Attempt { task: self.id, number: grant.number }
     }
 
-    /// The record's hash as it was sealed.
+    /// Returns the record's hash after its last change.
     pub(super) fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// How many bytes the record counts for.
+    /// Returns the size that the record counts for while it is not packed, in bytes.
     pub(super) fn weight(&self) -> u64 {
         spec_weight(&self.spec) + self.outcome_bytes() as u64
     }
 
-    /// How many bytes its input and its outcome take.
+    /// Returns the size of its input and outcome, in bytes.
     pub(super) fn content_bytes(&self) -> usize {
         self.spec.payload.len() + self.outcome_bytes()
     }
 
-    /// Whether it is here because of the load, and not because somebody wants it kept: see the [module](super).
+    /// Returns true if the task belongs to the backlog: it has not ended, or its record is stored only for the minimum
+    /// time. See the [module](super).
     pub(super) fn is_backlog(&self) -> bool {
         !self.state.is_final() || self.spec.keep <= MIN_KEEP
     }
 
-    /// How many bytes the task takes at most where it is shown; never zero.
+    /// Returns an upper bound of the task's size in an answer, in bytes; never zero.
     pub(super) fn shown_bytes(&self) -> usize {
         let line = |line: &HistoryLine| match &line.what {
             HistoryEvent::Failed(why) => LINE_BYTES + why.len(),
@@ -245,16 +261,35 @@ impl Record {
         TASK_BYTES as usize + names + self.outcome_bytes() + self.history.iter().map(line).sum::<usize>()
     }
 
-    /// The task as the master sees it.
-    pub(super) fn for_master(&self) -> LiveTask {
-        let not_before = match self.state {
+    /// Returns the earliest time of the next attempt, if the task is pending.
+    pub(super) fn not_before(&self) -> ClusterTime {
+        match self.state {
             TaskState::Pending { not_before } => not_before,
             _ => ClusterTime(0),
-        };
-        LiveTask { id: self.id, spec: self.spec.clone(), attempts: self.attempts, not_before, assigned: self.grant() }
+        }
     }
 
-    /// The task as it is shown.
+    /// Returns the task as the master sees it.
+    pub(super) fn for_master(&self) -> LiveTask {
+        LiveTask {
+            id: self.id,
+            spec: self.spec.clone(),
+            attempts: self.attempts,
+            not_before: self.not_before(),
+            assigned: self.grant(),
+            setbacks: self.setbacks(),
+        }
+    }
+
+    /// Returns the failures of earlier attempts, if there were any.
+    pub(super) fn setbacks(&self) -> Option<Box<Setbacks>> {
+        if self.attempts == 0 {
+            return None;
+        }
+        Setbacks::of(self.failures, self.deaths, &self.history)
+    }
+
+    /// Returns the task as users see it.
     pub(super) fn view(&self) -> TaskView {
         TaskView {
             id: self.id,
@@ -282,7 +317,7 @@ impl Record {
         fingerprint(Tag::Task, &(self.id, self.recorded, self.submitted, counts, &self.past, parts))
     }
 
-    /// Takes every hash anew, where `first` is the number of the first line of history that is kept.
+    /// Computes every hash again. `first` is the number of the oldest stored line of the history.
     fn rehash(&mut self, first: u64) {
         self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
         self.state_digest = fingerprint(Tag::Standing, &self.state);
@@ -298,29 +333,29 @@ impl Record {
     }
 }
 
-/// How many bytes a task counts for when it is recorded.
+/// Returns the size that an unpacked task without an outcome counts for, in bytes.
 pub(super) fn spec_weight(spec: &TaskSpec) -> u64 {
     let once = spec.once_key.as_ref().map_or(0, |key| 2 * key.len());
     let needs: usize = spec.needs.iter().map(|(name, value)| name.len() + value.len()).sum();
     TASK_BYTES + (spec.kind.len() + spec.payload.len() + once + needs) as u64
 }
 
-/// What a line of history takes at most beside its text.
+/// The greatest size of a history line in addition to its text, in bytes.
 const LINE_BYTES: usize = 40;
 
-/// A text as a record keeps it.
+/// Cuts the text of a message or reason to the length that a record can store.
 pub(super) fn kept_text(text: &str) -> String {
     cut(text, MAX_TEXT).into()
 }
 
-/// A text as a line of history keeps it.
+/// Cuts a text to the length that a history line can store.
 pub(super) fn kept_line(text: &str) -> String {
     cut(text, MAX_LINE).into()
 }
 
 #[cfg(test)]
 impl Record {
-    /// The same record, every hash taken from the content.
+    /// Returns the same record with all hashes computed again from the content.
     pub(super) fn rehashed(&self) -> Self {
         assert!(self.history.len() <= MAX_HISTORY && self.past.len() <= MAX_PAST);
         let mut fresh = self.clone();

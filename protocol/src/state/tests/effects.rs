@@ -1,4 +1,4 @@
-//! What tasks write with their results.
+//! Tests of the effects that tasks write together with their results.
 
 use super::*;
 use crate::types::{Fence, TaskId};
@@ -29,7 +29,7 @@ fn counted(world: &World, counter: &str) -> Counted {
     }
 }
 
-/// A world with a task whose first attempt is granted.
+/// Returns a state with one task whose first attempt is granted.
 fn granted() -> (World, TaskId, Fence) {
     let mut world = World::with_worker();
     let task = world.submit(TaskSpec::new("a", ""));
@@ -37,7 +37,7 @@ fn granted() -> (World, TaskId, Fence) {
     (world, task, fence)
 }
 
-/// The words with which a task failed for good.
+/// Returns the error message of a failed task.
 fn failure(world: &World, task: TaskId) -> String {
     match world.view(task).state {
         TaskState::Failed { message, .. } => message,
@@ -96,7 +96,7 @@ fn an_effect_that_is_refused_fails_its_attempt_for_good_and_none_is_done() {
         (vec![add("full", 1)], "leaves the range"),
         (vec![set("twice", "1"), TaskEffect::Delete("twice".into())], "\"twice\" twice"),
         (vec![set("", "1")], "must not be empty"),
-        (vec![set(&"k".repeat(limits::MAX_KEY + 1), "1")], "513 bytes"),
+        (vec![set(&"k".repeat(limits::MAX_KEY + 1), "1")], "513 bytes exceed"),
         (vec![add("n", 1); limits::MAX_EFFECTS + 1], "131 effects"),
         (vec![TaskEffect::Put { key: "k".into(), value: vec![0; MAX_VALUE].into() }], "more than the limit of 1048576"),
     ];
@@ -122,7 +122,8 @@ fn a_full_cluster_refuses_effects_that_would_grow_it() {
         |others, effect: &[TaskEffect]| {
             let State { time, revision, keys, counters, clients, rights, .. } = &mut state;
             let step = &mut Step { time: *time, revision, changes: &mut Vec::new() };
-            super::effects::Metadata { keys, counters, clients, rights, others }.perform(effect, step)
+            let quota = limits::Quota::default();
+            super::effects::Metadata { keys, counters, clients, rights, quota, others }.perform(effect, step)
         },
         limits::MAX_BYTES - 1_000,
     );

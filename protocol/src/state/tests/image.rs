@@ -1,18 +1,57 @@
-//! An image of every kind of record, and of garbage.
+//! Tests of snapshot images: restoration of every kind of record, and refusal of invalid ones.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::world::{World, done};
+use crate::access::{Access, ClientRole};
 use crate::state::image::Item;
 use crate::state::limits::{MAX_KIND, MAX_NODES, MAX_SESSIONS, WINDOW};
 use crate::state::*;
-use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Seq, SessionId};
+use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Seq, SessionId, UnixTime};
+use crate::version::Version;
 use crate::wire;
 
-/// A state with something of everything, one task with an input and a result like `large`.
+/// Returns a state with every kind of record. One task has an input and a result as large as `large`.
 fn full(large: &Bytes) -> State {
+    let mut world = full_in_first_version(large);
+    world.apply(Command::Raise { version: Version(2) });
+    let access = Access { role: ClientRole::Submitter, prefix: "photos/".into() };
+    let token = NewToken { name: "mine".into(), hash: TokenHash([7; 32]), access, ttl: Some(Duration::from_secs(9)) };
+    world.client(Operation::Token(TokenOperation::Create(token)));
+    world.client(Operation::SetDate(UnixTime(1_700_000_000_000)));
+    let after = [world.submit(TaskSpec::new("resize", "z"))].into();
+    let (start, deadline) = (Some(When::In(Duration::from_secs(60))), Some(When::At(UnixTime(1_800_000_000_000))));
+    let limits = TaskLimits { names: ["mailer".to_owned()].into(), one_per: Some("customer".into()) };
+    let rate = Rate { starts: 9, per: Duration::from_secs(60) };
+    let limit = Limit { at_once: Some(1), rate: Some(rate) };
+    world.client(Operation::Limit(LimitOperation::Set { name: "mailer".into(), limit }));
+    let plans = [(0, TaskPlan { start, deadline, after, any_end: true, limits: limits.clone() })].into();
+    world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("resize", "")], plans });
+    let timing = Timing::Every(Duration::from_secs(60));
+    let task = TaskSpec::new("resize", "");
+    let schedule = Box::new(Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits });
+    let set = ScheduleOperation::Set { name: "minutely".into(), schedule, next: UnixTime(1_700_000_060_000) };
+    world.client(Operation::Schedule(set));
+    world.apply(Command::RegisterWorker { ttl: Duration::from_secs(9), worker: NodeId(7) });
+    for is_lost in [false, true] {
+        let task = world.submit(TaskSpec::new("charge", ""));
+        let fence = world.assign(task, 1);
+        for kind in ["refund", "apologise"] {
+            world.client(Operation::Undo { task, fence, by: Box::new(TaskSpec::new(kind, "")) });
+        }
+        if is_lost {
+            world.release(task, fence, ReleaseCause::NotHeld);
+        }
+    }
+    for pause in [PauseOperation::PauseKind("resize".into()), PauseOperation::DrainWorker(NodeId(1))] {
+        assert_eq!(world.client(Operation::Pause(pause)), Answer::Ok);
+    }
+    world.state
+}
+
+fn full_in_first_version(large: &Bytes) -> World {
     let mut world = World::with_worker();
     let failing = world.submit(TaskSpec { retries: 0, ..TaskSpec::new("resize", large.clone()) });
     let fence = world.assign(failing, 1);
@@ -38,14 +77,14 @@ fn full(large: &Bytes) -> State {
     world.client(Operation::Roster(RosterChange::Promote(NodeId(5))));
     world.client(Operation::Roster(RosterChange::Remove(NodeId(6))));
     world.everything_about_rights();
-    world.state
+    world
 }
 
 fn large() -> Bytes {
     Bytes::from(vec![7; wire::MAX_VALUE])
 }
 
-/// The records of a small state with something of everything, and the state.
+/// Returns a small state with every kind of record, and the records of its image.
 fn records() -> (Vec<Item>, State) {
     let state = full(&Bytes::from_static(b"small"));
     let mut records = Vec::new();
@@ -60,7 +99,7 @@ fn records() -> (Vec<Item>, State) {
     (records, state)
 }
 
-/// A chunk of these records.
+/// Returns a chunk with these records.
 fn chunk(records: &[Item]) -> Bytes {
     let mut chunk = Vec::new();
     for record in records {
@@ -71,7 +110,7 @@ fn chunk(records: &[Item]) -> Bytes {
     chunk.into()
 }
 
-/// How many records a restoration takes before it refuses one.
+/// Returns the number of records that a restoration accepts before it refuses one.
 fn taken(mut record: impl FnMut(u64) -> Item) -> u64 {
     let mut restore = Restore::default();
     restore.take(&chunk(&records().0[..1])).unwrap();
@@ -79,7 +118,7 @@ fn taken(mut record: impl FnMut(u64) -> Item) -> u64 {
 }
 
 impl World {
-    /// A right of every kind, held and waited for, an outcome, items and a counter.
+    /// Adds rights of every kind with holders and waiting claims, an outcome, items and a counter.
     fn everything_about_rights(&mut self) {
         let session = self.register(std::time::Duration::from_secs(10));
         let claims = [
@@ -132,6 +171,15 @@ fn an_image_restores_to_the_state_it_was_made_of() {
     restored.assert_coherent();
     assert_eq!(restored.image().collect::<Vec<_>>(), chunks, "equal states have equal images");
     assert_eq!(restore(&State::default().image().collect::<Vec<_>>()), Ok(State::default()));
+}
+
+#[test]
+fn v2_a_state_in_version_1_has_the_digest_and_the_image_of_release_0_1_0() {
+    // Nodes of both builds send each other images and compare digests. Release 0.1.0 gives these numbers for the same
+    // commands. If one of them changes, a new form is in use too early: give it a version (`version.rs`).
+    let state = full_in_first_version(&Bytes::from_static(b"small")).state;
+    let image: Vec<u8> = state.image().flatten().collect();
+    assert_eq!((state.digest(), image.len(), crc32c::crc32c(&image)), (500_631_753_952_505_213, 757, 318_355_677));
 }
 
 #[test]

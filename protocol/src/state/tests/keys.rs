@@ -1,4 +1,4 @@
-//! Keys, one sentence a test.
+//! Tests of keys, values and transactions.
 
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ fn a_write_that_expected_something_else_changes_no_key() {
 
 #[test]
 fn two_writes_of_one_key_in_one_entry_have_two_revisions() {
-    // F5: with one revision for both, a write that expects the first would overwrite the second.
+    // If both writes had the same revision, a write that expects the first one would overwrite the second (F5).
     let mut world = World::new();
     let first = written(world.client(put("x", "1", Expect::Any)));
     let second = written(world.client(put("x", "2", Expect::Any)));

@@ -1,15 +1,25 @@
-//! What the state promises, one sentence a test.
+//! Tests of the replicated state. Each one checks a rule that its name states.
 
 mod effects;
+mod forms;
 mod image;
+mod joins;
 mod keys;
 mod naive;
 mod naive_keys;
 mod naive_rights;
+mod pauses;
+mod permits;
+mod plans;
 mod random;
 mod rights;
+mod schedules;
 mod sessions;
+mod shares;
 mod tasks;
+mod tokens;
+mod undo;
+mod version;
 mod world;
 
 use std::time::Duration;
@@ -113,7 +123,7 @@ fn every_part_of_the_state_is_in_the_digest() {
     look(&world);
 }
 
-/// A blank state with one session, which asks.
+/// Returns a function that executes operations on an empty state with one session.
 fn blank() -> impl FnMut(Operation) -> Answer {
     let mut state = State::default();
     let session = SessionId(1);

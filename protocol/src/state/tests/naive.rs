@@ -1,8 +1,8 @@
-//! The same rules once more, slowly: lists instead of indexes, copies instead of hashes.
+//! A simple second implementation of the state's rules, which the random tests compare with the real one.
 //!
-//! Nothing here is clever, so that it can be checked against the rules by reading. It keeps every line of history and every
-//! attempt for ever, counts by counting, and finds out whether a command changed something by comparing everything with a
-//! copy. Only the bounds on what may be stored and the draw of a retry's wait are shared with the real state.
+//! It uses lists instead of indexes and copies instead of hashes, so that a reader can check it against the rules. It
+//! never removes a line of history or an attempt. It compares the content with a copy to find out whether a command
+//! changed anything. Only the limits on stored data and the computation of retry delays are shared with the real state.
 
 use std::time::Duration;
 
@@ -13,18 +13,19 @@ use crate::state::limits::{check_batch, check_offer, check_ttl};
 use crate::state::tasks::backoff;
 use crate::state::*;
 use crate::types::*;
+use crate::version::Build;
 
-/// Everything, as lists.
+/// The whole state, as lists.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Naive {
     pub(super) time: ClusterTime,
     pub(super) revision: u64,
     pub(super) content: Content,
-    /// The changes of keys in the last command.
+    /// The changes of keys by the last command.
     pub(super) told: Vec<KeyChange>,
 }
 
-/// What a revision stands for.
+/// The content of the state. Every change of it takes a revision.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Content {
     pub(super) clients: Vec<Client>,
@@ -32,6 +33,7 @@ pub(super) struct Content {
     pub(super) tasks: Vec<Task>,
     pub(super) keys: Vec<(String, Value)>,
     pub(super) rights: NaiveRights,
+    pub(super) version: Version,
     last_task: u64,
     results_recorded: u64,
     results_refused: u64,
@@ -76,7 +78,7 @@ impl Naive {
         self.told.clear();
         let before = self.clone();
         let answer = match command {
-            Command::Register { ttl } => self.register(*ttl, &About::default()),
+            Command::Register { ttl } | Command::RegisterWorker { ttl, .. } => self.register(*ttl, &About::default()),
             Command::Client { session, seq, first_incomplete, operation } => {
                 self.request(*session, *seq, *first_incomplete, operation)
             }
@@ -91,9 +93,19 @@ impl Naive {
             }
             Command::Expire { before } => self.expire((*before).min(self.time)),
             Command::Master(command) => self.decide(command),
+            Command::Raise { version } => self.raise(*version),
         };
         self.count_change(&before);
         answer.unwrap_or_else(Answer::Refused)
+    }
+
+    fn raise(&mut self, version: Version) -> Outcomes {
+        let ours = self.content.version;
+        if version > ours.next() {
+            return Err(Refused::Invalid(format!("version {version} does not follow version {ours}")));
+        }
+        self.content.version = ours.max(version);
+        Ok(Answer::Ok)
     }
 
     pub(super) fn begin_epoch(&mut self, time: ClusterTime) {
@@ -201,8 +213,46 @@ impl Naive {
                 self.end_client(*session);
                 Ok(Answer::Ok)
             }
-            Operation::Roster(_) => panic!("the roster has tests of its own"),
+            Operation::Purge(purge) => Ok(self.purge(purge)),
+            Operation::ForgetTasks(tasks) => {
+                let before = self.content.tasks.len();
+                let is_dead = |task: &Task| matches!(task.state, TaskState::Failed { .. } | TaskState::Lost { .. });
+                self.content.tasks.retain(|task| !tasks.contains(&task.id) || !is_dead(task));
+                Ok(Answer::Count((before - self.content.tasks.len()) as u64))
+            }
+            Operation::Roster(_)
+            | Operation::SetQuota(_)
+            | Operation::CreateJoinToken(_)
+            | Operation::Join(_)
+            | Operation::Token(_)
+            | Operation::SubmitPlanned { .. }
+            | Operation::SetDate(_)
+            | Operation::Schedule(_)
+            | Operation::Undo { .. }
+            | Operation::Limit(_)
+            | Operation::Pause(_) => {
+                panic!("these have tests of their own")
+            }
         }
+    }
+
+    fn purge(&mut self, purge: &Purge) -> Answer {
+        let Purge { filter, after, before, reason } = purge;
+        let is_meant = |task: &&mut Task| {
+            matches!(task.state, TaskState::Pending { .. })
+                && task.id > *after
+                && before.is_none_or(|before| task.id < before)
+                && filter.kind.as_ref().is_none_or(|kind| task.spec.kind == *kind)
+                && filter.since.is_none_or(|since| task.submitted >= since)
+        };
+        let meant: Vec<TaskId> = self.content.tasks.iter_mut().filter(is_meant).map(|task| task.id).collect();
+        for &id in &meant {
+            self.note(id, 0, HistoryEvent::Cancelled);
+            self.set(id, TaskState::Cancelled { reason: reason.clone(), at: self.time });
+            let task = self.content.tasks.iter_mut().find(|task| task.id == id).unwrap();
+            task.spec.keep = Duration::ZERO;
+        }
+        Answer::Purged { count: meant.len() as u64, next: None }
     }
 
     fn submit(&mut self, spec: &TaskSpec) -> Submitted {
@@ -271,6 +321,11 @@ impl Naive {
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
                 check_offer(offer)?;
                 check_ttl(*ttl)?;
+                let (version, Build { speaks, release }) = (self.content.version, Build::of(offer));
+                if speaks < version {
+                    let node = format!("this node's release {release} speaks only up to {speaks}");
+                    return Err(Refused::Invalid(format!("the cluster has version {version}, and {node}")));
+                }
                 let (node, incarnation, ttl) = (*node, *incarnation, *ttl);
                 if let Some(known) = self.content.nodes.iter().find(|known| known.node == node).cloned() {
                     if known.incarnation > incarnation {
@@ -532,7 +587,7 @@ impl Naive {
         self.content.nodes.iter().find(|node| node.session == session)
     }
 
-    /// What is there, if it is what was expected.
+    /// Returns the current value of a key, if the precondition holds.
     pub(super) fn expect(&self, key: &str, expect: Expect) -> Result<Option<Value>, Refused> {
         let old = self.value(key);
         let current = old.as_ref().map_or(Revision(0), |value| value.modified);
@@ -546,7 +601,7 @@ impl Naive {
 }
 
 impl Task {
-    /// When its record goes.
+    /// Returns the time at which the task's record expires.
     fn end(&self) -> Option<ClusterTime> {
         match self.state {
             TaskState::Pending { .. } | TaskState::Assigned { .. } => None,

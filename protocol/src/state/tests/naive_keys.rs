@@ -1,4 +1,4 @@
-//! The rules of keys once more, slowly: a list of keys, and copies instead of drafts.
+//! The simple second implementation of keys and transactions, based on a list of keys.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ impl Naive {
         Ok(Answer::Transacted(Transacted { held, results, revision: Revision(self.revision) }))
     }
 
-    /// Does all effects of a result, or says why there is none of them.
+    /// Applies all effects of a result, or returns the reason why none was applied.
     pub(super) fn write_all(&mut self, effects: &[TaskEffect]) -> Result<(), String> {
         let mut seen = Vec::new();
         for key in effects.iter().filter_map(TaskEffect::key) {
@@ -145,7 +145,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Keys whose time is over go one by one, the one that was to go first goes first.
+    /// Removes expired keys one by one, in the order of their expiry.
     pub(super) fn expire_keys(&mut self, time: ClusterTime) {
         let mut due: Vec<_> =
             self.content.keys.iter().filter_map(|(key, value)| Some((value.expires?, key.clone()))).collect();
@@ -182,7 +182,7 @@ impl Naive {
     }
 }
 
-/// Refuses a key that is named a second time.
+/// Refuses a list that contains a key twice.
 fn twice(keys: impl Iterator<Item = String>) -> Result<(), Refused> {
     let mut seen = Vec::new();
     for key in keys {

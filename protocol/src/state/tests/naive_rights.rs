@@ -1,4 +1,4 @@
-//! Rights and counters once more, as lists.
+//! The simple second implementation of rights and counters, based on lists.
 
 use bytes::Bytes;
 
@@ -137,7 +137,7 @@ impl Naive {
         Err(Refused::Invalid(why.into()))
     }
 
-    /// Grants one claim after the other, as long as whoever is first in line may hold the right beside those who do.
+    /// Grants one waiting claim after the other, until the first one in line cannot hold the right together with the present holders.
     fn advance(&mut self, right: &RightId) {
         let mut round = None;
         while let Some(next) = self.next(right, round) {
@@ -179,7 +179,7 @@ impl Naive {
         is_next.then_some(first.id)
     }
 
-    /// A session ended, under the newest revision.
+    /// Ends all claims of a session that has ended under the newest revision.
     pub(super) fn end_claims(&mut self, session: SessionId) {
         let gone: Vec<_> =
             self.content.rights.claims.iter().filter(|claim| claim.session == session).cloned().collect();
@@ -187,7 +187,7 @@ impl Naive {
         let mut rights: Vec<_> = gone.into_iter().map(|claim| claim.right).collect();
         rights.sort();
         rights.dedup();
-        // What nobody gets next was changed by the end of the session, and not by a grant to others.
+        // A right that is not granted again was last changed at the end of the session, and not by the grant of another right.
         let revision = self.revision;
         for (right, modified) in &mut self.rights().modified {
             if rights.contains(right) {
@@ -300,7 +300,7 @@ impl Naive {
         claims.filter_map(|claim| claim.held.as_ref().map(|grant| grant.fence)).max().unwrap_or(Fence(0))
     }
 
-    /// Items that nobody holds, in the order in which they go.
+    /// Returns the items without a holder, in the order in which they are granted.
     fn free(&self, queue: &RightId) -> Vec<Item> {
         let held = |item: &Item| {
             let claims = self.content.rights.claims.iter();

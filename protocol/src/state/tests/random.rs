@@ -1,4 +1,5 @@
-//! Random commands: the state against its naive twin, and against itself.
+//! Tests with random commands. They compare the state with the simple implementation in `naive`, and with replayed and
+//! restored copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,9 +7,10 @@ use super::naive::{Fate, Naive};
 use super::naive_rights::NaiveClaim;
 use super::*;
 use crate::types::{Attempt, ClaimId, Fence};
+use crate::version::Build;
 use crate::wire;
 
-/// Seeds that every run goes through; one that ever failed is added to the end.
+/// The seeds of every test run. A seed that has failed is added at the end.
 const SEEDS: std::ops::Range<u64> = 0..150;
 const COMMANDS: usize = 250;
 
@@ -28,7 +30,7 @@ fn the_state_answers_like_its_naive_twin() {
 
 #[test]
 fn replaying_any_part_of_the_log_gives_the_same_state() {
-    // I12. The commands go through their encoding, as they do on another node and after a restart.
+    // The commands are encoded and decoded, as they are on another node and after a restart (I12).
     for seed in SEEDS.take(50) {
         let mut run = Run::new(seed);
         let mut replica = State::default();
@@ -40,7 +42,7 @@ fn replaying_any_part_of_the_log_gives_the_same_state() {
             assert_eq!(replica.digest(), run.state.digest(), "seed {seed}, step {step}");
             if run.chance.one_in(50) {
                 assert_eq!(replica, run.state, "seed {seed}, step {step}");
-                // A replica that begins with an image goes on like the others, and is the same in every index and hash.
+                // A replica that is restored from an image must continue like the others, with equal indexes and hashes.
                 let mut restore = Restore::default();
                 run.state.image().for_each(|chunk| restore.take(&chunk).expect("an image is readable"));
                 copy = restore.finish().expect("an image is whole");
@@ -55,22 +57,24 @@ fn replaying_any_part_of_the_log_gives_the_same_state() {
     }
 }
 
-/// A state and its twin under the same random commands.
+/// The state and its simple second implementation, which execute the same random commands.
 struct Run {
     state: State,
     naive: Naive,
-    /// What a master would know that only heard the changes.
+    /// The view of a master that is updated only from the emitted changes.
     heard: MasterView,
+    /// The tasks without an attempt, from the same changes.
+    fresh: BTreeSet<TaskId>,
     now: ClusterTime,
     chance: Chance,
-    /// Grants so far, in the order in which they were made.
+    /// All grants so far, in their order.
     fences: Vec<Fence>,
     seqs: BTreeMap<SessionId, u64>,
     /// The newest fence of any right.
     right_fence: Fence,
     /// The newest claims to rights.
     claims: Vec<ClaimId>,
-    /// Rules that the last command met.
+    /// The rules that the last command has tested.
     met: Vec<&'static str>,
 }
 
@@ -81,6 +85,7 @@ impl Run {
             state: State::default(),
             naive: Naive::default(),
             heard,
+            fresh: BTreeSet::new(),
             now: ClusterTime(seed * 1_000),
             chance: Chance(seed),
             fences: Vec::new(),
@@ -91,7 +96,7 @@ impl Run {
         }
     }
 
-    /// Draws and applies one command (none: an epoch begins) and compares everything that can be seen.
+    /// Draws and executes one random command, or begins an epoch (`None`), and compares everything that is visible.
     fn step(&mut self, place: &str) -> (ClusterTime, Option<Command>) {
         let span = [0, 0, 0, 1, 1, 30, 30, 200, 400, 2_500][self.chance.below(10)];
         self.now = self.now + Duration::from_millis(span);
@@ -196,24 +201,28 @@ impl Run {
         assert_eq!(nodes.iter().map(|node| (node.session, node.assigned)).collect::<Vec<_>>(), expected, "{place}");
     }
 
-    /// Follows the changes as a master does, and compares with what a new master would be given.
+    /// Updates the master's view from the changes, and compares it with the view that a new master would get.
     fn follow(&mut self, command: &Option<Command>, changes: &[ClusterChange], place: &str) {
         for change in changes {
             match change.clone() {
-                ClusterChange::Submitted(task) => self.heard.tasks.push(*task),
-                ClusterChange::Assigned { attempt, grant } => {
-                    let task = self.heard_task(attempt.task);
-                    (task.attempts, task.assigned, task.not_before) = (attempt.number, Some(grant), ClusterTime(0));
-                    assert!(self.fences.last().is_none_or(|last| *last < grant.fence), "no new fence, {place}");
-                    self.fences.push(grant.fence);
+                ClusterChange::Submitted(task) => drop(self.fresh.insert(task)),
+                ClusterChange::Assigned(task) => {
+                    let fence = task.assigned.expect("it is granted").fence;
+                    assert!(self.fences.last().is_none_or(|last| *last < fence), "no new fence, {place}");
+                    self.fences.push(fence);
+                    let is_known = self.heard.tasks.iter().any(|heard| heard.id == task.id);
+                    assert!(self.fresh.remove(&task.id) != is_known, "the master was told of it, {place}");
+                    self.heard.tasks.retain(|heard| heard.id != task.id);
+                    self.heard.tasks.push(*task);
                 }
-                ClusterChange::Pending { attempt, fence, not_before } => {
+                ClusterChange::Pending { attempt, fence, not_before, setbacks } => {
                     let task = self.heard_task(attempt.task);
                     assert_eq!(task.assigned.map(|grant| (grant.number, grant.fence)), Some((attempt.number, fence)));
-                    (task.assigned, task.not_before) = (None, not_before);
+                    (task.assigned, task.not_before, task.setbacks) = (None, not_before, setbacks);
                     let is_once = task.spec.delivery == Delivery::AtMostOnce;
                     assert!(!is_once || was_never_started(command, fence), "it may run twice, {place}");
                 }
+                ClusterChange::Ended { task, fence: None, .. } if self.fresh.remove(&task) => {}
                 ClusterChange::Ended { task, fence, .. } => {
                     let grant = self.heard_task(task).assigned;
                     assert_eq!(
@@ -251,11 +260,20 @@ impl Run {
                 | ClusterChange::NotOpened { .. }
                 | ClusterChange::Redeemed { .. }
                 | ClusterChange::Released { .. }
+                | ClusterChange::Due(_)
+                | ClusterChange::HeldBack(_)
+                | ClusterChange::Readmitted(_)
+                | ClusterChange::Undone(_)
                 | ClusterChange::ClientEnded { .. } => {}
             }
         }
         self.heard.time = self.now;
-        assert_eq!(self.heard, self.state.master_view(Epoch(0)), "the master was not told everything, {place}");
+        let mut view = self.state.master_view(Epoch(0));
+        view.tasks.extend(std::mem::take(&mut view.returned));
+        [&mut self.heard, &mut view].into_iter().for_each(|view| view.tasks.sort_by_key(|task| task.id));
+        assert_eq!(view.waiting.ids().collect::<BTreeSet<_>>(), self.fresh, "{place}");
+        self.heard.waiting = view.waiting.clone();
+        assert_eq!(self.heard, view, "the master was not told everything, {place}");
     }
 
     fn heard_task(&mut self, id: TaskId) -> &mut LiveTask {
@@ -287,6 +305,8 @@ impl Run {
                 self.claims.drain(..self.claims.len().saturating_sub(6));
                 self.meet(claimed.fence.is_none(), "in line");
             }
+            Answer::Purged { count, .. } => self.meet(*count > 1, "purged"),
+            Answer::Count(count) => self.meet(*count > 0, "dropped"),
             Answer::Submitted(tasks) => self.meet(tasks.iter().any(|task| !task.fresh), "once key"),
             _ => {}
         }
@@ -326,8 +346,17 @@ impl Run {
 
     fn command(&mut self) -> Command {
         match self.chance.below(20) {
-            0 => Command::Register { ttl: Duration::from_millis([1, 500, 5_000, 90_000_000][self.chance.below(4)]) },
+            0 => Command::Register {
+                ttl: Duration::from_millis([1, 5_000, 90_000_000, 90_000_000][self.chance.below(4)]),
+            },
             1..=8 => self.request(),
+            9 if self.chance.one_in(8) => {
+                let ours = self.naive.content.version;
+                let version = Version(ours.0 + self.chance.below(3) as u16);
+                self.meet(version == ours.next(), "next version");
+                self.meet(version > ours.next(), "version that does not follow");
+                Command::Raise { version }
+            }
             9 => Command::Renew { sessions: (0..self.chance.below(4)).map(|_| self.session()).collect() },
             10 if self.chance.one_in(3) => {
                 let session = self.session();
@@ -374,6 +403,8 @@ impl Run {
                 Operation::Counter(CounterOperation::Add(Add { counter, by, once }))
             }
             0 => Operation::Close,
+            10 if self.chance.one_in(3) => Operation::Purge(self.purge()),
+            11 if self.chance.one_in(3) => Operation::ForgetTasks((0..4).map(|_| self.task()).collect()),
             20 => Operation::EndSession { session: self.any_session(), cause: ClientEnd::Killed },
             21..=22 => Operation::OpenSession(self.opening()),
             1..=3 => Operation::Cancel { task: self.task(), reason: "no need".into() },
@@ -382,6 +413,14 @@ impl Run {
             8..=9 => Operation::Transact(self.transaction()),
             _ => Operation::Submit((0..self.chance.below(4)).map(|_| self.spec()).collect()),
         }
+    }
+
+    fn purge(&mut self) -> Purge {
+        let since = self.chance.one_in(3).then(|| ClusterTime(self.now.0.saturating_sub(200)));
+        let kind = self.chance.one_in(2).then(|| self.spec().kind);
+        let after = if self.chance.one_in(3) { self.task() } else { TaskId(0) };
+        let before = self.chance.one_in(3).then(|| self.task());
+        Purge { filter: TaskFilter { stages: Vec::new(), kind, since }, after, before, reason: "too many".into() }
     }
 
     fn key(&mut self) -> String {
@@ -449,7 +488,7 @@ impl Run {
         }
     }
 
-    /// A client's session, mostly a live one.
+    /// Returns a client session, which usually exists.
     fn client_session(&mut self) -> SessionId {
         let clients: Vec<_> = self.naive.content.clients.iter().map(|client| client.id).collect();
         let dead = SessionId(self.chance.below(99) as u64);
@@ -477,7 +516,7 @@ impl Run {
                         Mode::Permits { count: self.chance.below(4) as u32, limit }
                     }
                     RightKind::Group => Mode::Member,
-                    RightKind::Barrier => Mode::Party { parties: if self.chance.one_in(9) { 2 } else { 3 } },
+                    RightKind::Barrier => Mode::Party { parties: if self.chance.one_in(9) { 3 } else { 2 } },
                     _ => Mode::Exclusive,
                 };
                 let live: Vec<_> = self.naive.content.clients.iter().map(|client| client.id).collect();
@@ -526,7 +565,13 @@ impl Run {
                 let incarnation = Incarnation(run.saturating_sub(self.chance.below(3) as u64));
                 let older = known.is_some_and(|known| known.incarnation > incarnation);
                 self.meet(older, "older run");
-                let offer = Offer { slots: self.chance.below(3) as u32, ..Offer::default() };
+                let mut offer = Offer { slots: self.chance.below(3) as u32, ..Offer::default() };
+                if !self.chance.one_in(9) {
+                    let speaks = Version(self.naive.content.version.0 + self.chance.below(2) as u16);
+                    let build = Build { speaks, release: "test".into() };
+                    offer.labels.insert(Build::LABEL.into(), build.to_label());
+                }
+                self.meet(Build::of(&offer).speaks < self.naive.content.version, "old build");
                 let ttl = Duration::from_secs(1 + self.chance.below(4) as u64);
                 MasterCommand::OpenNode { node, incarnation, offer, ttl }
             }
@@ -578,7 +623,7 @@ impl Run {
         }
     }
 
-    /// A result, mostly with something to write.
+    /// Returns a successful outcome, usually with effects.
     fn done(&mut self) -> Outcome {
         let effects = (0..self.chance.below(4)).map(|_| match self.chance.below(5) {
             0 => TaskEffect::Delete(self.key()),
@@ -591,7 +636,7 @@ impl Run {
         Outcome::Done { output: Bytes::from_static(b"out"), effects: effects.collect() }
     }
 
-    /// A request whose answer is kept: mostly one that submitted something.
+    /// Returns a request whose reply is stored, usually the newest submission.
     fn submission(&mut self) -> (SessionId, Seq) {
         let clients = self.naive.content.clients.iter();
         let kept = clients.flat_map(|client| client.replies.iter().map(|(seq, answer)| (client.id, *seq, answer)));
@@ -604,7 +649,7 @@ impl Run {
         }
     }
 
-    /// A task: mostly one that has not ended.
+    /// Returns a task, which usually has not ended.
     fn task(&mut self) -> TaskId {
         let tasks = self.naive.content.tasks.clone();
         let live: Vec<_> = tasks.iter().filter(|task| !task.state.is_final()).map(|task| task.id).collect();
@@ -613,7 +658,7 @@ impl Run {
         self.chance.pick(from).unwrap_or(TaskId(self.chance.below(20) as u64))
     }
 
-    /// A fence: mostly the current one of this task, else an earlier one of it or of any.
+    /// Returns a fence: usually the newest one of this task, otherwise an earlier one of it or of any task.
     fn fence(&mut self, task: TaskId) -> Fence {
         let past: Vec<_> = self.naive.task(task).map(|task| task.past.clone()).unwrap_or_default();
         match self.chance.below(5) {
@@ -630,7 +675,7 @@ impl Run {
         OpenSession { ttl, about: About { label: "me".into(), host, fast_release: self.chance.one_in(3) } }
     }
 
-    /// A run of one of the nodes that come and go.
+    /// Returns a process of one of three nodes.
     fn host(&mut self) -> Host {
         let node = NodeId(1 + self.chance.below(3) as u64);
         let known = self.naive.content.nodes.iter().find(|known| known.node == node);
@@ -638,7 +683,7 @@ impl Run {
         Host { node, incarnation: Incarnation((newest + self.chance.below(3) as u64).saturating_sub(1)) }
     }
 
-    /// A session of any kind, living or not.
+    /// Returns a session of any kind, which may have ended.
     fn any_session(&mut self) -> SessionId {
         let sessions = self.naive.sessions();
         if self.chance.one_in(4) {
@@ -658,7 +703,7 @@ impl Run {
     }
 }
 
-/// Whether this says of an attempt that it never started (F8).
+/// Returns true if the command states that this attempt never started (F8).
 fn was_never_started(command: &Option<Command>, fence: Fence) -> bool {
     match command {
         Some(Command::Master(MasterCommand::Release { cause, .. })) => *cause == ReleaseCause::HandedBack,
@@ -667,7 +712,7 @@ fn was_never_started(command: &Option<Command>, fence: Fence) -> bool {
     }
 }
 
-/// Applies a command, or begins an epoch if there is none.
+/// Applies a command, or begins an epoch if it is `None`.
 fn apply(state: &mut State, time: ClusterTime, command: &Option<Command>) -> (Answer, Vec<ClusterChange>) {
     let mut changes = Vec::new();
     let answer = match command {
@@ -680,8 +725,8 @@ fn apply(state: &mut State, time: ClusterTime, command: &Option<Command>) -> (An
     (answer, changes)
 }
 
-/// A small generator (splitmix64): the same seed, the same run.
-struct Chance(u64);
+/// A small random number generator (splitmix64). The same seed gives the same numbers.
+pub(super) struct Chance(pub(super) u64);
 
 impl Chance {
     fn next(&mut self) -> u64 {
@@ -692,15 +737,15 @@ impl Chance {
         z ^ z >> 31
     }
 
-    fn below(&mut self, end: usize) -> usize {
+    pub(super) fn below(&mut self, end: usize) -> usize {
         (self.next() % end as u64) as usize
     }
 
-    fn one_in(&mut self, n: usize) -> bool {
+    pub(super) fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
 
-    fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
+    pub(super) fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
         if from.is_empty() {
             return None;
         }
@@ -709,7 +754,7 @@ impl Chance {
     }
 }
 
-/// One right of each kind.
+/// Returns one right of each kind.
 fn rights() -> Vec<RightId> {
     use RightKind::*;
     [Lock, Election, Semaphore, Group, Barrier, Once, Queue].map(|kind| RightId::new(kind, "a")).into()
@@ -717,14 +762,15 @@ fn rights() -> Vec<RightId> {
 
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// What the random commands must have met, or they test less than they seem to.
-const RULES: [&str; 40] = [
+/// Rules that the random commands must have tested. Otherwise the commands cover less than intended.
+const RULES: [&str; 44] = [
     "answer again",
     "ahead of the window",
     "cancelled",
     "conflict",
     "died too often",
     "done",
+    "dropped",
     "effects",
     "effects refused",
     "ended",
@@ -744,10 +790,12 @@ const RULES: [&str; 40] = [
     "late again",
     "lost",
     "many claims ended",
+    "next version",
     "no session",
     "not found",
     "not held",
     "once key",
+    "old build",
     "older run",
     "out of time",
     "proven dead",
@@ -758,5 +806,6 @@ const RULES: [&str; 40] = [
     "stale",
     "the other branch",
     "transaction",
+    "version that does not follow",
     "void",
 ];

@@ -1,4 +1,4 @@
-//! Rights and counters, one sentence a test.
+//! Tests of rights and counters.
 
 use super::*;
 use crate::state::limits::MAX_FORGOTTEN;
@@ -19,7 +19,7 @@ impl World {
         self.right(RightOperation::Claim(Claim { right: right.clone(), session, mode, value: Bytes::new(), wait }))
     }
 
-    /// Claims and waits.
+    /// Makes a claim that waits if the right is not free.
     fn claim(&mut self, right: &RightId, session: SessionId, mode: Mode) -> Claimed {
         match self.claim_raw(right, session, mode, true) {
             Answer::Claimed(claimed) => claimed,
@@ -37,7 +37,7 @@ impl World {
         self.right(RightOperation::Settle { right: right.clone(), session, claim, outcome: outcome.into() })
     }
 
-    /// Whose claim it is; nobody's, if it does not stand.
+    /// Returns the session that owns the claim, or zero if the claim does not exist.
     fn owner(&self, right: &RightId, claim: ClaimId) -> SessionId {
         self.state.rights.owner(right, claim).unwrap_or(SessionId(0))
     }
@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    /// Keeps all sessions.
+    /// Renews all sessions.
     fn renew(&mut self) {
         self.state.begin_epoch(self.now, &mut Vec::new());
     }

@@ -1,4 +1,4 @@
-//! Sessions of clients and nodes.
+//! Tests of client and node sessions.
 
 use super::*;
 use crate::state::limits::MAX_NODES;
@@ -10,7 +10,7 @@ fn end(session: SessionId) -> Operation {
     Operation::EndSession { session, cause: ClientEnd::Killed }
 }
 
-/// A session in the process of a run of node 1.
+/// Returns the request for a session in a process of node 1.
 fn hosted(run: u64, fast_release: bool) -> Operation {
     let host = Some(Host { node: NodeId(1), incarnation: Incarnation(run) });
     let about = About { label: "mine".into(), host, fast_release };
@@ -41,7 +41,7 @@ fn a_request_that_arrives_twice_is_executed_once() {
 
 #[test]
 fn a_refusal_is_kept_like_any_other_answer() {
-    // Otherwise a late duplicate could do what the client was told is certainly not done.
+    // Otherwise a late duplicate could execute a request that the client believes to be refused.
     let mut world = World::new();
     let session = world.register(Duration::from_secs(10));
     let refused = world.request(session, Seq(1), Seq(1), put("a", "1", Expect::Present));
@@ -66,7 +66,7 @@ fn an_answer_that_the_client_has_is_forgotten_and_its_request_is_stale() {
 
 #[test]
 fn a_session_has_512_requests_under_way_and_no_answer_is_evicted() {
-    // F9: evicting the oldest answer would execute its request again.
+    // If the oldest reply were removed to make room, a repetition of its request would be executed again (F9).
     let mut world = World::new();
     let session = world.register(Duration::from_secs(10));
     let answers: Vec<_> =
@@ -106,7 +106,7 @@ fn a_closed_session_is_gone_at_once() {
 
 #[test]
 fn each_session_that_ends_takes_a_revision_of_its_own() {
-    // Whatever it owned goes under that revision, whoever gets it next is granted it under a later one (F5).
+    // Everything that the session owned ends under that revision. The next holder gets a later one (F5).
     let mut world = World::new();
     let sessions: Vec<_> = (0..3).map(|_| world.register(Duration::from_secs(1))).collect();
     let before = world.state.revision();
@@ -147,7 +147,7 @@ fn a_nodes_session_is_not_ended_by_a_client() {
 
 #[test]
 fn two_registrations_in_one_entry_have_two_sessions() {
-    // F5: with the index as id, one client would get the other's answers.
+    // If the log index were the session id, one client would get the replies of the other (F5).
     let mut world = World::new();
     assert_ne!(world.register(Duration::from_secs(1)), world.register(Duration::from_secs(1)));
 }
@@ -179,7 +179,7 @@ fn nothing_expires_before_its_time_in_the_log() {
 
 #[test]
 fn a_new_epoch_gives_every_session_a_full_time_to_live() {
-    // F10: nobody could renew anything while nobody led.
+    // Sessions could not be renewed while there was no leader (F10).
     let mut world = World::with_worker();
     let client = world.register(Duration::from_secs(1));
     world.advance(Duration::from_secs(60));
@@ -237,7 +237,7 @@ fn requests_are_put_off_while_there_is_no_room_for_their_answers() {
             }
         }
     }
-    // The first session has all of its answers now, and there is room again for everybody.
+    // The next request reports that the first client has all of its replies. This makes room for all clients.
     let (first, last) = (sessions[0], *sessions.last().unwrap());
     assert!(matches!(ask(request(first, limits::WINDOW + 1, limits::WINDOW + 1)), Answer::Submitted(_)));
     assert!(matches!(ask(request(last, limits::WINDOW, 1)), Answer::Submitted(_)));
@@ -260,7 +260,7 @@ fn a_client_that_asks_for_nothing_more_takes_no_room_for_answers_that_it_has() {
     ask(&mut state, Command::Heard { session, first_incomplete: Seq(2) });
     assert!(!state.keeps_before(session, Seq(2)) && state.keeps_before(session, Seq(3)));
     assert_eq!(ask(&mut state, put(1)), Answer::Refused(Refused::Stale(Seq(1))));
-    // An older one that was on its way for long takes nothing back, and one of a session that is over does nothing.
+    // A late, older report has no effect, and neither has a report for a session that does not exist.
     ask(&mut state, Command::Heard { session, first_incomplete: Seq(1) });
     ask(&mut state, Command::Heard { session: SessionId(77), first_incomplete: Seq(9) });
     assert_ne!(ask(&mut state, put(2)), first, "the second answer is kept");
@@ -325,11 +325,12 @@ fn a_newer_run_of_a_node_ends_the_session_of_the_older_one() {
     assert!(matches!(world.view(once).state, TaskState::Lost { .. }));
     let node = NodeId(1);
     let attempt = |task| crate::types::Attempt { task, number: 1 };
+    let setbacks = Some(Box::new(Setbacks { deaths: 1, lost_on: vec![node], ..Setbacks::default() }));
     assert_eq!(
         world.changes[..3],
         [
             ClusterChange::NodeEnded { session: older, node },
-            ClusterChange::Pending { attempt: attempt(often), fence: often_fence, not_before: world.now },
+            ClusterChange::Pending { attempt: attempt(often), fence: often_fence, not_before: world.now, setbacks },
             ClusterChange::Ended { task: once, fence: Some((node, attempt(once), once_fence)), by_worker: false },
         ]
     );
@@ -425,12 +426,12 @@ fn the_master_begins_with_what_lives() {
     let fence: Fence = world.assign(granted, 1);
     let view = world.state.master_view(Epoch(4));
     assert_eq!((view.epoch, view.time, view.next_expiry), (Epoch(4), world.now, world.state.next_expiry()));
-    assert_eq!(view.tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [granted, waiting]);
+    assert_eq!(view.tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [granted]);
     assert_eq!(
         view.tasks[0].assigned.map(|grant| (grant.number, grant.fence, grant.session)),
         Some((1, fence, world.worker))
     );
-    assert_eq!((view.tasks[1].assigned, view.tasks[1].spec.priority), (None, 3));
+    assert_eq!(view.waiting.ids().collect::<Vec<_>>(), [waiting]);
     assert_eq!((view.nodes.len(), view.nodes[0].session), (1, world.worker));
 }
 
@@ -465,7 +466,7 @@ fn sessions_are_shown_page_by_page_with_the_time_they_have_left() {
 
 #[test]
 fn a_newer_run_of_a_node_ends_the_client_sessions_of_the_older_ones() {
-    // F12: the lock on the data folder makes a new run proof of the old one's death.
+    // A process locks its data folder, so a new process is proof that the older one is dead (F12).
     let mut world = World::with_worker();
     let older = opened(world.client(hosted(1, false)));
     let newer = opened(world.client(hosted(2, false)));
@@ -514,7 +515,7 @@ fn a_session_without_a_host_cannot_be_released_on_evidence() {
 
 #[test]
 fn a_node_hosts_a_bounded_number_of_sessions() {
-    // All of them end in one step when a newer run is here.
+    // All of them end in one step when a newer process of the node opens its session.
     let mut state = State::default();
     let mut apply = |command| state.apply(ClusterTime(1), &command, &mut vec![]);
     let client = opened(apply(Command::Register { ttl: Duration::from_secs(60) }));

@@ -1,4 +1,4 @@
-//! Tasks, from submission to oblivion.
+//! Tests of tasks, from the submission until the record expires.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,13 @@ fn a_task_is_submitted_granted_and_done() {
     let mut world = World::with_worker();
     let task = world.submit(TaskSpec::new("resize", "in"));
     assert_eq!(task, TaskId(1));
-    assert!(
-        matches!(&world.changes[0], ClusterChange::Submitted(live) if live.id == task && live.spec.payload == "in")
-    );
+    assert_eq!(world.changes[0], ClusterChange::Submitted(task));
     let fence = world.assign(task, 1);
     let attempt = Attempt { task, number: 1 };
-    assert!(matches!(&world.changes[..], [ClusterChange::Assigned { attempt: granted, grant }]
-        if *granted == attempt && grant.fence == fence && grant.node == NodeId(1) && grant.session == world.worker));
+    let [ClusterChange::Assigned(live)] = &world.changes[..] else { panic!("{:?}", world.changes) };
+    assert_eq!((live.id, live.attempts, &live.spec.payload[..]), (task, 1, &b"in"[..]));
+    let grant = live.assigned.unwrap();
+    assert_eq!((grant.fence, grant.node, grant.session), (fence, NodeId(1), world.worker));
     assert_eq!(world.finish(task, fence, done("out")), Answer::Ok);
     assert_eq!(
         world.changes[..2],
@@ -94,7 +94,7 @@ fn a_once_key_names_the_first_submission_until_its_record_is_forgotten() {
     let first = world.submit_all(vec![spec(), spec()]);
     let task = first[0].task;
     assert_eq!(first, [Submitted { task, fresh: true }, Submitted { task, fresh: false }]);
-    // F9: the key's time begins when the task has ended, however long that takes.
+    // The time of the key begins when the task has ended, however long the task takes (F9).
     world.advance(Duration::from_secs(1000));
     world.apply(Command::Renew { sessions: vec![world.worker] });
     world.expire();
@@ -267,7 +267,7 @@ fn evidence_gives_a_task_that_may_run_again_to_another_and_leaves_the_other_kind
 
 #[test]
 fn a_release_that_claims_the_end_of_a_live_session_is_void() {
-    // F8: a task that may run once is lost only when its session really ended.
+    // A task that may run only once is lost only if its worker's session has really ended (F8).
     let mut world = World::with_worker();
     let task = world.submit(once("a"));
     let fence = world.assign(task, 1);
@@ -310,6 +310,21 @@ fn a_task_that_may_run_once_and_never_started_goes_again() {
     assert!(matches!(world.finish(task, handed_back, done("late")), Answer::Refused(_)));
     assert_eq!(world.finish(task, fence, done("")), Answer::Ok);
     assert!(matches!(world.view(task).state, TaskState::Done { .. }));
+}
+
+#[test]
+fn cancelled_tasks_are_counted_apart_as_long_as_they_are_kept() {
+    let mut world = World::with_worker();
+    let tasks = [world.submit(TaskSpec::new("a", "")), world.submit(TaskSpec::new("a", ""))];
+    let cancelled = |world: &World| (world.state.query(&Query::Cancelled), world.summary().failed);
+    world.client(Operation::Cancel { task: tasks[0], reason: "no need".into() });
+    assert_eq!(cancelled(&world), (Answer::Count(1), 1));
+    let fence = world.assign(tasks[1], 1);
+    world.finish(tasks[1], fence, Outcome::Failed { message: "no".into(), output: Bytes::new(), retry: false });
+    assert_eq!(cancelled(&world), (Answer::Count(1), 2));
+    world.advance(limits::MAX_KEEP);
+    world.expire();
+    assert_eq!(cancelled(&world), (Answer::Count(0), 0));
 }
 
 #[test]
@@ -449,7 +464,8 @@ fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_
     assert!(matches!(ask(&mut world, next, put("k", "1", Expect::Any)), Answer::Written(_)), "other work goes on");
     assert!(!world.state.has_answered(world.client, first));
 
-    // One has ended and gave back its input: the same request is done, and a repetition of it answered, with room or without.
+    // One task has ended, and its input was removed. The refused request is executed when it is repeated. Further
+    // repetitions get the stored reply, even if there is no room again.
     let fence = world.assign(tasks[0], 1);
     world.finish(tasks[0], fence, done(""));
     let answer = ask(&mut world, first, more());
@@ -457,7 +473,7 @@ fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_
     assert!(world.state.is_crowded(&more()));
     assert_eq!(ask(&mut world, first, more()), answer);
 
-    // Results of tasks that nobody wants kept are in it until their ten seconds are over.
+    // Results of tasks with the minimum keep time stay in the backlog until these ten seconds have passed.
     let fence = world.assign(tasks[1], 1);
     world.finish(tasks[1], fence, Outcome::done(vec![0; MAX_VALUE]));
     assert!(world.state.is_crowded(&more()));
@@ -498,4 +514,92 @@ fn a_task_that_has_ended_counts_for_little_with_its_once_key_and_is_shown_as_it_
     }
     assert!(counted.iter().all(|freed| *freed > 550), "{counted:?}");
     assert!(world.state.tasks.bytes() < 400 + 2 * limits::MAX_KEY as u64);
+}
+
+#[test]
+fn a_dead_task_is_replayed_once_and_forgotten_only_when_it_is_dead() {
+    let mut world = World::with_worker();
+    let spec = || TaskSpec { retries: 1, once_key: Some("img-42".into()), ..TaskSpec::new("resize", "in") };
+    let dead = world.submit(spec());
+    for number in 1..=2 {
+        let fence = world.assign(dead, number);
+        world.finish(dead, fence, failed("oops", true));
+        world.advance(Duration::from_secs(2));
+        world.apply(Command::Renew { sessions: vec![world.worker] });
+    }
+    let describe = |world: &World, with_input| match world
+        .state
+        .query(&Query::Describe { tasks: vec![TaskId(99), dead], with_input })
+    {
+        Answer::Descriptions(found) => <[Option<Description>; 2]>::try_from(found).unwrap(),
+        other => panic!("no descriptions: {other:?}"),
+    };
+    let [None, Some(known)] = describe(&world, true) else { panic!("only one exists") };
+    assert_eq!((known.task, known.stage, &known.spec), (dead, TaskStage::Failed, &spec()));
+    assert_eq!((known.failures, known.deaths, known.replay), (2, 0, None));
+    assert!(describe(&world, false)[1].as_ref().unwrap().spec.payload.is_empty());
+
+    let again = || TaskSpec { once_key: Some(replay_key("resize", dead)), ..spec() };
+    let replay = world.submit_all(vec![again(), again()]);
+    let task = replay[0].task;
+    assert_eq!(replay, [Submitted { task, fresh: true }, Submitted { task, fresh: false }]);
+    assert_eq!(describe(&world, false)[1].as_ref().unwrap().replay, Some(task));
+
+    // The replay waits, so its record stays.
+    assert_eq!(world.client(Operation::ForgetTasks(vec![task, dead, dead, TaskId(99)])), Answer::Count(1));
+    assert_eq!((world.state.task_state(dead), world.summary().failed), (None, 0));
+    assert!(world.state.task_state(task).is_some());
+    assert!(world.submit(spec()) > task, "its once key is free");
+    let too_many = vec![dead; limits::MAX_FORGOTTEN + 1];
+    assert!(matches!(world.client(Operation::ForgetTasks(too_many)), Answer::Refused(Refused::TooLarge { .. })));
+}
+
+#[test]
+fn descriptions_that_are_too_large_for_one_answer_follow_in_the_next() {
+    let mut world = World::new();
+    let task = || world.submit(TaskSpec::new("a", vec![7; MAX_VALUE]));
+    let tasks: Vec<TaskId> = std::iter::repeat_with(task).take(2).collect();
+    for (with_input, count) in [(true, 1), (false, 2)] {
+        let answer = world.state.query(&Query::Describe { tasks: tasks.clone(), with_input });
+        assert!(matches!(answer, Answer::Descriptions(found) if found.len() == count));
+    }
+}
+
+#[test]
+fn a_tenant_is_found_with_its_task_and_needs_no_label_of_a_worker() {
+    let mut world = World::with_worker();
+    let mut spec = TaskSpec { needs: [("zone".to_owned(), "a".to_owned())].into(), ..TaskSpec::new("a", "") };
+    spec.set_tenant("acme");
+    let labels = [("zone".to_owned(), "a".to_owned())].into();
+    let offer = Offer { kinds: ["a".to_owned()].into(), labels, ..Offer::default() };
+    assert!(Need::of(&spec).is_met_by(&offer));
+    let submit = Operation::Submit(vec![spec.clone()]);
+    let command = Command::Client { session: world.client, seq: Seq(1), first_incomplete: Seq(1), operation: submit };
+    assert_eq!(command.since(), Version::LARGE_BACKLOG);
+    let task = world.submit(spec.clone());
+    world.submit(TaskSpec::new("a", ""));
+    let find = Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(None), limit: 9 };
+    let Answer::Found { tasks, tenants, .. } = world.state.query(&find) else { panic!("nothing found") };
+    assert_eq!((tasks.len(), tenants), (2, [(task, "acme".to_owned())].into()));
+    spec.set_tenant("");
+    assert_eq!((spec.tenant(), spec.needs.len()), (None, 1));
+}
+
+#[test]
+fn assigned_tasks_are_found_in_order_without_those_that_wait() {
+    let mut world = World::with_worker();
+    let tasks = world.submit_all(vec![TaskSpec::new("a", ""); 5]);
+    for place in [3, 0, 2] {
+        world.assign(tasks[place].task, 1);
+    }
+    let find = |range, limit| {
+        let filter = TaskFilter { stages: vec![TaskStage::Assigned], ..TaskFilter::default() };
+        match world.state.query(&Query::FindTasks { filter, range, limit }) {
+            Answer::Found { tasks, next, .. } => (tasks.iter().map(|task| task.id.0).collect::<Vec<_>>(), next),
+            other => panic!("nothing found: {other:?}"),
+        }
+    };
+    assert_eq!(find(TaskRange::After(TaskId(0)), 9), (vec![1, 3, 4], None));
+    assert_eq!(find(TaskRange::Before(Some(TaskId(4))), 9), (vec![3, 1], None));
+    assert_eq!(find(TaskRange::After(TaskId(1)), 1), (vec![3], Some(TaskId(3))));
 }

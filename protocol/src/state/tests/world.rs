@@ -1,4 +1,4 @@
-//! A state with a hand on it: short words for commands, and a check of all invariants after each.
+//! A state for tests, with short functions for commands. It checks all invariants after every command.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// A world with one client session and no node.
+    /// Returns a state with one client session and no node.
     pub(super) fn new() -> Self {
         let mut world = Self {
             state: State::default(),
@@ -33,7 +33,7 @@ impl World {
         world
     }
 
-    /// A world with one client session and a session of node 1, run 1.
+    /// Returns a state with one client session, and a session of node 1 with incarnation 1.
     pub(super) fn with_worker() -> Self {
         let mut world = Self::new();
         world.worker = world.open(1, 1);
@@ -57,7 +57,7 @@ impl World {
         self.apply(Command::Master(command))
     }
 
-    /// Executes an operation as the next request of the world's client.
+    /// Executes an operation as the next request of the default client session.
     pub(super) fn client(&mut self, operation: Operation) -> Answer {
         self.seq = self.seq.next();
         self.request(self.client, self.seq, self.seq, operation)
@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    /// Opens the session of a node's run, for three seconds.
+    /// Opens the session of a node process, with a time to live of three seconds.
     pub(super) fn open(&mut self, node: u64, incarnation: u64) -> SessionId {
         match self.open_raw(node, incarnation) {
             Answer::Registered(session) => session,
@@ -148,7 +148,7 @@ impl World {
 }
 
 impl State {
-    /// Recomputes every hash, index, count and size from the records, and compares.
+    /// Computes every hash, index, count and size again from the records, and compares them.
     pub(super) fn assert_coherent(&self) {
         self.clients.assert_coherent();
         self.nodes.assert_coherent();
@@ -156,6 +156,10 @@ impl State {
         self.keys.assert_coherent(&self.clients);
         self.rights.assert_coherent();
         self.counters.assert_coherent();
+        self.joins.assert_coherent();
+        self.tokens.assert_coherent();
+        self.schedules.assert_coherent();
+        self.pauses.assert_coherent();
         for session in self.rights.owners() {
             assert!(self.clients.sessions().get(session).is_some(), "{session} is over and claims something");
         }

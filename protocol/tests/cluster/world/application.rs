@@ -1,4 +1,4 @@
-//! The application of a host: what it hears, the handlers that it runs, and what its client thinks of.
+//! The simulated application of a host: it handles events, runs handlers and makes client calls.
 
 use super::*;
 
@@ -42,6 +42,10 @@ impl World {
                 self.queue.add(self.time + MS, Happening::Corrected);
             }
             Event::Fatal(why) => self.judge(Err(format!("I0 {} must stop: {why}", self.hosts[at].id))),
+            Event::Violation(violation) => {
+                let (rule, evidence) = (violation.rule, violation.evidence);
+                self.judge(Err(format!("the monitor of {} found {rule:?}: {evidence}", self.hosts[at].id)));
+            }
             Event::Drained => {
                 let run = self.hosts[at].run;
                 self.queue.add(self.time + MS, Happening::Leave { at, run });
@@ -65,9 +69,11 @@ impl World {
             let run = self.hosts[at].run;
             self.queue.add(self.time + span.as_nanos() as u64, Happening::Handled { at, run, fence, outcome });
         }
+        self.add_undo_records(at, run.grant.attempt.task, fence);
     }
 
-    /// A handler that is told to stop sees it a little later; what it has ready by then it still reports. Some never return.
+    /// Stops a handler after a short time. Some still report a result that they have finished by then, and some never
+    /// return.
     pub(super) fn abort_attempt(&mut self, at: usize, task: TaskId, fence: Fence) {
         if self.hosts[at].running.remove(&fence).is_none() {
             return;
@@ -91,10 +97,15 @@ impl World {
         self.queue.add(self.time + wait, Happening::Idea { at, run });
         let is_busy = self.hosts[at].machines.as_ref().is_none_or(|machines| machines.client.under_way() > 16);
         if !is_busy {
-            // What is recorded must be able to end within the half minute after the faults.
+            // The number of unfinished tasks is limited, because all tasks must end within half a minute after the
+            // faults.
             let room = 6 * self.options.nodes * self.options.slots as usize;
-            let is_full = self.check.oracle.unfinished > room.min(40);
-            let (call, work, timeout) = if self.options.sessions > 0 && self.dice.happens(self.options.sessions) {
+            let is_full = self.check.oracle.unfinished - self.check.oracle.parked > room.min(40);
+            let (call, work, timeout) = if let Some(call) = self.draw_backlog(at) {
+                call
+            } else if let Some(call) = self.draw_plan(at, is_full) {
+                call
+            } else if self.options.sessions > 0 && self.dice.happens(self.options.sessions) {
                 self.history.draw_session((at, self.time), &self.hosts[at], &mut self.dice)
             } else if self.options.rights > 0 && self.dice.happens(self.options.rights) {
                 self.history.draw_right((at, self.time), &self.hosts[at], &self.check.oracle, &mut self.dice)
@@ -105,7 +116,7 @@ impl World {
         }
     }
 
-    /// Makes a call of a host's client.
+    /// Makes a call through a host's client.
     pub fn call(&mut self, at: usize, call: u64, work: client::Work, timeout: std::time::Duration) {
         self.hand_on(at, Part::Application, Local::Client(client::Input::Call { call, work, timeout }));
     }

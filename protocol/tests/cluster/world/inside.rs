@@ -1,15 +1,15 @@
-//! What goes on inside a host: hops between its parts, wake-ups, and the disk with its syncs and images.
+//! Events inside a host: inputs between its parts, wake-ups, and the disk with its syncs and snapshots.
 
 use super::*;
 
 impl World {
-    /// Sends an input on its way from one part of a host to the machine that it is for.
+    /// Sends an input from one part of a host to the state machine that it is for.
     pub fn hand_on(&mut self, at: usize, from: Part, local: Local) {
         let delay = self.slow_hop(at, from).unwrap_or_else(|| self.dice.between(1_000, 200_000));
         self.hop(at, from, delay, local);
     }
 
-    /// How long what leaves this part is under way inside its host, if that is longer than usual.
+    /// Returns the delay of an input that leaves this part of a host, if it is longer than usual.
     pub(super) fn slow_hop(&mut self, at: usize, from: Part) -> Option<u64> {
         if let Some((_, span)) = self.hosts[at].held_up.filter(|(source, _)| *source == from) {
             return Some(span);
@@ -45,7 +45,9 @@ impl World {
         }
         disk.syncing = disk.waiting.len();
         let (is_slow, fails) = (disk.slow_until > self.time, std::mem::take(&mut disk.fails_next));
-        let span = if is_slow {
+        let span = if let Some(disks) = self.options.slow_disks.filter(|disks| disks.has(at, self.time)) {
+            self.dice.between(disks.sync.0, disks.sync.1)
+        } else if is_slow {
             self.dice.between(10 * MS, 500 * MS)
         } else if self.options.slow_sync > 0 && self.dice.happens(self.options.slow_sync) {
             self.dice.between(MS, self.options.slow_sync_delay)
@@ -73,7 +75,7 @@ impl World {
         self.begin_image(at);
     }
 
-    /// Work on images is done one by one, beside the syncs: in pieces between them.
+    /// Begins the next operation on a snapshot. There is one at a time, and syncs continue in the meantime.
     pub(super) fn begin_image(&mut self, at: usize) {
         let disk = &mut self.hosts[at].disk;
         let is_due = disk.images.front().is_some_and(|(behind, _)| *behind <= disk.batches.1);
@@ -93,7 +95,7 @@ impl World {
         if disk.has_failed {
             return;
         }
-        let Some((_, work)) = disk.images.pop_front() else { return }; // The process is gone.
+        let Some((_, work)) = disk.images.pop_front() else { return }; // The process has ended.
         if let Some(done) = disk.perform(work) {
             self.hand_on(at, Part::Store, Local::Replica(replica::Input::ImageDone(done)));
         }

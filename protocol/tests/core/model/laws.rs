@@ -1,4 +1,4 @@
-//! What must hold in every state: the laws of the log, and of the lease where time is modelled.
+//! The safety properties, called laws, that hold in every state. The one for leases needs a world with a clock.
 
 use protocol::consensus::Consensus;
 use protocol::effects::Role;
@@ -24,7 +24,7 @@ fn no_core_breaks(_: &Bounds, state: &State) -> bool {
     state.broken.is_none()
 }
 
-/// At most one leader per epoch.
+/// There is at most one leader per epoch.
 fn election_safety(_: &Bounds, state: &State) -> bool {
     let epochs = || state.history.elected.iter().map(|(epoch, _)| epoch);
     epochs().zip(epochs().skip(1)).all(|(one, next)| one != next)
@@ -39,7 +39,7 @@ fn leader_completeness(_: &Bounds, state: &State) -> bool {
     })
 }
 
-/// Nobody believes that something else is committed.
+/// No node holds another entry to be committed at the same index.
 fn state_machine_safety(_: &Bounds, state: &State) -> bool {
     cores(state).all(|core| {
         let held = core.entries(Index(2)..=core.commit());
@@ -50,7 +50,7 @@ fn state_machine_safety(_: &Bounds, state: &State) -> bool {
     })
 }
 
-/// Epochs never fall along a log, and where two logs have the same entry, they are the same up to it.
+/// Epochs never decrease in a log. If two logs have the same entry, they are equal up to it.
 fn log_matching(_: &Bounds, state: &State) -> bool {
     let logs: Vec<Vec<LogId>> = cores(state).map(log).collect();
     let is_ordered = |log: &Vec<LogId>| log.is_sorted();
@@ -69,7 +69,7 @@ fn commit_on_a_durable_quorum(_: &Bounds, state: &State) -> bool {
     state.history.committed.iter().all(|known| known.is_durable)
 }
 
-/// At any instant at most one node holds a valid lease by its own clock.
+/// At any time, at most one node holds a valid lease by its own clock.
 fn at_most_one_lease(bounds: &Bounds, state: &State) -> bool {
     let holds = |at: &usize| state.nodes[*at].core.lease_until(state.now(*at, bounds)).is_some();
     bounds.clock.is_none() || (0..state.nodes.len()).filter(holds).count() <= 1
@@ -79,13 +79,13 @@ fn cores(state: &State) -> impl Iterator<Item = &Consensus> {
     state.nodes.iter().map(|node| &node.core)
 }
 
-/// The base and what follows it.
+/// Returns the base of the log and all entries after it.
 fn log(core: &Consensus) -> Vec<LogId> {
     let held = core.entries(core.base().index.next()..=core.last().index).iter().map(|entry| entry.id);
     std::iter::once(core.base()).chain(held).collect()
 }
 
-/// Whether the log holds this entry, or has forgotten it: what was forgotten was applied before.
+/// Returns true if the log holds this entry or has compacted it. A compacted entry was applied before.
 fn may_hold(core: &Consensus, id: LogId) -> bool {
     let held = core.entries(id.index..=id.index).first();
     id.index <= core.base().index || held.is_some_and(|held| held.id == id)

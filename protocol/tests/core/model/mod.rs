@@ -1,21 +1,23 @@
-//! Every order of events of a small cluster of real cores, looked at by a model checker.
+//! Model check of small clusters: every possible order of events, with the real consensus cores.
 //!
-//! The machines are those of the product. Beside them stand their disks, a network from which nothing is ever removed, which is
-//! loss, repetition and reordering in one, and a history of what was elected and committed. What may happen next is an [`Action`];
-//! what must hold in every state is a property in [`laws`].
+//! The model adds a disk for each node, a network, and a history of elections and commits. Messages stay in the
+//! network, so they can be lost, repeated and reordered. An [`Action`] is an event that may happen next. The properties
+//! in [`laws`] must hold in every state.
 //!
-//! There are two kinds of worlds. In most of them time is taken out of the cores: a promise never holds anyone back and a timer may
-//! fire at any moment, so more can happen than in any real cluster, and the log must be safe all the same. Pre-votes are skipped
-//! there, for they can only prevent elections. In worlds with a clock time passes in steps, every node measures it at its own rate,
-//! all promises bind, and at most one lease may be valid.
+//! There are two kinds of worlds:
 //!
-//! `TENURE_STATES=30000000 cargo test --profile sim -p tenure-protocol --features mutants --test core model -- --nocapture` raises the
-//! bound on states that the larger worlds stop at.
+//! * Most worlds have no clock. Promises bind no node, and a timer may fire at any moment. So more can happen than in a
+//!   real cluster, and the log must still be safe. Pre-votes are skipped, because they can only prevent elections.
+//! * In worlds with a clock, time passes in steps, and every node measures it at its own rate. All promises bind, and
+//!   at most one lease may be valid.
+//!
+//! The larger worlds stop at a bound on states. This command raises it:
+//! `TENURE_STATES=30000000 cargo test --profile sim -p tenure-protocol --features mutants --test core model -- --nocapture`
 //!
 //! # Invariants
 //!
-//! * States are told apart by a fingerprint of all that may matter later; what only counts or only measures is forgotten.
-//! * The same actions lead to the same state, or no counter-example could be shown.
+//! * States are compared by a fingerprint of everything that may matter later, without counters and measured times.
+//! * The same actions lead to the same state. Otherwise the checker could not show a counter-example.
 
 #![allow(clippy::disallowed_types, reason = "says how long it took")]
 
@@ -25,61 +27,62 @@ mod state;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
-use protocol::consensus::{Bug, Target};
+use protocol::consensus::Target;
+use protocol::consensus::mutants::{Bug, set};
 use protocol::{NodeId, Profile};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::swarm::words;
 use state::{Action, State};
 
-/// How large a small world is.
+/// The size of a world, and the number of events of each kind.
 #[derive(Clone, Debug)]
 pub struct Bounds {
     nodes: u64,
     voters: u64,
-    /// Nobody campaigns in an epoch above this one; the genesis has the first.
+    /// The highest epoch that a campaign may reach. The genesis has epoch 1.
     epoch: u64,
-    /// Heartbeats, which repeat what was lost and tell what is committed.
+    /// Heartbeats. They repeat lost entries and carry the commit index.
     beats: u8,
     proposals: u8,
     crashes: u8,
-    /// Leaders that lose touch with their quorum.
+    /// Leaders that lose contact with their quorum.
     losses: u8,
     transfers: u8,
     snapshots: u8,
     /// Changes of the configuration, in this order.
     targets: Vec<Target>,
-    /// The first node leads already, and the second one follows.
+    /// If true, the first node is already the leader at the start.
     is_led: bool,
-    /// Disks answer whenever they like, not at once.
+    /// If true, a sync may end at any time, otherwise at once.
     has_late_disks: bool,
-    /// Only the first so many nodes campaign.
+    /// Number of nodes that may campaign, counted from the first.
     campaigners: u64,
-    /// From whom to whom messages arrive, if not from everyone to everyone.
+    /// Pairs (from, to) between which messages arrive. If empty, all nodes reach each other.
     links: Vec<(u64, u64)>,
-    /// Only this law is looked at, if one is named: a bug is to be found by what it leads to.
+    /// The only law to check, if set. So a bug can be found by a certain consequence.
     law: Option<&'static str>,
     clock: Option<Clock>,
-    /// States that are looked at, repeated ones included, unless there are fewer.
+    /// Maximum number of states to check, repeated ones included.
     states: usize,
     bug: Option<Bug>,
 }
 
-/// How time passes.
+/// The clocks of a world.
 #[derive(Clone, Debug)]
 pub struct Clock {
     profile: Profile,
-    /// Global time in one step, in nanoseconds.
+    /// Global time per step, in nanoseconds.
     step: u64,
     steps: u8,
-    /// How fast the clock of each node runs, in percent.
+    /// The clock rate of each node, in percent.
     rates: Vec<u64>,
-    /// Nodes that are told that their leader is dead.
+    /// Number of times that a node is told that its leader is dead.
     evidence: u8,
 }
 
 impl Bounds {
-    /// Three voters, two elections, and nothing else.
+    /// Returns a world with three voters, two elections, and no other events.
     fn new() -> Self {
         Self {
             nodes: 3,
@@ -109,16 +112,19 @@ impl Model for Bounds {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
+        set(self.bug);
         vec![State::new(self)]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        set(self.bug); // The checker uses several threads.
         if state.broken.is_none() {
             state.actions(self, actions);
         }
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
+        set(self.bug);
         let taken = catch_unwind(AssertUnwindSafe(|| {
             let mut next = last.clone();
             next.take(&action, self);
@@ -133,14 +139,14 @@ impl Model for Bounds {
     }
 }
 
-/// What was seen of a world that keeps all laws.
+/// The result for a world in which all laws hold.
 struct Seen {
     words: String,
-    /// There is no state that was not looked at.
+    /// True if every state was checked.
     is_all: bool,
 }
 
-/// Looks at all states, up to the bound on them; if a law is broken, says in words which, and how.
+/// Checks all states, up to the bound. If a law is broken, returns its name and the actions that led there.
 fn explore(name: &str, bounds: Bounds) -> Result<Seen, String> {
     let (began, cap) = (Instant::now(), bounds.states);
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(2));
@@ -160,7 +166,7 @@ fn explore(name: &str, bounds: Bounds) -> Result<Seen, String> {
     }
 }
 
-/// The bound on states that was asked for.
+/// Returns the bound on states in `TENURE_STATES`.
 fn asked() -> Option<usize> {
     let number = std::env::var("TENURE_STATES").ok()?;
     Some(number.parse().expect("TENURE_STATES is a number"))
@@ -171,13 +177,15 @@ fn conf(voters: &[u64], learners: &[u64]) -> Target {
     Target { voters: nodes(voters), learners: nodes(learners) }
 }
 
-/// Three nodes that measure time differently, as differently as they may: the clock of the first leader is slow.
+/// Returns a world of three nodes whose clock rates differ as much as allowed. The clock of the first leader is the
+/// slow one.
 fn leases(steps: u8, evidence: u8) -> Bounds {
     let clock = Clock { profile: Profile::DEV, step: 30_000_000, steps, rates: vec![100, 110, 110], evidence };
     Bounds { clock: Some(clock), is_led: true, ..Bounds::new() }
 }
 
-/// Two leaders, each with a change of its own in an epoch of its own, one follower of the second, and one node that hears both.
+/// Returns a world with two leaders in different epochs, each with its own configuration change. One node follows the
+/// second leader, and one node hears both.
 fn changes() -> Bounds {
     Bounds {
         nodes: 4,
@@ -192,7 +200,7 @@ fn changes() -> Bounds {
     }
 }
 
-/// Some are looked at as a whole, and of the larger ones as much as the bound on states allows.
+/// Returns the correct worlds. The small ones are checked completely, the larger ones up to the bound on states.
 fn worlds() -> Vec<(&'static str, Bounds)> {
     let one = || Bounds { epoch: 2, ..Bounds::new() };
     let led = || Bounds { is_led: true, ..Bounds::new() };
@@ -230,7 +238,7 @@ fn worlds() -> Vec<(&'static str, Bounds)> {
     ]
 }
 
-/// The worlds that go on behind the bound on states: docs/testing.md says what makes each of them large.
+/// The worlds that have more states than the bound. `docs/testing.md` gives the reasons.
 const LARGE: [&str; 7] = [
     "a second election, an entry, a hand-over",
     "two changes, each of a leader of its own",
@@ -241,7 +249,7 @@ const LARGE: [&str; 7] = [
     "leases, a hand-over, evidence",
 ];
 
-/// What each of these breaks, and the smallest world in which that was seen.
+/// Returns the deliberate bugs, each with the smallest world in which it was found.
 fn broken_worlds() -> Vec<(Bug, Bounds)> {
     let one = || Bounds { epoch: 2, ..Bounds::new() };
     let late = || Bounds { has_late_disks: true, ..one() };
@@ -278,10 +286,10 @@ fn every_small_world_is_safe() {
 
 #[test]
 fn every_deliberate_bug_that_fits_a_small_world_is_found() {
-    std::panic::set_hook(Box::new(|_| {})); // Each is expected to break laws; the words are printed below.
+    std::panic::set_hook(Box::new(|_| {})); // Panics are expected here. Their messages are printed below.
     let mut survivors = Vec::new();
     for (bug, bounds) in broken_worlds() {
-        // It ends where the bug is found: the bound is only there for one that is not.
+        // The check ends when it finds the bug. The bound stops it if it does not.
         let seen = explore(&format!("{bug:?}"), Bounds { bug: Some(bug), states: 10_000_000, ..bounds });
         survivors.extend(seen.is_ok().then_some(bug));
         println!("{}", seen.map_or_else(|why| why, |seen| seen.words));

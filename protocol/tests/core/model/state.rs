@@ -1,4 +1,4 @@
-//! One state of a small world, and what may happen in it.
+//! The state of a world, and the actions that are possible in it.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Debug, Formatter};
@@ -13,15 +13,15 @@ use protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profi
 
 use super::Bounds;
 
-/// Everything that may matter for what happens later.
+/// Everything that can influence later states.
 #[derive(Clone, Debug)]
 pub struct State {
     pub nodes: Vec<Arc<Node>>,
-    /// Everything that was ever sent and may still change anything, ordered by name. It may arrive at any time.
+    /// All messages that were sent and can still have an effect, ordered by their hash. Each may arrive at any time.
     pub network: Arc<Vec<Arc<Parcel>>>,
     pub history: Arc<History>,
     pub spent: Spent,
-    /// What a core said when it broke.
+    /// The message of the panic that ended this state.
     pub broken: Option<String>,
 }
 
@@ -29,36 +29,36 @@ pub struct State {
 #[derive(Clone, Debug)]
 pub struct Node {
     pub core: Consensus,
-    /// What is synced.
+    /// The synced data.
     pub disk: Durable,
     unsynced: Vec<Persist>,
     held: BTreeSet<(u64, Arc<Parcel>)>,
-    /// Of all the rest, so that an unchanged node is not hashed again.
+    /// Hash of the other fields, so that an unchanged node is not hashed again.
     print: u64,
 }
 
-/// Something on its way.
+/// A message or a snapshot in the network.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Parcel {
-    /// A hash of the rest. It comes first, so that parcels are ordered by it.
+    /// Hash of the other fields, which also orders the parcels.
     name: u64,
     from: usize,
     to: usize,
     content: Content,
 }
 
-/// What a parcel carries.
+/// The content of a parcel.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Content {
     Message(Message),
-    /// The image that this stands for.
+    /// The snapshot with this metadata.
     Image(SnapMeta),
 }
 
-/// What was seen by an observer who sees everything.
+/// The elections and commits so far, for the laws.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
-    /// Who won which epoch.
+    /// The elected leader of each epoch.
     pub elected: BTreeSet<(Epoch, usize)>,
     /// The committed log from index 2 on.
     pub committed: Vec<Committed>,
@@ -68,13 +68,13 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Committed {
     pub entry: Entry,
-    /// The epoch in which it was first believed to be committed.
+    /// The epoch of the node that first held it to be committed.
     pub epoch: Epoch,
-    /// Whether the disks of a quorum held it then.
+    /// True if the disks of a quorum held it at that time.
     pub is_durable: bool,
 }
 
-/// What is bounded and has happened.
+/// Number of past events of each kind that [`Bounds`] limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Spent {
     steps: u8,
@@ -88,10 +88,10 @@ pub struct Spent {
     evidence: u8,
 }
 
-/// What may happen next.
+/// An event that may happen next.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// A node begins an election, if the rules let it.
+    /// A node begins an election if the rules allow it.
     Campaign(usize),
     /// A leader's heartbeat is due.
     Beat(usize),
@@ -99,13 +99,13 @@ pub enum Action {
     Change(usize),
     Transfer(usize, usize),
     Snapshot(usize),
-    /// A leader heard nobody for an election timeout.
+    /// A leader hears no other node for an election timeout.
     LoseTouch(usize),
-    /// A node sees that its leader is dead, which may be false.
+    /// A node gets evidence that its leader is dead. It may be false.
     Evidence(usize),
-    /// The disk has done all that it was asked.
+    /// The disk syncs everything that was written.
     Sync(usize),
-    /// A node dies and starts again; this many of the batches that were under way reached the disk.
+    /// A node crashes and restarts. The second number says how many of its unsynced batches reached the disk.
     Crash(usize, usize),
     Arrive(Arc<Parcel>),
     /// Time passes.
@@ -125,7 +125,8 @@ impl State {
         state
     }
 
-    /// The first node is elected by as few as it takes and commits its no-op with them; nobody else hears anything.
+    /// Elects the first node by the smallest possible majority, which also commits its no-op. The other nodes receive
+    /// nothing.
     fn elect(&mut self, bounds: &Bounds) {
         let bounds = &Bounds { links: Vec::new(), ..bounds.clone() };
         self.take(&Action::Campaign(0), bounds);
@@ -152,7 +153,7 @@ impl State {
                 let heirs = (0..self.nodes.len()).filter(|to| *to != at && transfers < bounds.transfers);
                 actions.extend(heirs.map(|to| Action::Transfer(at, to)));
             } else if core.epoch().0 < bounds.epoch && (has_begun || at == 0) && (at as u64) < bounds.campaigners {
-                // Voters are alike, so the first to campaign may be the first.
+                // At the start all nodes are equal, so it is enough to let the first one campaign first.
                 actions.push(Action::Campaign(at));
             }
             actions.extend((snapshots < bounds.snapshots).then_some(Action::Snapshot(at)));
@@ -218,7 +219,7 @@ impl State {
         self.forget_what_cannot_matter();
     }
 
-    /// The clock of a node.
+    /// Returns the time on a node's clock.
     pub fn now(&self, at: usize, bounds: &Bounds) -> Nanos {
         match &bounds.clock {
             None => Nanos(2),
@@ -226,13 +227,13 @@ impl State {
         }
     }
 
-    /// Asks, and everyone else says yes at once: a pre-vote only keeps elections from happening. Whoever is bound by a promise of its
-    /// own does not go on.
+    /// Starts an election. The other nodes grant the pre-vote at once, because a pre-vote can only prevent elections. A
+    /// node that is bound by its own promise does not go on.
     fn campaign(&mut self, at: usize, bounds: &Bounds) {
         let now = self.now(at, bounds);
         let core = &mut Arc::make_mut(&mut self.nodes[at]).core;
         let mut effects = Vec::new();
-        // A node in touch with a leader asks only on suspicion.
+        // A node with a leader begins a pre-vote only if it suspects that leader.
         if let Some(node) = core.leader() {
             core.step(now, Input::Suspected { node }, &mut effects);
         }
@@ -256,7 +257,7 @@ impl State {
 
     fn stage(&mut self, at: usize, meta: &SnapMeta, bounds: &Bounds) {
         if self.nodes[at].core.is_installing() {
-            return; // A replica stages nothing before what it has installed.
+            return; // A replica stages no other snapshot while it installs one.
         }
         Arc::make_mut(&mut self.nodes[at]).disk.staged = Some((meta.last, Vec::new()));
         self.step(at, Input::Staged { meta: meta.clone() }, bounds);
@@ -272,7 +273,7 @@ impl State {
         node.unsynced.drain(..).take(survivors).for_each(|batch| node.disk.apply(&batch));
         node.disk.staged = None;
         node.held.clear();
-        node.core = Consensus::new(config(at, bounds), node.disk.clone(), now).with_bug(bounds.bug);
+        node.core = Consensus::new(config(at, bounds), node.disk.clone(), now);
         self.step(at, Input::Tick, bounds);
     }
 
@@ -320,7 +321,7 @@ impl State {
             }
         }
         self.observe(at, bounds);
-        // The master stops at once: how long that takes moves only the time-out of a hand-over.
+        // The master stops at once. A delay would matter only for the timeout of a leadership transfer.
         if let Some(epoch) = surrenders {
             return self.step(at, Input::Surrendered { epoch }, bounds);
         }
@@ -337,7 +338,7 @@ impl State {
         }
     }
 
-    /// Notes what one core shows.
+    /// Records a new leader and newly committed entries from one core.
     fn observe(&mut self, at: usize, bounds: &Bounds) {
         let core = &self.nodes[at].core;
         let (elected, known) = ((core.epoch(), at), Index(self.history.committed.len() as u64 + 1));
@@ -353,8 +354,9 @@ impl State {
         }
     }
 
-    /// Whether a quorum holds an entry that was just committed. A configuration is in force for itself; what was appended since
-    /// asks for no less, for a joint configuration is left only when it is committed.
+    /// Returns true if a quorum holds an entry that was just committed. The quorum is that of the newest committed
+    /// configuration, this entry included. Later configurations in the log need no smaller one, because a joint
+    /// configuration is left only when it is committed.
     fn is_durable(&self, entry: &Entry, bounds: &Bounds) -> bool {
         let known = self.history.committed.iter().map(|known| &known.entry);
         let conf = known.chain([entry]).rev().find_map(|entry| match &entry.payload {
@@ -368,7 +370,8 @@ impl State {
         is_most(&conf.voters) && (conf.outgoing.is_empty() || is_most(&conf.outgoing))
     }
 
-    /// Of an epoch that the receiver has durably left behind, only appends and snapshots are answered.
+    /// Drops messages that can have no effect. If the durable epoch of the receiver is higher, it answers only appends
+    /// and snapshots.
     fn forget_what_cannot_matter(&mut self) {
         let is_dead = |parcel: &Arc<Parcel>| match &parcel.content {
             Content::Message(Message::Append(_) | Message::Snapshot(_)) | Content::Image(_) => false,
@@ -400,11 +403,11 @@ impl PartialEq for State {
 }
 
 impl Node {
-    /// Nothing was promised to anyone: the genesis was accepted in this run.
+    /// Creates a node that has accepted the genesis in its present process, so it is bound by no earlier promise.
     fn founded(at: usize, genesis: &Genesis, bounds: &Bounds) -> Self {
         let mut disk = Durable::fresh(NodeId(at as u64 + 1), Incarnation(1));
         let (now, mut effects) = (Nanos(EARLY), Vec::new());
-        let mut core = Consensus::new(config(at, bounds), disk.clone(), now).with_bug(bounds.bug);
+        let mut core = Consensus::new(config(at, bounds), disk.clone(), now);
         core.adopt_genesis(now, genesis, &mut effects);
         for effect in effects {
             if let Effect::Persist(batch) = effect {
@@ -417,7 +420,7 @@ impl Node {
         node
     }
 
-    /// Forgets what only counts or measures, and takes a new fingerprint.
+    /// Removes counters and measured times from the node, and computes its hash again.
     fn forget(&mut self, now: Nanos, bounds: &Bounds) {
         let durable = if bounds.clock.is_some() { self.core.forget_steps(now) } else { self.core.forget_time() };
         if durable > 0 {
@@ -429,7 +432,7 @@ impl Node {
         self.print = hash(&(&self.core, &self.disk, &self.unsynced, held));
     }
 
-    /// Whether the disk holds this entry, or a snapshot that stands for it.
+    /// Returns true if the disk holds this entry, or if a snapshot has replaced it.
     fn holds(&self, id: LogId) -> bool {
         match id.index.0.checked_sub(self.disk.base.index.0 + 1) {
             Some(place) => self.disk.entries.get(place as usize).is_some_and(|held| held.id == id),
@@ -460,7 +463,7 @@ impl PartialOrd for Parcel {
     }
 }
 
-/// By name: two parcels with one name are one.
+/// Ordered by hash. Two parcels with the same hash are the same.
 impl Ord for Parcel {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         self.name.cmp(&other.name)
@@ -473,7 +476,7 @@ fn config(at: usize, bounds: &Bounds) -> Config {
     Config { node: NodeId(at as u64 + 1), profile, seed: 0 }
 }
 
-/// A message that does not say when it was sent, in worlds without time.
+/// Removes the send time from a message in worlds without a clock.
 fn timeless(mut message: Message, bounds: &Bounds) -> Message {
     if bounds.clock.is_some() {
         return message;
@@ -494,9 +497,9 @@ fn hash(what: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// The election timeout where there is no time.
+/// The election timeout in worlds without a clock, in seconds.
 const FOR_EVER_S: u64 = 1 << 30;
-/// Later than that.
+/// A time after this timeout, in nanoseconds.
 const LATE: u64 = 3_000_000_000 << 30;
-/// Where the clocks begin.
+/// The start of the clocks, in nanoseconds.
 const EARLY: u64 = 1_000_000_000;

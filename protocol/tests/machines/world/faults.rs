@@ -1,4 +1,4 @@
-//! What chance breaks, and what comes back: nodes and links.
+//! Random faults of nodes and links, and the recovery from them.
 
 use super::*;
 
@@ -62,7 +62,7 @@ impl World {
         self.at(span, Happening::Restart(name));
     }
 
-    /// A stopped process: whoever leads meanwhile, it goes on where it stood.
+    /// Pauses a node, like a stopped process. It continues with its old state, even if another node leads by then.
     pub(super) fn pause(&mut self, name: NodeId) {
         let span = Duration::from_millis(if self.dice.one_in(2) { 4000 } else { 0 } + self.dice.below(3000));
         let node = self.nodes.get_mut(&name).expect("known");
@@ -93,7 +93,7 @@ impl World {
             let incarnation = self.nodes[&other].incarnation;
             self.hand_over_all(one, route::link_up(other, incarnation, true));
         }
-        // Some links do not live long.
+        // Some links break again soon.
         if self.has_faults() && self.dice.one_in(5) {
             let link = self.links[&pair(a, b)];
             self.at(Duration::from_millis(self.dice.clone().below(50)), Happening::LinkDown { a, b, link });

@@ -1,4 +1,4 @@
-//! The one perfect log: what is asked of it, what it decides, and who leads it.
+//! The log: it answers requests, commits commands and changes its leader.
 
 use super::*;
 
@@ -61,15 +61,17 @@ impl World {
         self.commit_soon();
     }
 
-    /// Tells the master of tasks that are about to be recorded; where the log is slow, its answer comes in time.
+    /// Tells the master of submitted tasks before they are committed. If the commit is slow enough, the master's
+    /// placement is part of the same batch.
     pub(super) fn announce(&mut self, name: NodeId, client: SessionId, seq: Seq, tasks: &[TaskSpec]) {
-        let coming = tasks.iter().zip(0..).map(|(task, place)| master::Coming {
+        let incoming = tasks.iter().zip(0..).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
             kind: task.kind.clone(),
             needs: task.needs.clone(),
             priority: task.priority,
+            retries: task.retries,
         });
-        let (epoch, tasks) = (self.log.epoch, coming.collect());
+        let (epoch, tasks) = (self.log.epoch, incoming.collect());
         self.hand_over(name, Local::Master(master::Input::Submitting { epoch, tasks }));
     }
 
@@ -112,7 +114,8 @@ impl World {
         self.check_changes(&changes);
         self.answer_ended(leader, &changes);
         let epoch = self.log.epoch;
-        self.hand_over(leader, Local::Master(master::Input::Applied { epoch, time, changes }));
+        let waiting = self.log.state.waiting_tasks();
+        self.hand_over(leader, Local::Master(master::Input::Applied { epoch, time, waiting, changes }));
     }
 
     pub(super) fn answer_ended(&mut self, leader: NodeId, changes: &[ClusterChange]) {
@@ -128,7 +131,8 @@ impl World {
         }
     }
 
-    /// No worker believes in a session that has expired: all clocks here run alike.
+    /// Checks that no active worker still uses a session that has ended in the log, and that ended tasks are final. All
+    /// clocks have the same rate here.
     pub(super) fn check_changes(&mut self, changes: &[ClusterChange]) {
         for change in changes {
             match *change {
@@ -150,7 +154,7 @@ impl World {
         }
     }
 
-    /// Somebody else leads. What was not committed is gone, or committed by the successor without an answer.
+    /// Elects a random node. Uncommitted commands are lost, or they are committed without an answer to the client.
     pub(super) fn elect(&mut self) {
         self.depose();
         let candidates: Vec<NodeId> = self.awake().into_iter().collect();
@@ -186,7 +190,7 @@ impl World {
             self.respond(leader, origin, Err(Denied::NotMaster));
         }
         self.check_changes(&changes);
-        // The old master may not hear of it for a while.
+        // The old master may learn later that it was replaced.
         let epoch = self.log.epoch;
         let incarnation = self.nodes[&leader].incarnation;
         let local = Local::Master(master::Input::End { epoch });

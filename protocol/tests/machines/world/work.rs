@@ -1,4 +1,4 @@
-//! What clients ask, and what they must hear.
+//! Random client calls, and the checks of their results.
 
 use super::*;
 
@@ -44,11 +44,15 @@ impl World {
 
     pub(super) fn spec(&mut self) -> TaskSpec {
         let mut spec = TaskSpec { backoff: 50 * MS, ..TaskSpec::new("echo", Bytes::from_static(b"x")) };
+        if self.culprit == Some(Culprit::Tasks) && self.dice.one_in(100) {
+            spec.payload = Bytes::from_static(KILL);
+            return spec;
+        }
         if self.dice.one_in(3) {
             spec.delivery = Delivery::AtMostOnce;
             spec.retries = 0;
         }
-        if self.dice.one_in(10) {
+        if self.culprit.is_none() && self.dice.one_in(10) {
             spec.timeout = Duration::from_millis(1 + self.dice.below(200));
         }
         spec

@@ -1,4 +1,4 @@
-//! One replica, whose batches are durable at once and whose store works on images when the test says so.
+//! A replica for tests. Its batches are durable at once, and its store works on images when the test says so.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -17,8 +17,9 @@ use crate::profile::Profile;
 use crate::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
 use crate::state::{Command, Operation, Put, State};
 use crate::types::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Revision, Seq, SessionId};
+use crate::version::Version;
 
-/// See the module.
+/// A replica for tests, with its disk and the messages that it has sent.
 pub(super) struct Bench {
     pub(super) replica: Replica,
     disk: Durable,
@@ -42,6 +43,7 @@ impl Bench {
             cluster: ClusterId(7),
             replace_after: REPLACE_AFTER,
             is_forgetful: false,
+            speaks: Version::NEWEST,
             compaction: Compaction { entries: 5, bytes: 1 << 30, trailing: 1 },
         };
         let replica = Replica::new(config, disk.clone(), Nanos(1));
@@ -49,12 +51,12 @@ impl Bench {
         Self { replica, disk, works, sent, masters, notes, now: Nanos(1), number: 0 }
     }
 
-    /// A node that waits for others to found a cluster with.
+    /// Creates a node that waits for others to found a cluster.
     pub(super) fn outsider() -> Self {
         Self::start(2, Durable::fresh(NodeId(2), Incarnation(1)), &LIST)
     }
 
-    /// A leader alone in its cluster, with a session.
+    /// Creates the leader of a cluster of one node, with an open session.
     pub(super) fn leader() -> Self {
         let mut bench = Self::start(1, Durable::fresh(NodeId(1), Incarnation(1)), &[]);
         for _ in 0..5 {
@@ -65,12 +67,12 @@ impl Bench {
         bench
     }
 
-    /// A voter of three that waits for its leader.
+    /// Creates one of three voters, which waits for its leader.
     pub(super) fn follower() -> Self {
         Self::start(2, voter(2), &LIST)
     }
 
-    /// A leader with two followers that hold all it has.
+    /// Creates a leader with two followers that hold its whole log.
     pub(super) fn leader_of_three() -> Self {
         let mut bench = Self::start(1, voter(1), &LIST);
         while !bench.sent.iter().any(|(_, body)| matches!(body, Body::Consensus(consensus::Message::PreVote { .. }))) {
@@ -120,7 +122,7 @@ impl Bench {
 
     // ---- the store ----
 
-    /// Does all that waits for the store.
+    /// Does all work that waits for the store.
     pub(super) fn work(&mut self) {
         while let Some(work) = self.works.pop_front() {
             self.do_work(work);
@@ -133,7 +135,7 @@ impl Bench {
         }
     }
 
-    /// Takes what waits first out of the queue.
+    /// Removes the first piece of waiting work and returns it.
     pub(super) fn postpone(&mut self) -> Work {
         self.works.pop_front().expect("something waits")
     }
@@ -142,7 +144,7 @@ impl Bench {
         self.works.iter().any(|work| matches!(work, Work::Save { .. }))
     }
 
-    /// How many pieces of work wait.
+    /// Returns the number of waiting pieces of work.
     pub(super) fn waiting(&self) -> usize {
         self.works.len()
     }
@@ -168,12 +170,12 @@ impl Bench {
         self.sent.clear();
     }
 
-    /// One more entry.
+    /// Adds one entry to the log.
     fn write(&mut self) {
         self.request(RequestBody::Renew { sessions: vec![SessionId(1)], heard: None });
     }
 
-    /// From now on so many entries trail a snapshot, but no more than so many bytes of them.
+    /// Lets this many entries trail a snapshot from here on, limited to this many bytes.
     pub(super) fn trail(&mut self, trailing: u64, bytes: u64) {
         self.replica.compaction = Compaction { trailing, bytes, ..self.replica.compaction };
     }
@@ -184,7 +186,7 @@ impl Bench {
         }
     }
 
-    /// Writes a part of what may be written until a snapshot is due while somebody fetches one.
+    /// Writes some of the entries that are possible before the next snapshot is due while another node fetches one.
     pub(super) fn write_until_due(&mut self) {
         (0..1000).for_each(|_| self.write());
     }
@@ -196,7 +198,7 @@ impl Bench {
         self.snapshot()
     }
 
-    /// What somebody hears who asks for a chunk. The store reads it before it does anything else.
+    /// Returns the answer to a peer that asks for a chunk. The store reads this chunk before it does other work.
     pub(super) fn read(&mut self, from: u64, last: LogId, place: u32) -> Message {
         self.image(from, Message::Want { last, place });
         let read = self.works.pop_back().expect("it is asked for");
@@ -216,7 +218,7 @@ impl Bench {
         self.step(Input::Surrendered { epoch });
     }
 
-    /// A follower says that it holds everything, in answer to what was sent just now.
+    /// Lets a follower acknowledge the whole log, in answer to the latest message.
     pub(super) fn acknowledge(&mut self, from: u64) {
         let verdict = Verdict::Matched(self.replica.consensus().last().index);
         let (epoch, promise) = (self.replica.consensus().epoch(), Profile::LAN.promise);
@@ -224,7 +226,7 @@ impl Bench {
         self.hear(from, consensus::Message::AppendReply(reply));
     }
 
-    /// What the master was told since it was asked last.
+    /// Returns the inputs of the master since the last call.
     pub(super) fn masters(&mut self) -> Vec<&'static str> {
         std::mem::take(&mut self.masters)
     }
@@ -233,7 +235,7 @@ impl Bench {
         std::mem::take(&mut self.notes)
     }
 
-    /// Who was told to campaign at once since it was asked last.
+    /// Returns the nodes that were told to start an election since the last call.
     pub(super) fn heirs(&mut self) -> Vec<NodeId> {
         let is_order = |body: &Body| matches!(body, Body::Consensus(consensus::Message::TimeoutNow { .. }));
         std::mem::take(&mut self.sent).into_iter().filter(|(_, body)| is_order(body)).map(|(to, _)| to).collect()
@@ -241,7 +243,7 @@ impl Bench {
 
     // ---- a follower ----
 
-    /// A leader sends empty entries, all of them committed.
+    /// Lets a leader send empty entries, all of them committed.
     pub(super) fn append(&mut self, from: u64, epoch: u64, places: RangeInclusive<u64>) {
         let epoch = Epoch(epoch);
         let commit = Index(*places.end());
@@ -254,7 +256,7 @@ impl Bench {
         self.hear(from, consensus::Message::Append(append));
     }
 
-    /// A leader names its snapshot.
+    /// Lets a leader name its snapshot.
     pub(super) fn named(&mut self, from: u64, epoch: u64, meta: SnapMeta) {
         let snapshot = Snapshot { epoch: Epoch(epoch), meta, sent: Nanos(1) };
         self.hear(from, consensus::Message::Snapshot(Box::new(snapshot)));
@@ -264,12 +266,12 @@ impl Bench {
         self.step(Input::Image { from: NodeId(from), message });
     }
 
-    /// A chunk comes, as it should.
+    /// Lets an intact chunk arrive.
     pub(super) fn chunk(&mut self, from: u64, meta: &SnapMeta, place: usize, chunks: &[Bytes]) {
         self.image(from, chunk(meta.last, place, chunks));
     }
 
-    /// Which chunks were asked for since it was asked last: of whom, of which image, and which.
+    /// Returns the chunks that were requested since the last call, each with its source, image and number.
     pub(super) fn wants(&mut self) -> Vec<(u64, u64, u32)> {
         let want = |(to, body): (NodeId, Body)| match body {
             Body::Image(Message::Want { last, place }) => Some((to.0, last.index.0, place)),
@@ -279,7 +281,7 @@ impl Bench {
     }
 }
 
-/// The disk of an initial voter of three.
+/// Returns the disk of one of three initial voters.
 fn voter(node: u64) -> Durable {
     let mut disk = Durable::fresh(NodeId(node), Incarnation(1));
     let voters = [1, 2, 3].map(NodeId).to_vec();
@@ -288,13 +290,13 @@ fn voter(node: u64) -> Durable {
     disk
 }
 
-/// What a snapshot of this entry stands for.
+/// Returns the description of a snapshot that ends with this entry.
 pub(super) fn meta(epoch: u64, index: u64) -> SnapMeta {
     let conf = ConfState { voters: [1, 2, 3].map(NodeId).to_vec(), ..ConfState::default() };
     SnapMeta { last: LogId { epoch: Epoch(epoch), index: Index(index) }, time: ClusterTime(1000), conf }
 }
 
-/// An image of at least so many chunks.
+/// Returns an image with at least this many chunks.
 pub(super) fn image(count: u8) -> Vec<Bytes> {
     let mut state = State::default();
     let (mut changes, session) = (Vec::new(), SessionId(1));
@@ -310,12 +312,12 @@ pub(super) fn image(count: u8) -> Vec<Bytes> {
     state.image().collect()
 }
 
-/// A chunk as its source sends it.
+/// Returns a chunk as its source sends it.
 pub(super) fn chunk(last: LogId, place: usize, chunks: &[Bytes]) -> Message {
     let chunk = chunks[place].clone();
     let [place, count] = [place, chunks.len()].map(|number| u32::try_from(number).expect("a small number"));
     Message::Chunk { last, place, count, crc: crc32c::crc32c(&chunk), chunk }
 }
 
-/// The join list of three.
+/// The join list of the cluster of three nodes.
 const LIST: [&str; 3] = ["a:7400", "b:7400", "c:7400"];

@@ -1,5 +1,5 @@
-//! What peers may say about images, true or not: nothing of it breaks a replica, makes it hold more than its bounds, or stops
-//! a fetch that is intact.
+//! Tests with invalid and unexpected messages about images. They do not break a replica, make it exceed its bounds, or
+//! stop an intact fetch.
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ impl Dice {
         [0, 1, 2, 3, 4, 7, 1 << 20, u32::MAX][self.below(8) as usize]
     }
 
-    /// Something that looks like a chunk of `last`, or of another image, and is not what was asked for.
+    /// Returns a message that looks like a chunk of `last` or of another image, but is not what was requested.
     fn garbage(&mut self, last: LogId, chunks: &[Bytes]) -> Message {
         let other = LogId { epoch: Epoch(self.below(4)), index: Index(self.below(100)) };
         let place = self.below(chunks.len() as u64) as usize;
@@ -64,7 +64,7 @@ fn an_intact_fetch_goes_on_through_garbage() {
         while bench.applied() < Index(50) {
             for (source, _, place) in bench.wants() {
                 for _ in 0..dice.below(6) {
-                    // A stranger may even say what is true: nobody asked it.
+                    // A node that was not asked may even send valid messages.
                     let (from, message) = match dice.below(4) {
                         0 => (7, chunk(meta.last, dice.below(chunks.len() as u64) as usize, &chunks)),
                         1 => (7, Message::Gone { last: meta.last }),
@@ -96,7 +96,7 @@ fn an_image_that_is_none_is_given_up_and_the_next_one_taken() {
             bench.work();
         }
         assert_eq!(bench.applied(), Index(1));
-        assert!(bench.notes().iter().any(|note| note.contains("of no use")));
+        assert!(bench.notes().iter().any(|note| note.contains("cannot be used")));
         bench.named(1, 2, meta(2, 50));
         for place in 0..chunks.len() {
             bench.chunk(1, &meta(2, 50), place, &chunks);

@@ -1,4 +1,4 @@
-//! Images between replicas, each of them alone with what its peers say and its store does.
+//! Tests of images: a single replica with simulated peers and a simulated store.
 
 mod bench;
 mod garbage;
@@ -10,7 +10,7 @@ use bench::{Bench, image, meta};
 use crate::image::Message;
 use crate::types::{Index, LogId, NodeId};
 
-/// For how long a fetch counts as under way after its last chunk.
+/// The time for which a fetch counts as active after its last chunk.
 const RECENT: Duration = Duration::from_secs(2);
 
 #[test]
@@ -37,7 +37,7 @@ fn fewer_entries_trail_a_snapshot_where_they_are_long() {
     bench.trail(3, 1 << 20);
     let first = bench.save();
     assert_eq!(bench.base(), Index(first.index.0 - 3));
-    // An entry of the bench has five bytes or six.
+    // An entry of these tests has five or six bytes.
     bench.trail(3, 12);
     let second = bench.save();
     assert!(bench.base() > Index(second.index.0 - 3) && bench.base() < second.index, "{:?}", bench.base());
@@ -106,7 +106,7 @@ fn what_the_store_staged_for_another_fetch_counts_for_nothing() {
     let mut bench = Bench::follower();
     bench.named(1, 2, meta(2, 50));
     bench.chunk(1, &meta(2, 50), 0, &chunks);
-    // The store has not come to it when another leader names its image of the same entry.
+    // The store has not staged this chunk yet when another leader names its image of the same entry.
     bench.named(3, 3, meta(2, 50));
     bench.chunk(3, &meta(2, 50), 0, &chunks);
     bench.work();
@@ -167,15 +167,15 @@ fn a_master_that_is_to_hand_over_stops_first_and_goes_on_if_that_fails() {
     );
     bench.surrendered();
     assert_eq!(bench.heirs(), [NodeId(2)]);
-    // The heir does nothing, and everybody answers: the hand-over is given up after an election timeout.
+    // The transfer target does nothing, and all nodes answer. So the transfer is given up after an election timeout.
     for _ in 0..12 {
         bench.pass(Duration::from_millis(50));
         bench.acknowledge(2);
         bench.acknowledge(3);
     }
     assert_eq!(bench.masters(), ["begin"], "the master of the same epoch is built again");
-    assert!(bench.notes().iter().any(|note| note.contains("not handed over")));
-    // And it can be asked again.
+    assert!(bench.notes().iter().any(|note| note.contains("leadership was not transferred")));
+    // Another transfer can be requested.
     bench.transfer(NodeId(3));
     assert_eq!(bench.masters(), ["surrender"]);
 }

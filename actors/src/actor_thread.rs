@@ -1,0 +1,109 @@
+//! The thread on which all actors of a process run.
+//!
+//! They share one thread, so that a message between two actors wakes no other thread. The links run there too, but no
+//! code of the application does. So a blocking handler cannot delay a lease or a heartbeat.
+
+use std::io;
+use std::sync::mpsc;
+use std::thread::{self, JoinHandle};
+
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+/// The running thread. Dropping it stops the thread and waits for its end.
+pub(crate) struct ActorThread {
+    stop: Option<oneshot::Sender<()>>,
+    ended: Option<oneshot::Receiver<()>>,
+    runtime: Handle,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl ActorThread {
+    /// Starts the thread, runs `begin` on it, and keeps the result until the thread is stopped. Then `end` cleans up.
+    ///
+    /// # Errors
+    ///
+    /// The error of `begin`, or of the system if it cannot start a thread.
+    pub(crate) async fn start<T, E, Begin, End>(begin: Begin, end: End) -> Result<(Self, T::Outside), E>
+    where
+        T: Built,
+        E: From<io::Error> + Send + 'static,
+        Begin: AsyncFnOnce() -> Result<T, E> + Send + 'static,
+        End: AsyncFnOnce(T) + Send + 'static,
+    {
+        let (stop, stopped) = oneshot::channel();
+        let (ready, built) = oneshot::channel();
+        let (bye, ended) = oneshot::channel();
+        let thread = thread::Builder::new().name("tenure-control".into()).spawn(move || {
+            let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(ready.send(Err(E::from(error)))),
+            };
+            runtime.block_on(async {
+                match begin().await {
+                    Ok(inside) => {
+                        if ready.send(Ok((inside.outside(), Handle::current()))).is_ok() {
+                            let _ = stopped.await;
+                        }
+                        end(inside).await;
+                    }
+                    Err(error) => drop(ready.send(Err(error))),
+                }
+            });
+            // A lookup of a name may still wait for the name server, and cannot be stopped.
+            runtime.shutdown_background();
+            drop(bye);
+        })?;
+        match built.await {
+            Ok(Ok((outside, runtime))) => {
+                Ok((Self { stop: Some(stop), ended: Some(ended), runtime, thread: Some(thread) }, outside))
+            }
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(E::from(io::Error::other("the control thread ended while it started"))),
+        }
+    }
+
+    /// Blocks the thread until the returned value is dropped.
+    pub(crate) fn freeze(&self) -> Frozen {
+        let (thaw, thawed) = mpsc::channel();
+        self.runtime.spawn(async move {
+            // Blocking is intended here.
+            let _ = thawed.recv();
+        });
+        Frozen { _thaw: thaw }
+    }
+
+    /// Stops the thread and waits for its end, without blocking the thread of the caller.
+    pub(crate) async fn stop(mut self) {
+        drop(self.stop.take());
+        if let Some(ended) = self.ended.take() {
+            let _ = ended.await;
+        }
+    }
+}
+
+impl Drop for ActorThread {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        if let Some(thread) = self.thread.take()
+            && thread.join().is_err()
+        {
+            tracing::error!(target: "actors::control", "the control thread has panicked");
+        }
+    }
+}
+
+/// A process whose actors are blocked, as if the system had paused it. Must be dropped before the node, which waits for
+/// their thread.
+#[must_use = "the actors continue when this is dropped"]
+pub struct Frozen {
+    _thaw: mpsc::Sender<()>,
+}
+
+/// The objects that live on the thread, with a part that other threads may use.
+pub(crate) trait Built: 'static {
+    /// The part for other threads.
+    type Outside: Send + 'static;
+    /// Returns that part.
+    fn outside(&self) -> Self::Outside;
+}

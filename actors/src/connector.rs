@@ -1,0 +1,345 @@
+//! The actor that decides which nodes to connect to. It uses the join list and the updates from membership, and passes
+//! suspicions of the gossip to the state machines.
+//!
+//! All of this is only a hint. No lease, lock or other right depends on it.
+//!
+//! # Invariants
+//!
+//! * A node that holds no log keeps links only to nodes that hold it, as soon as it knows one. So a cluster can have a
+//!   thousand workers.
+//! * An address belongs to the node that was seen there last.
+//! * The actor never waits for a name server (see [`JoinNames`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use protocol::effects::{Local, Part};
+use protocol::{Incarnation, NodeId, replica};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
+
+use crate::join_names::{self, JoinAddresses, JoinNames};
+use crate::links::{Role, Target};
+use crate::outbound::Outbound;
+use crate::supervisor::Fatal;
+
+/// An update about a member. It does not depend on the gossip protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberUpdate {
+    /// A member is alive and listens for links.
+    Here {
+        /// The member.
+        node: NodeId,
+        /// The address of its links.
+        link: SocketAddr,
+        /// Its role in the log, as it reports it.
+        part: Part,
+        /// True if it reports that it loses its data when it restarts.
+        is_forgetful: bool,
+        /// A hash of its display name.
+        name: u64,
+    },
+    /// A member from the list that this node saved before it restarted. It may have left since.
+    Was {
+        /// The member.
+        node: NodeId,
+        /// The address of its links at that time.
+        link: SocketAddr,
+    },
+    /// A member does not answer probes.
+    Suspected(NodeId),
+    /// A member was declared dead. Its link is closed if it is silent as well.
+    Down {
+        /// The member.
+        node: NodeId,
+        /// The incarnation that was declared dead.
+        incarnation: Incarnation,
+    },
+    /// A member has left with a leave message.
+    Left(NodeId),
+    /// A cluster with the name of ours exists already.
+    ClusterExists,
+    /// A member reports that it is in another cluster with the same name.
+    Foreign(NodeId),
+    /// Another process uses the identity of this node.
+    Doubled,
+}
+
+/// A message to the actor.
+pub(crate) enum Message {
+    /// An update from membership.
+    Update(MemberUpdate),
+    /// A link has shown which node is at an address.
+    Identified {
+        /// The address.
+        addr: SocketAddr,
+        /// The node at this address. It may be this node itself.
+        node: NodeId,
+    },
+    /// A link came up. It may have been dialled before it was known that neither side needs it.
+    LinkUp,
+    /// The role of this node in the log. Sent when the node is in a cluster, and after each change.
+    Part(Part),
+    /// Looks up the names of the join list at whose addresses no node answers.
+    LookUp,
+    /// The lookup of the name at this place of the join list takes long.
+    LookupIsLate(usize),
+    /// A lookup has ended.
+    LookedUp {
+        /// The place of the name in the join list.
+        place: usize,
+        /// The addresses of the name, at least one, or the reason why there is none.
+        answer: Result<Vec<SocketAddr>, String>,
+    },
+    /// Checks the link of a member that was declared dead again. At that time it may not have been silent for long
+    /// enough.
+    LookAgain(NodeId),
+}
+
+impl ractor::Message for Message {}
+
+/// The actor. Its data is in [`State`].
+pub(crate) struct Connector;
+
+pub(crate) struct State {
+    outbound: Outbound,
+    node: NodeId,
+    fatal: Fatal,
+    names: JoinNames,
+    members: BTreeMap<NodeId, Acquaintance>,
+    /// The role of this node in the log. `None` until it is in a cluster.
+    part: Option<Part>,
+    /// The node that answered at each address.
+    identified: BTreeMap<SocketAddr, NodeId>,
+}
+
+/// A living member, as it describes itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Acquaintance {
+    link: SocketAddr,
+    part: Part,
+    is_forgetful: bool,
+    name: u64,
+}
+
+/// The arguments with which the actor starts.
+pub(crate) struct Arguments {
+    pub(crate) outbound: Outbound,
+    pub(crate) node: NodeId,
+    pub(crate) fatal: Fatal,
+    pub(crate) join: Vec<String>,
+    /// Shows the addresses of the join list.
+    pub(crate) known_addresses: watch::Sender<JoinAddresses>,
+}
+
+impl Actor for Connector {
+    type Msg = Message;
+    type State = State;
+    type Arguments = Arguments;
+
+    async fn pre_start(&self, myself: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
+        let Arguments { outbound, node, fatal, join, known_addresses } = arguments;
+        let names = JoinNames::new(join, known_addresses);
+        if names.has_names() {
+            myself.cast(Message::LookUp)?;
+        }
+        let (members, identified) = Default::default();
+        let state = State { outbound, node, fatal, names, members, part: None, identified };
+        state.dial();
+        Ok(state)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<Message>,
+        message: Message,
+        state: &mut State,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            Message::Update(update) => {
+                state.on_update(update);
+                if let MemberUpdate::Down { node, .. } = update {
+                    myself.send_after(SILENCE, move || Message::LookAgain(node));
+                }
+            }
+            Message::LookAgain(node) => state.look_again(node),
+            Message::Identified { addr, node } => state.on_identified(addr, node),
+            Message::LinkUp => state.close_needless(),
+            Message::Part(part) => {
+                state.part = Some(part);
+                state.dial();
+            }
+            Message::LookUp => {
+                state.look_up(&myself);
+                myself.send_after(LOOK_UP_AGAIN, || Message::LookUp);
+            }
+            Message::LookupIsLate(place) => state.names.is_late(place, Instant::now()),
+            Message::LookedUp { place, answer } => state.on_looked_up(place, answer),
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn on_update(&mut self, update: MemberUpdate) {
+        match update {
+            MemberUpdate::Here { node, link, part, is_forgetful, name } => {
+                self.on_here(node, Acquaintance { link, part, is_forgetful, name })
+            }
+            MemberUpdate::Was { node, link } => {
+                if !self.members.contains_key(&node) {
+                    // Its name is not known. The node id takes the place of its hash, which no other name is likely to
+                    // have.
+                    let member = Acquaintance { link, part: Part::Outside, is_forgetful: false, name: node.0 };
+                    self.tell_member(node, member, false);
+                }
+            }
+            MemberUpdate::Suspected(node) => self.outbound.deliver(Local::Replica(replica::Input::Suspected { node })),
+            MemberUpdate::Down { node, .. } => {
+                self.on_gone(node);
+                self.outbound.links().close_if_silent(node, SILENCE);
+            }
+            MemberUpdate::Left(node) => self.on_gone(node),
+            MemberUpdate::Foreign(node) => self.on_gone(node),
+            MemberUpdate::Doubled => self.on_doubled(),
+            MemberUpdate::ClusterExists => self.outbound.deliver(Local::Replica(replica::Input::ClusterExists)),
+        }
+    }
+
+    fn on_here(&mut self, node: NodeId, member: Acquaintance) {
+        if node == self.node || self.members.insert(node, member) == Some(member) {
+            return;
+        }
+        // Two processes cannot listen at one address, so the node that was there before has ended.
+        let before = self
+            .members
+            .iter()
+            .find(|(other, known)| **other != node && known.link == member.link)
+            .map(|(&other, _)| other);
+        if let Some(before) = before {
+            self.on_gone(before);
+        }
+        self.tell_member(node, member, true);
+        self.dial();
+    }
+
+    fn on_gone(&mut self, node: NodeId) {
+        if let Some(member) = self.members.remove(&node) {
+            self.tell_member(node, member, false);
+        }
+        self.dial();
+    }
+
+    /// Handles a second process with the identity of this node. The other nodes keep a link to only one of the two, and
+    /// the one without a link must stop.
+    fn on_doubled(&self) {
+        let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == Role::Node);
+        if is_linked {
+            return tracing::warn!(
+                target: "actors::members",
+                "another process uses a copy of the data folder of this node; the other nodes refuse it"
+            );
+        }
+        self.fatal.raise(format!(
+            "another process has the identity of this node, {}, and the other nodes are linked to that process; \
+             one of the two data folders is probably a copy",
+            self.node
+        ));
+    }
+
+    fn tell_member(&self, node: NodeId, member: Acquaintance, is_alive: bool) {
+        let Acquaintance { link: address, is_forgetful, name, .. } = member;
+        self.outbound.deliver(Local::Replica(replica::Input::Member { node, address, name, is_alive, is_forgetful }));
+    }
+
+    /// Closes the link of a member that is still declared dead, if the link is silent. Dialling again is faster than
+    /// waiting, because the kernel retransmits lost data at growing intervals.
+    fn look_again(&self, node: NodeId) {
+        if !self.members.contains_key(&node) {
+            self.outbound.links().close_if_silent(node, SILENCE);
+        }
+    }
+
+    fn on_identified(&mut self, addr: SocketAddr, node: NodeId) {
+        self.identified.insert(addr, node);
+        for (place, _) in self.names.chosen().filter(|(_, chosen)| *chosen == addr) {
+            self.outbound.deliver(Local::Replica(replica::Input::Resolved { place, node }));
+        }
+    }
+
+    /// Starts the lookups that are due.
+    fn look_up(&mut self, myself: &ActorRef<Message>) {
+        let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == Role::Node);
+        let pause = if is_linked && self.part.is_some() { LOOK_UP_SELDOM } else { LOOK_UP_AGAIN };
+        let answering = self.answering();
+        for (place, name) in self.names.due(Instant::now(), pause, &answering) {
+            let myself = myself.clone();
+            tokio::spawn(async move {
+                // A message is refused only if the node is stopping.
+                let answer = join_names::look_up(name, || drop(myself.cast(Message::LookupIsLate(place)))).await;
+                let _ = myself.cast(Message::LookedUp { place, answer });
+            });
+        }
+    }
+
+    fn on_looked_up(&mut self, place: usize, answer: Result<Vec<SocketAddr>, String>) {
+        let answering = self.answering();
+        let Some(addr) = self.names.on_answer(place, answer, Instant::now(), &answering) else { return };
+        if let Some(&node) = self.identified.get(&addr) {
+            self.outbound.deliver(Local::Replica(replica::Input::Resolved { place, node }));
+        }
+        self.dial();
+    }
+
+    /// Returns the addresses at which this node or a linked one has answered.
+    fn answering(&self) -> BTreeSet<SocketAddr> {
+        let peers = self.outbound.links().peers();
+        let is_here = |node: NodeId| node == self.node || peers.iter().any(|peer| peer.node == node);
+        self.identified.iter().filter(|(_, node)| is_here(**node)).map(|(addr, _)| *addr).collect()
+    }
+
+    fn dial(&self) {
+        let known = |(&node, member): (&NodeId, &Acquaintance)| Target { addr: member.link, node: Some(node) };
+        if self.needs_holders_only() {
+            let holders = self.members.iter().filter(|(_, member)| member.part != Part::Outside).map(known);
+            self.outbound.links().set_targets(holders.collect());
+            return self.close_needless();
+        }
+        let listed: BTreeSet<SocketAddr> = self.names.chosen().map(|(_, addr)| addr).collect();
+        // An address in both lists is dialled without an expected node, because another node may have taken it over.
+        let known = self.members.iter().map(known).filter(|target| !listed.contains(&target.addr));
+        let targets = listed.iter().map(|&addr| Target { addr, node: None }).chain(known).collect();
+        self.outbound.links().set_targets(targets);
+    }
+
+    /// Returns true if this node holds no log and knows nodes that do.
+    fn needs_holders_only(&self) -> bool {
+        self.part == Some(Part::Outside) && self.members.values().any(|member| member.part != Part::Outside)
+    }
+
+    /// Closes links to nodes that hold no log either. They were opened before that was known.
+    fn close_needless(&self) {
+        if !self.needs_holders_only() {
+            return;
+        }
+        let links = self.outbound.links();
+        let is_plain = |node: &NodeId| self.members.get(node).is_some_and(|member| member.part == Part::Outside);
+        links
+            .peers()
+            .iter()
+            .filter(|peer| peer.role == Role::Node && is_plain(&peer.node))
+            .for_each(|peer| links.close(peer.node));
+    }
+}
+
+/// Time without data after which the link of a member that was declared dead is closed. A healthy leader sends
+/// heartbeats forty times as often (F15).
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// Pause between two lookups of a name at whose address no node answers.
+const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
+
+/// The same pause while this node is in a cluster and linked to another node. The name may belong to a node that is
+/// gone for good. But other nodes may have moved together, and then only their names lead to them.
+const LOOK_UP_SELDOM: Duration = Duration::from_secs(30);

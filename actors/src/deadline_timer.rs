@@ -1,0 +1,166 @@
+//! The timer of a driver, for the next deadline of its state machine.
+//!
+//! It is a timer of the kernel, not of tokio. Tokio wakes its thread twice for most timers of more than a few
+//! milliseconds, and once more whenever a timer becomes the earliest one. Those wake-ups would be most of the cost of
+//! an idle leader. This timer also uses the clock of the state machines, which runs while the machine sleeps.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use protocol::Nanos;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
+};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::task::AbortHandle;
+
+use crate::clock::Clock;
+
+/// A timer that is moved only if it would ring too late, or too early by [`EARLY`] or more. If it rings a little early,
+/// the state machine finds nothing due, and the timer is set again. That costs less than moving it with each input.
+pub(crate) struct DeadlineTimer {
+    set: Option<Nanos>,
+    timer: Arc<Timer>,
+    ringer: AbortHandle,
+}
+
+struct Timer {
+    fd: AsyncFd<OwnedFd>,
+    has_rung: AtomicBool,
+}
+
+impl DeadlineTimer {
+    /// Creates a timer that is not set yet. `ring` is called each time it expires. Must be called on a tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// The system has no timer left.
+    pub(crate) fn new(ring: impl Fn() + Send + 'static) -> io::Result<Self> {
+        let fd = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
+        #[expect(
+            deprecated,
+            reason = "its successor is unsafe; the timer is owned by what waits for it and never lent"
+        )]
+        let fd = AsyncFd::with_interest(fd, Interest::READABLE)?;
+        let timer = Arc::new(Timer { fd, has_rung: AtomicBool::new(false) });
+        let ringer = tokio::spawn({
+            let timer = timer.clone();
+            async move {
+                // Tokio learns of each expiry, so nothing needs to be read.
+                while let Ok(mut due) = timer.fd.readable().await {
+                    due.clear_ready();
+                    timer.has_rung.store(true, Ordering::Relaxed);
+                    ring();
+                }
+            }
+        });
+        Ok(Self { set: None, timer, ringer: ringer.abort_handle() })
+    }
+
+    /// Sets the timer for `deadline`. It may ring earlier, and must then be set again. A deadline in the past is due in
+    /// a millisecond.
+    pub(crate) fn set(&mut self, deadline: Nanos, clock: &Clock) {
+        if self.timer.has_rung.swap(false, Ordering::Relaxed) {
+            self.set = None;
+        }
+        // A timer that is due is about to ring. If it were moved each time, it would never ring.
+        let is_good = |at| at <= deadline && (deadline.since(at) < EARLY || at <= clock.now());
+        if deadline == Nanos::NEVER || self.set.is_some_and(is_good) {
+            return;
+        }
+        self.set = Some(deadline);
+        let wait = clock.until(deadline).clamp(SOONEST, LATEST);
+        let once = Itimerspec {
+            it_interval: Timespec::default(),
+            it_value: Timespec::try_from(wait).expect("the longest wait is within what a timer takes"),
+        };
+        timerfd_settime(&self.timer.fd, TimerfdTimerFlags::empty(), &once)
+            .expect("a timer of ours takes any valid time");
+    }
+}
+
+impl Drop for DeadlineTimer {
+    fn drop(&mut self) {
+        self.ringer.abort();
+    }
+}
+
+/// A timer that is early by less than this is not moved.
+const EARLY: Duration = Duration::from_millis(5);
+
+/// The shortest wait. A state machine that always has something due must leave time for others.
+const SOONEST: Duration = Duration::from_millis(1);
+
+/// The longest wait. A later deadline is checked again then.
+const LATEST: Duration = Duration::from_secs(3600);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::clock::now;
+
+    /// Returns a timer and the times at which it rings.
+    fn timer() -> (DeadlineTimer, mpsc::Receiver<Nanos>) {
+        let (rung, heard) = mpsc::channel();
+        (DeadlineTimer::new(move || rung.send(now()).expect("the test listens")).expect("a timer"), heard)
+    }
+
+    async fn next(heard: &mpsc::Receiver<Nanos>) -> Nanos {
+        loop {
+            match heard.try_recv() {
+                Ok(at) => return at,
+                Err(_) => tokio::task::yield_now().await,
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn it_rings_once_for_each_time_it_is_set_and_never_early() {
+        let clock = Clock::default();
+        let (mut timer, heard) = timer();
+        for _ in 0..5 {
+            let deadline = clock.now() + Duration::from_millis(3);
+            timer.set(deadline, &clock);
+            assert!(next(&heard).await >= deadline);
+            assert!(heard.try_recv().is_err());
+        }
+    }
+
+    /// Sets one timer to these moments, one after another, and returns the time from the start until it rings. On a
+    /// busy machine the first moment may come before all are set; then it tries again.
+    async fn rings_after(moments: &[Duration]) -> Duration {
+        let clock = Clock::default();
+        let first = moments.iter().min().expect("it is set to something");
+        loop {
+            let (mut timer, heard) = timer();
+            let start = clock.now();
+            moments.iter().for_each(|&moment| timer.set(start + moment, &clock));
+            if clock.now() < start + *first {
+                return next(&heard).await.since(start);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn it_is_moved_forward_at_once_and_back_only_by_much() {
+        let soon = Duration::from_millis(30);
+        assert!(rings_after(&[LATEST, soon, soon + EARLY / 2, Duration::MAX]).await >= soon);
+        assert!(rings_after(&[soon, soon + 3 * EARLY]).await >= soon + 3 * EARLY);
+    }
+
+    #[tokio::test]
+    async fn a_deadline_of_the_past_is_due_now_whatever_is_set_behind_it() {
+        let clock = Clock::default();
+        let (mut timer, heard) = timer();
+        for _ in 0..3 {
+            timer.set(Nanos(0), &clock);
+            next(&heard).await;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Passes events and messages from the links to the state machines.
+//!
+//! # Invariants
+//!
+//! * Messages of peers are decoded here, with a size limit. A message that cannot be decoded is dropped and counted.
+//! * A message is delivered only if its sender may send it ([`permission`]).
+//! * The events and messages of one link stay in order.
+//! * A message keeps its credit until a state machine has handled it. So the windows of a peer limit its messages in
+//!   all mailboxes, even if a state machine is slow.
+
+use std::net::SocketAddr;
+
+use protocol::client::{Request, Response};
+use protocol::message::Body;
+use protocol::permission::{self, Sender};
+use protocol::state::{Answer, Refused};
+use protocol::{ClusterId, NodeId, route, wire};
+use ractor::ActorRef;
+use tokio::sync::watch;
+
+use crate::connector;
+use crate::links::{Inbox, LinkEvent, Peer, Refusal, Role};
+use crate::outbound::Outbound;
+use crate::replica::Views;
+
+/// The kind of this process. It decides what a refused link means.
+pub(crate) enum ProcessKind {
+    /// A node.
+    Node(Views),
+    /// An outside client that no node has accepted yet. The last refusal is shown to callers that wait for an answer.
+    Outside(watch::Sender<Option<String>>),
+    /// An outside client that a node has accepted. Refusals of other addresses do not matter any more.
+    LetIn,
+}
+
+/// Runs until the links are shut down.
+pub(crate) async fn run(
+    node: NodeId,
+    mut inbox: Inbox,
+    outbound: Outbound,
+    connector: Option<ActorRef<connector::Message>>,
+    mut kind: ProcessKind,
+) {
+    while let Some((event, credit)) = inbox.take().await {
+        match event {
+            LinkEvent::Message { peer, body, .. } => match wire::decode::<Body>(&body, wire::MAX_MESSAGE) {
+                Ok(body) if !permission::may_send(sender(peer.role), peer.node, &body) => refuse(&outbound, peer, body),
+                Ok(body) => outbound.deliver_held(route::receive(peer.node, peer.incarnation, node, body), credit),
+                Err(error) => {
+                    metrics::counter!("tenure_messages_malformed_total").increment(1);
+                    tracing::debug!(
+                        target: "actors::gateway",
+                        from = %peer.node, %error,
+                        "a message could not be read"
+                    );
+                }
+            },
+            LinkEvent::Up(peer) => {
+                tracing::info!(
+                    target: "actors::gateway",
+                    peer = %peer.node, incarnation = %peer.incarnation, addr = %peer.addr,
+                    "link up"
+                );
+                kind.on_up();
+                if let Some(connector) = &connector {
+                    let _ = connector.cast(connector::Message::LinkUp);
+                }
+                let inputs = match peer.role {
+                    Role::Node => route::link_up(peer.node, peer.incarnation, true),
+                    Role::Worker => route::worker_up(peer.node, peer.incarnation),
+                    Role::Client => Vec::new(),
+                };
+                inputs.into_iter().for_each(|local| outbound.deliver(local));
+            }
+            LinkEvent::Down { peer, why } => {
+                tracing::info!(
+                    target: "actors::gateway",
+                    peer = %peer.node, incarnation = %peer.incarnation, ?why,
+                    "link down"
+                );
+                route::link_down(peer.node, peer.incarnation, peer.role.is_node())
+                    .into_iter()
+                    .for_each(|local| outbound.deliver(local));
+            }
+            LinkEvent::Evidence { node, incarnation } => {
+                tracing::info!(
+                    target: "actors::gateway",
+                    peer = %node, %incarnation,
+                    "evidence of death: the peer closed the link and refuses a new connection"
+                );
+                route::evidence(node, incarnation).into_iter().for_each(|local| outbound.deliver(local));
+            }
+            LinkEvent::Identified { addr, node } => {
+                if let Some(connector) = &connector {
+                    let _ = connector.cast(connector::Message::Identified { addr, node });
+                }
+            }
+            LinkEvent::Refused { addr, why } => kind.on_refused(node, addr, &why),
+            LinkEvent::Writable { node, .. } => outbound.deliver(route::writable(node)),
+        }
+    }
+}
+
+/// Handles a message that its sender may not send. The sender of a request is told, so that it does not wait.
+fn refuse(outbound: &Outbound, peer: Peer, body: Body) {
+    tracing::debug!(target: "actors::gateway", from = %peer.node, role = ?peer.role, "a message is not allowed");
+    if let Body::Request(Request { origin, .. }) = body {
+        let why = "this needs a node with the secret of the cluster, and not a worker that has joined with a token";
+        let result = Ok(Answer::Refused(Refused::Invalid(why.into())));
+        outbound.send(peer.node, Response { origin, leader: None, result }.into());
+    }
+}
+
+fn sender(role: Role) -> Sender {
+    match role {
+        Role::Node => Sender::Member,
+        Role::Worker => Sender::Worker,
+        Role::Client => Sender::Client,
+    }
+}
+
+impl ProcessKind {
+    fn on_up(&mut self) {
+        if let Self::Outside(refusal) = self {
+            refusal.send_replace(None);
+            *self = Self::LetIn;
+        }
+    }
+
+    fn on_refused(&self, us: NodeId, addr: SocketAddr, why: &Refusal) {
+        match self {
+            // A node that is in no cluster yet and has reached another cluster was started wrongly. It would wait
+            // forever.
+            Self::Node(views) => {
+                let is_lost = matches!(why, Refusal::OtherName { .. } | Refusal::OtherSecret);
+                if is_lost && views.mastership.borrow().cluster == ClusterId::NONE {
+                    views.fatal.raise(format!("cannot join through {addr}: {why}"));
+                }
+                if *why == Refusal::Removed {
+                    views.mastership.send_modify(|view| view.is_removed = true);
+                }
+                // The original is running. The copy would only wait until the original fails, and then continue with an
+                // older log.
+                if matches!(why, Refusal::RunsElsewhere { node, .. } if *node == us) {
+                    views.fatal.raise(format!("{why}; to join as a new node, use an empty folder and --join {addr}"));
+                }
+            }
+            Self::Outside(refusal) => drop(refusal.send_replace(Some(format!("{addr}: {why}")))),
+            Self::LetIn => {}
+        }
+    }
+}

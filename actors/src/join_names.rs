@@ -1,0 +1,307 @@
+//! The addresses of the join list. A host name is looked up again while no node answers at its address, because the
+//! node may have moved.
+//!
+//! # Invariants
+//!
+//! * Each lookup runs in a task of its own, and there is at most one per name. So a slow name server delays nothing but
+//!   the names that it serves.
+//! * A name keeps its address while a node answers there, and also if the next lookup fails.
+//! * If no node answers, each lookup moves on to the next address of the name. So a host with an IPv6 and an IPv4
+//!   address is found, even if its node listens at only one of them.
+//! * The log names a new reason for a failure at once, and an old one at growing intervals.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+
+/// The known addresses of the join list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JoinAddresses {
+    /// All addresses of all entries, in the order of the list.
+    pub addresses: Vec<SocketAddr>,
+    /// True if every name has an address, or its first lookup has failed or takes long.
+    pub is_complete: bool,
+}
+
+/// The entries of the join list.
+pub(crate) struct JoinNames {
+    entries: Vec<Entry>,
+    known: watch::Sender<JoinAddresses>,
+}
+
+/// One entry of the join list: an address, or a name with its lookups.
+struct Entry {
+    text: String,
+    is_name: bool,
+    /// The address to connect to.
+    chosen: Option<SocketAddr>,
+    /// All addresses of the last successful lookup.
+    found: Vec<SocketAddr>,
+    /// The time at which the last lookup began.
+    began: Option<Instant>,
+    is_in_progress: bool,
+    /// True if the first lookup has ended or takes long.
+    is_settled: bool,
+    failure: Option<LookupFailure>,
+}
+
+impl JoinNames {
+    /// Creates the entries of this list. `known` shows their addresses.
+    pub(crate) fn new(list: Vec<String>, known: watch::Sender<JoinAddresses>) -> Self {
+        let names = Self { entries: list.into_iter().map(Entry::new).collect(), known };
+        names.publish();
+        names
+    }
+
+    /// Returns true if the list contains a name, and not only addresses.
+    pub(crate) fn has_names(&self) -> bool {
+        self.entries.iter().any(|entry| entry.is_name)
+    }
+
+    /// Returns the addresses to connect to, each with its place in the list.
+    pub(crate) fn chosen(&self) -> impl Iterator<Item = (usize, SocketAddr)> {
+        self.entries.iter().enumerate().filter_map(|(place, entry)| Some((place, entry.chosen?)))
+    }
+
+    /// Returns the names that the caller must look up now, each with its place. A name is due if no node answers at its
+    /// address and its last lookup began at least `pause` ago. `answering` has the addresses at which a node answers.
+    pub(crate) fn due(
+        &mut self,
+        now: Instant,
+        pause: Duration,
+        answering: &BTreeSet<SocketAddr>,
+    ) -> Vec<(usize, String)> {
+        let is_due = |entry: &Entry| {
+            entry.is_name
+                && !entry.is_in_progress
+                && entry.began.is_none_or(|began| now.duration_since(began) >= pause)
+                && !entry.chosen.is_some_and(|addr| answering.contains(&addr))
+        };
+        let mut due = Vec::new();
+        for (place, entry) in self.entries.iter_mut().enumerate().filter(|(_, entry)| is_due(entry)) {
+            (entry.began, entry.is_in_progress) = (Some(now), true);
+            due.push((place, entry.text.clone()));
+        }
+        due
+    }
+
+    /// Notes that the lookup of a name takes long. Its answer may still arrive.
+    pub(crate) fn is_late(&mut self, place: usize, now: Instant) {
+        let entry = &mut self.entries[place];
+        entry.is_settled = true;
+        entry.fail(&format!("the name server has not answered within {PATIENCE:?}"), now);
+        self.publish();
+    }
+
+    /// Handles the end of a lookup. Returns the address to connect to, if it is a new one.
+    pub(crate) fn on_answer(
+        &mut self,
+        place: usize,
+        answer: Result<Vec<SocketAddr>, String>,
+        now: Instant,
+        answering: &BTreeSet<SocketAddr>,
+    ) -> Option<SocketAddr> {
+        let entry = &mut self.entries[place];
+        (entry.is_in_progress, entry.is_settled) = (false, true);
+        let new = match answer {
+            Ok(found) => entry.choose(found, answering),
+            Err(why) => {
+                entry.fail(&why, now);
+                None
+            }
+        };
+        self.publish();
+        new
+    }
+
+    fn publish(&self) {
+        let now = JoinAddresses {
+            addresses: self.entries.iter().flat_map(|entry| entry.found.iter().copied()).collect(),
+            is_complete: self.entries.iter().all(|entry| entry.is_settled),
+        };
+        self.known.send_if_modified(|known| {
+            let is_new = *known != now;
+            *known = now;
+            is_new
+        });
+    }
+}
+
+impl Entry {
+    fn new(text: String) -> Self {
+        let addr: Option<SocketAddr> = text.parse().ok();
+        Self {
+            text,
+            is_name: addr.is_none(),
+            chosen: addr,
+            found: addr.into_iter().collect(),
+            began: None,
+            is_in_progress: false,
+            is_settled: addr.is_some(),
+            failure: None,
+        }
+    }
+
+    /// Notes the addresses of the name. Returns the address to connect to, if it is a new one.
+    fn choose(&mut self, found: Vec<SocketAddr>, answering: &BTreeSet<SocketAddr>) -> Option<SocketAddr> {
+        let next = match self.chosen {
+            Some(addr) if answering.contains(&addr) => addr,
+            before => {
+                let place = found.iter().position(|addr| before == Some(*addr));
+                *found.get(place.map_or(0, |place| (place + 1) % found.len()))?
+            }
+        };
+        let has_moved = self.chosen.is_some_and(|addr| !found.contains(&addr));
+        if self.failure.take().is_some() || has_moved {
+            tracing::info!(
+                target: "actors::members",
+                name = self.text,
+                addr = %next,
+                "a name of the join list has a new address"
+            );
+        }
+        self.found = found;
+        (self.chosen.replace(next) != Some(next)).then_some(next)
+    }
+
+    fn fail(&mut self, why: &str, now: Instant) {
+        if let Some(pause) = self.failure.get_or_insert_default().says(why, now) {
+            tracing::warn!(
+                target: "actors::members",
+                name = self.text,
+                why,
+                again_s = pause.as_secs(),
+                "a name of the join list cannot be looked up: trying again"
+            );
+        }
+    }
+}
+
+/// Looks up a name. Calls `is_late` if there is no answer within [`PATIENCE`], and waits for the answer all the same:
+/// the system cannot stop a lookup, and a second one would only load the name server.
+pub(crate) async fn look_up(name: String, is_late: impl FnOnce()) -> Result<Vec<SocketAddr>, String> {
+    let mut lookup = pin!(tokio::net::lookup_host(name));
+    let answer = match tokio::time::timeout(PATIENCE, lookup.as_mut()).await {
+        Ok(answer) => answer,
+        Err(_) => {
+            is_late();
+            lookup.await
+        }
+    };
+    let found: Vec<SocketAddr> = answer.map_err(|error| error.to_string())?.collect();
+    if found.is_empty() { Err("it has no address".to_owned()) } else { Ok(found) }
+}
+
+/// The last warning about a name that cannot be looked up.
+#[derive(Default)]
+struct LookupFailure {
+    why: String,
+    /// The time at which the same reason is logged again, and the length of the pause before it.
+    again: Option<(Instant, Duration)>,
+}
+
+impl LookupFailure {
+    /// Returns the pause until the next warning if a warning is due now. It is due if the reason is new or the pause
+    /// has ended.
+    fn says(&mut self, why: &str, now: Instant) -> Option<Duration> {
+        let pause = match self.again {
+            Some((at, _)) if self.why == why && now < at => return None,
+            Some((_, pause)) if self.why == why => (pause * 2).min(SAY_AGAIN_MAX),
+            _ => SAY_AGAIN,
+        };
+        self.again = Some((now + pause, pause));
+        why.clone_into(&mut self.why);
+        Some(pause)
+    }
+}
+
+/// Time after which a lookup counts as late. A node that starts waits no longer for it.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// First pause between two equal warnings about a name. Each pause is twice as long as the one before.
+const SAY_AGAIN: Duration = Duration::from_secs(10);
+const SAY_AGAIN_MAX: Duration = Duration::from_secs(600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAUSE: Duration = Duration::from_secs(1);
+
+    /// The join list `[::1]:1,b:1`, with the time of its start.
+    fn names() -> (JoinNames, watch::Receiver<JoinAddresses>, Instant) {
+        let (known, shown) = watch::channel(JoinAddresses::default());
+        (JoinNames::new(vec!["[::1]:1".into(), "b:1".into()], known), shown, Instant::now())
+    }
+
+    fn addr(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn a_name_is_looked_up_again_until_a_node_answers_at_its_address() {
+        let (mut names, shown, begin) = names();
+        let nowhere = BTreeSet::new();
+        assert!(names.has_names() && !shown.borrow().is_complete);
+        assert_eq!(names.due(begin, PAUSE, &nowhere), [(1, "b:1".to_owned())], "an address needs no lookup");
+        assert!(names.due(begin + PAUSE * 9, PAUSE, &nowhere).is_empty(), "one lookup at a time");
+        let (old, new) = (addr("10.0.0.1:1"), addr("10.0.0.2:1"));
+        assert_eq!(names.on_answer(1, Ok(vec![old]), begin, &nowhere), Some(old));
+        assert_eq!(*shown.borrow(), JoinAddresses { addresses: vec![addr("[::1]:1"), old], is_complete: true });
+
+        assert!(names.due(begin + PAUSE / 2, PAUSE, &nowhere).is_empty(), "not so soon");
+        assert_eq!(names.due(begin + PAUSE, PAUSE, &nowhere).len(), 1);
+        assert_eq!(names.on_answer(1, Ok(vec![new]), begin, &nowhere), Some(new), "the node has moved");
+        assert!(names.due(begin + PAUSE * 9, PAUSE, &BTreeSet::from([new])).is_empty());
+        assert_eq!(names.due(begin + PAUSE * 9, PAUSE, &nowhere).len(), 1, "the link was lost");
+        assert_eq!(names.on_answer(1, Err("no such name".into()), begin, &nowhere), None);
+        assert_eq!(names.chosen().collect::<Vec<_>>(), [(0, addr("[::1]:1")), (1, new)], "the last address stays");
+    }
+
+    #[test]
+    fn every_address_of_a_name_gets_its_turn_until_a_node_answers() {
+        let (mut names, shown, now) = names();
+        let (nowhere, six, four) = (BTreeSet::new(), addr("[2001:db8::1]:1"), addr("10.0.0.1:1"));
+        let both = || Ok(vec![six, four]);
+        assert_eq!(names.on_answer(1, both(), now, &nowhere), Some(six));
+        assert_eq!(names.on_answer(1, both(), now, &nowhere), Some(four));
+        assert_eq!(names.on_answer(1, both(), now, &nowhere), Some(six));
+        assert_eq!(names.on_answer(1, both(), now, &BTreeSet::from([six])), None);
+        assert_eq!(shown.borrow().addresses, [addr("[::1]:1"), six, four], "gossip tries all");
+    }
+
+    #[test]
+    fn a_slow_name_server_delays_no_start_and_its_late_answer_counts() {
+        let (mut names, shown, now) = names();
+        let nowhere = BTreeSet::new();
+        assert_eq!(names.due(now, PAUSE, &nowhere).len(), 1);
+        names.is_late(1, now);
+        assert!(shown.borrow().is_complete);
+        assert!(names.due(now + PAUSE * 9, PAUSE, &nowhere).is_empty(), "the lookup is still in progress");
+        assert_eq!(names.on_answer(1, Ok(vec![addr("10.0.0.1:1")]), now, &nowhere), Some(addr("10.0.0.1:1")));
+    }
+
+    #[tokio::test]
+    async fn a_lookup_ends_with_addresses_or_with_a_reason() {
+        assert_eq!(look_up("[::1]:7400".into(), || {}).await, Ok(vec![addr("[::1]:7400")]));
+        assert!(look_up("no port".into(), || {}).await.is_err());
+    }
+
+    #[test]
+    fn what_stays_wrong_is_said_ever_more_seldom_and_a_new_reason_at_once() {
+        let (mut failure, begin) = (LookupFailure::default(), Instant::now());
+        let mut said = |seconds: u64, why: &str| {
+            failure.says(why, begin + Duration::from_secs(seconds)).map(|pause| pause.as_secs())
+        };
+        let times: Vec<u64> = (0..100).filter(|second| said(*second, "no such name").is_some()).collect();
+        assert_eq!(times, [0, 10, 30, 70]);
+        assert_eq!(said(100, "the server does not answer"), Some(10));
+        assert_eq!(said(101, "the server does not answer"), None);
+        assert_eq!(said(102, "no such name"), Some(10));
+        let pauses: Vec<u64> = (103..2_000).filter_map(|second| said(second, "no such name")).collect();
+        assert_eq!(pauses, [20, 40, 80, 160, 320, 600, 600, 600]);
+    }
+}

@@ -1,0 +1,142 @@
+//! Copies of a data folder: two running processes with the same identity.
+//!
+//! A later process of a node usually replaces an earlier one, because the node was restarted. At the same address, the
+//! earlier process has certainly ended. At another address it may be alive. Then the later process runs on a copy of
+//! the data folder, and is refused. So a node that moves to another address gets a link as soon as its old process has
+//! ended.
+//!
+//! # Invariants
+//!
+//! * A link is not closed for a process at another address while the process behind the link answers.
+//! * One question takes at most [`PATIENCE`]. A machine that is frozen or disconnected delays its successor for no
+//!   longer.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::{Incarnation, NodeId};
+use security::Tls;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::hello::{self, Answer, Decision, Hello};
+use super::hello_stream::HelloStream;
+use super::{Shared, cookie, stream};
+use crate::links::{Identity, Refusal, Role};
+
+/// The result of asking an address.
+enum Found {
+    /// A process that uses our protocol answered.
+    Process(Box<Answer>),
+    /// No process listens at the address.
+    Nobody,
+    /// The address did not answer in time, or uses another protocol.
+    Unknown,
+}
+
+/// Returns the address at which another process runs under `identity`, as far as the processes at the `known` addresses
+/// can tell. A node calls this before it opens its links, so that a copy does not disturb the cluster. It calls this
+/// again while no other node is linked, because at the start maybe no process could answer.
+pub async fn find_original(
+    identity: &Identity,
+    listen: SocketAddr,
+    secret: Option<&str>,
+    tls: Option<&Arc<Tls>>,
+    known: impl IntoIterator<Item = SocketAddr>,
+) -> Option<SocketAddr> {
+    let cookie = cookie(&identity.cluster_name, secret);
+    let mut questions = JoinSet::new();
+    for addr in known.into_iter().filter(|addr| *addr != listen).take(QUESTIONS_MAX) {
+        let (hello, tls) = (Hello::new(identity, listen, 0, &cookie), tls.cloned());
+        questions.spawn(async move { (addr, ask(addr, tls.as_deref(), &hello).await) });
+    }
+    while let Some(answered) = questions.join_next().await {
+        let Ok((addr, Found::Process(answer))) = answered else { continue };
+        // A worker may speak only about itself. Otherwise, it could keep other nodes from starting.
+        let is_gossip = answer.hello.role == Role::Worker && answer.hello.node != identity.node;
+        if answer.hello.cluster_name != identity.cluster_name || is_gossip {
+            continue;
+        }
+        // This process may answer itself, at an address that is not the one it advertises.
+        if answer.hello.node == identity.node && answer.hello.incarnation != identity.incarnation {
+            return Some(addr);
+        }
+        if let Some(Refusal::RunsElsewhere { node, at }) = answer.refusal
+            && node == identity.node
+        {
+            return Some(at);
+        }
+    }
+    None
+}
+
+impl Shared {
+    /// Returns the refusal for a process that sent the hello `theirs` from `from`, if an earlier process of the same
+    /// node is linked from another address and still alive there.
+    pub(super) async fn refuse_copy(&self, theirs: &Hello, from: SocketAddr) -> Option<Refusal> {
+        let link = self.table.link(theirs.node)?;
+        let old = link.peer;
+        if theirs.role == Role::Client || old.incarnation >= theirs.incarnation || old.addr == theirs.address(from) {
+            return None;
+        }
+        let is_alive = match self.find(old.addr).await {
+            Found::Process(answer) => is_run(&answer.hello, old.node, old.incarnation),
+            Found::Nobody => false,
+            Found::Unknown => !link.is_closed() && link.silent_for() < PATIENCE,
+        };
+        is_alive.then_some(Refusal::RunsElsewhere { node: old.node, at: old.addr })
+    }
+
+    /// Returns the reason why another process with the identity of this node, found at `addr`, gets no link. The later
+    /// process is the copy, unless other nodes have links to it: then they have given up the earlier one.
+    pub(super) fn refuse_double(&self, theirs: &Hello, addr: SocketAddr) -> Refusal {
+        let us = &self.table.identity;
+        let is_linked = self.table.peers().iter().any(|peer| peer.role == Role::Node);
+        if theirs.incarnation < us.incarnation && !is_linked {
+            return Refusal::RunsElsewhere { node: us.node, at: addr };
+        }
+        Refusal::OldIncarnation { newer: theirs.incarnation.max(us.incarnation) }
+    }
+
+    async fn find(&self, addr: SocketAddr) -> Found {
+        if !self.may_dial(addr) {
+            return Found::Unknown;
+        }
+        ask(addr, self.tls.as_deref(), &self.hello()).await
+    }
+}
+
+/// Asks which process is at an address, without making a link.
+async fn ask(addr: SocketAddr, tls: Option<&Tls>, hello: &Hello) -> Found {
+    let talk = async {
+        let stream = TcpStream::connect(addr).await?;
+        stream::tune(&stream)?;
+        let mut stream = HelloStream::connect(tls, stream).await?;
+        hello::write(&mut stream, hello).await?;
+        let answer: Answer = hello::read(&mut stream).await?;
+        if stream.contradicts(&answer.hello).is_some() {
+            return Err(ErrorKind::InvalidData.into());
+        }
+        // If the other side does not receive this, there is no link either.
+        let _ = hello::write(&mut stream, &Decision::Leave).await;
+        Ok::<_, std::io::Error>(answer)
+    };
+    match timeout(PATIENCE, talk).await {
+        Ok(Ok(answer)) => Found::Process(Box::new(answer)),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Found::Nobody,
+        Ok(Err(_)) | Err(_) => Found::Unknown,
+    }
+}
+
+fn is_run(hello: &Hello, node: NodeId, incarnation: Incarnation) -> bool {
+    hello.node == node && hello.incarnation == incarnation
+}
+
+/// Limit for the answer of a process. Many times the interval between two heartbeats.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The most addresses that are asked when a node starts.
+const QUESTIONS_MAX: usize = 256;

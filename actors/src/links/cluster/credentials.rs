@@ -1,0 +1,171 @@
+//! Credentials for workers: a worker without the secret asks a member for a certificate, at the port for links.
+//!
+//! 1. The worker sends four bytes that announce the request. Both sides then do a TLS handshake in which the member
+//!    proves that it belongs to the cluster, and the worker that it has a private key.
+//! 2. The worker sends its join token, or none if it has joined and renews its certificate.
+//! 3. The member asks the cluster, and answers with the credentials or with a refusal.
+//!
+//! # Invariants
+//!
+//! * A worker may repeat a request whose answer was lost. It then gets the same credentials.
+//! * The whole exchange has the time limit of a hello, and counts as a connection without one.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use protocol::wire;
+use security::{Grant, Newcomer};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::hello_stream::HelloStream;
+use super::{Shared, hello, stream};
+
+/// A request of a worker, as the member that received it passes it on.
+#[derive(Debug)]
+pub struct CredentialsRequest {
+    /// The address of the worker.
+    pub from: SocketAddr,
+    /// The public key of the worker.
+    pub key: [u8; 32],
+    /// The display name of the worker.
+    pub name: String,
+    /// The hash of the join token, or `None` for a renewal.
+    pub token: Option<[u8; 32]>,
+    /// Receives the credentials, or the reason why there are none.
+    pub answer: oneshot::Sender<Result<Grant, CredentialsError>>,
+}
+
+/// The reason why a worker got no credentials.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CredentialsError {
+    /// The cluster refuses the worker. Another try would have the same result.
+    #[error("{0}")]
+    Refused(String),
+    /// There was no answer. Another try may succeed, also at another member.
+    #[error("{0}")]
+    NoAnswer(String),
+}
+
+/// The request of a worker. It has no `Debug`, because it contains the join token.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Question {
+    /// The cluster name with which the worker was started.
+    pub cluster_name: String,
+    /// The display name of the worker.
+    pub name: String,
+    /// The random bits of the join token, or `None` for a renewal.
+    pub token: Option<[u8; 32]>,
+}
+
+/// The answer to a worker. It has no `Debug`, because it contains keys.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Reply {
+    /// The text of the credentials.
+    Granted(String),
+    /// The cluster refuses the worker, for this reason.
+    Refused(String),
+    /// The member got no answer from the cluster, for this reason.
+    NoAnswer(String),
+}
+
+/// Returns true if the first bytes of a connection announce a request for credentials.
+pub(super) async fn are_wanted(stream: &TcpStream) -> io::Result<bool> {
+    let mut first = [0; 4];
+    Ok(stream.peek(&mut first).await? == first.len() && first == MAGIC)
+}
+
+/// Answers a worker.
+pub(super) async fn serve(shared: &Shared, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+    stream.read_exact(&mut [0; MAGIC.len()]).await?;
+    let (Some(tls), Some(gate)) = (&shared.tls, shared.gate.get()) else { return Ok(()) };
+    let mut stream = HelloStream::accept_newcomer(tls, stream).await?;
+    let key = stream.key().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
+    let Question { cluster_name, name, token } = hello::read(&mut stream).await?;
+    let ours = &shared.table.identity.cluster_name;
+    let answer = if cluster_name == *ours {
+        let (answer, answered) = oneshot::channel();
+        let token = token.map(|token| security::token_hash(&token));
+        let request = CredentialsRequest { from, key, name, token, answer };
+        // If the request is dropped, the node is stopping, or has too many of them.
+        drop(gate.requests.try_send(request));
+        answered.await.unwrap_or_else(|_| Err(CredentialsError::NoAnswer("the member is busy".into())))
+    } else {
+        Err(CredentialsError::Refused(format!("the cluster is named `{ours}`, not `{}`", cluster_name.escape_debug())))
+    };
+    let reply = match answer {
+        Ok(grant) => Reply::Granted(grant.to_text().to_string()),
+        Err(CredentialsError::Refused(why)) => {
+            shared.turned_away(from, why.clone());
+            Reply::Refused(why)
+        }
+        Err(CredentialsError::NoAnswer(why)) => Reply::NoAnswer(why),
+    };
+    write(&mut stream, &reply).await
+}
+
+/// Asks the member at this address for credentials. `token` has the random bits of a join token; without one, the
+/// worker renews its certificate.
+///
+/// # Errors
+///
+/// [`CredentialsError`] with the reason.
+pub async fn ask_for_credentials(
+    newcomer: &Newcomer,
+    addr: SocketAddr,
+    name: &str,
+    token: Option<[u8; 32]>,
+) -> Result<Grant, CredentialsError> {
+    let question = Question { cluster_name: newcomer.cluster().to_owned(), name: name.to_owned(), token };
+    let ask = async {
+        let mut stream = TcpStream::connect(addr).await?;
+        stream::tune(&stream)?;
+        stream.write_all(&MAGIC).await?;
+        let mut stream = HelloStream::connect_newcomer(newcomer, stream).await?;
+        hello::write(&mut stream, &question).await?;
+        read(&mut stream).await
+    };
+    let no_answer = |why: String| CredentialsError::NoAnswer(format!("{addr}: {why}"));
+    match timeout(PATIENCE, ask).await {
+        Ok(Ok(Reply::Granted(text))) => Grant::parse(&text).map_err(|error| no_answer(error.to_string())),
+        Ok(Ok(Reply::Refused(why))) => Err(CredentialsError::Refused(why)),
+        Ok(Ok(Reply::NoAnswer(why))) => Err(no_answer(why)),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            Err(no_answer("this node cannot issue certificates, or did not start yet".to_owned()))
+        }
+        Ok(Err(error)) => Err(no_answer(security::distrust(&error).unwrap_or_else(|| error.to_string()))),
+        Err(_) => Err(no_answer("no answer in time".to_owned())),
+    }
+}
+
+/// Writes a reply, after its length.
+async fn write(stream: &mut HelloStream, reply: &Reply) -> io::Result<()> {
+    let body = wire::encode(reply, REPLY_MAX).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+    let length = u32::try_from(body.len()).expect("a reply is short");
+    stream.write_all(&[&length.to_be_bytes()[..], &body].concat()).await
+}
+
+async fn read(stream: &mut HelloStream) -> io::Result<Reply> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).await?;
+    let length = u32::from_be_bytes(length) as usize;
+    if length > REPLY_MAX {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply is too long"));
+    }
+    let mut body = vec![0; length];
+    stream.read_exact(&mut body).await?;
+    wire::decode(&body, REPLY_MAX).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// The first bytes of a request for credentials.
+const MAGIC: [u8; 4] = *b"TENJ";
+
+/// The longest reply, in bytes. It has room for the keys of eight secrets.
+const REPLY_MAX: usize = 16 * 1024;
+
+/// Limit for the whole exchange. It is longer than that of the member.
+const PATIENCE: Duration = Duration::from_secs(4);

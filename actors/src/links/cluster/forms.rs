@@ -1,0 +1,41 @@
+//! Golden bytes of the links: the hello, the envelopes, and the values that both sides compute.
+
+use std::net::Ipv4Addr;
+
+use protocol::forms::Forms;
+use protocol::{Incarnation, NodeId};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::credentials::{Question, Reply};
+use super::hello::{self, Answer, Decision, Hello};
+use super::hello_stream::HelloStream;
+use super::{cookie, gateway_name};
+use crate::links::envelope::Envelope;
+
+#[tokio::test]
+async fn forms_never_change() {
+    let mut forms = Forms::open(concat!(env!("CARGO_MANIFEST_DIR"), "/src/links/forms.txt"));
+    forms.check::<Hello>("Hello");
+    forms.check::<Answer>("Answer");
+    forms.check::<Decision>("Decision");
+    forms.check::<Envelope>("Envelope");
+    forms.check::<Question>("Question");
+    forms.check::<Reply>("Reply");
+    forms.add("frame of a decision", &frame(&Decision::Leave).await);
+    forms.add("cookie", cookie("photos", Some("secret")).as_bytes());
+    forms.add("proof", &hello::proof("cookie", NodeId(1), 2).to_be_bytes());
+    forms.add("gateway", gateway_name(NodeId(1), Incarnation(2), 3).as_bytes());
+    forms.finish();
+}
+
+/// Returns the bytes that a message of the hello has on a stream.
+async fn frame(message: &Decision) -> Vec<u8> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let mut stream = HelloStream::Plain(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+    hello::write(&mut stream, message).await.unwrap();
+    drop(stream);
+    let mut bytes = Vec::new();
+    listener.accept().await.unwrap().0.read_to_end(&mut bytes).await.unwrap();
+    bytes
+}

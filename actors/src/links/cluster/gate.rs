@@ -1,0 +1,74 @@
+//! The gate for workers that have joined with a token: only valid ones get links, and only to members that know them.
+//!
+//! # Invariants
+//!
+//! * The link to a worker ends as soon as the replicated state of this node says that the worker was removed.
+//! * A node that does not hold the log accepts no worker, because it cannot know the removed ones.
+
+use std::sync::Arc;
+
+use protocol::NodeId;
+use protocol::state::WorkerList;
+use tokio::sync::{mpsc, watch};
+
+use super::credentials::CredentialsRequest;
+use super::hello::Hello;
+use super::{ClusterLinks, Shared};
+use crate::links::{Closed, Refusal, Role};
+
+/// The knowledge of a member about workers that have joined with a token.
+#[derive(Debug)]
+pub struct Gate {
+    /// The workers, or `None` while this node does not hold the log.
+    pub workers: watch::Receiver<Option<Arc<WorkerList>>>,
+    /// Receives the requests of workers for credentials.
+    pub requests: mpsc::Sender<CredentialsRequest>,
+}
+
+impl ClusterLinks {
+    /// Lets workers have links and credentials. Must be called at most once.
+    pub fn open_gate(&self, gate: Gate) {
+        let mut workers = gate.workers.clone();
+        assert!(self.shared.gate.set(gate).is_ok(), "a process has one gate");
+        let shared = self.shared.clone();
+        self.shared.spawn(async move {
+            while workers.changed().await.is_ok() {
+                shared.end_removed();
+            }
+        });
+    }
+}
+
+impl Shared {
+    /// Returns the reason why processes with the roles of this one and of the other one have no link, if there is one.
+    pub(super) fn refuse_role(&self, theirs: &Hello) -> Option<Refusal> {
+        match (self.table.identity.role, theirs.role) {
+            (Role::Node, Role::Worker) => self.refuse_worker(theirs.node),
+            (Role::Worker, Role::Worker | Role::Client) | (Role::Client, Role::Worker) => Some(Refusal::MembersOnly),
+            (Role::Worker, Role::Node) | (Role::Node | Role::Client, Role::Node | Role::Client) => None,
+        }
+    }
+
+    fn refuse_worker(&self, node: NodeId) -> Option<Refusal> {
+        let workers = self.gate.get().and_then(|gate| gate.workers.borrow().clone());
+        match workers {
+            None => Some(Refusal::NoLog),
+            Some(workers) if workers.admitted.contains(&node) => None,
+            Some(workers) if workers.removed.contains(&node) => Some(Refusal::Removed),
+            Some(_) => Some(Refusal::UnknownWorker),
+        }
+    }
+
+    /// Closes the links to all workers that may not have one any more.
+    pub(super) fn end_removed(&self) {
+        if self.table.identity.role != Role::Node {
+            return;
+        }
+        for link in self.table.links().into_iter().filter(|link| link.peer.role == Role::Worker) {
+            if let Some(why) = self.refuse_worker(link.peer.node) {
+                tracing::info!(peer = %link.peer.node, %why, "the link to a worker ends");
+                self.table.close(&link, Closed::BySelf);
+            }
+        }
+    }
+}

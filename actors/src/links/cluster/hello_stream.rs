@@ -1,0 +1,153 @@
+//! The stream on which two processes exchange hellos: TCP, or TLS over TCP if this process has a secret.
+//!
+//! # Invariants
+//!
+//! * A process with a secret exchanges hellos only after a handshake in which both sides have shown a certificate.
+//! * If the stream becomes a link, no byte is lost that was read too early.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use ractor_cluster::NetworkStream;
+use security::{Newcomer, Tls};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, Join};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+
+use super::hello::Hello;
+use super::stream::{Ending, Guard, Reader, Writer};
+use crate::links::Refusal;
+
+/// A stream that is not a link yet.
+pub(super) enum HelloStream {
+    Plain(TcpStream),
+    Secure(Box<Secure>),
+}
+
+/// An encrypted stream. The guard is below TLS, and already in use.
+pub(super) struct Secure {
+    tls: security::Stream<Guarded>,
+    guard: Arc<Guard>,
+    ended: mpsc::Receiver<Ending>,
+}
+
+type Guarded = Join<BufReader<Reader>, Writer>;
+
+/// The parts of a stream that has become a link.
+pub(super) struct LinkStream {
+    pub guard: Arc<Guard>,
+    /// Gets the reason why the stream ended, once.
+    pub ended: mpsc::Receiver<Ending>,
+    /// The halves for ractor_cluster.
+    pub halves: NetworkStream,
+}
+
+impl HelloStream {
+    /// Begins on the side that was dialled.
+    pub(super) async fn accept(tls: Option<&Tls>, stream: TcpStream) -> io::Result<Self> {
+        match tls {
+            Some(tls) => Self::secure(stream, |stream| tls.accept(stream)).await,
+            None => Ok(Self::Plain(stream)),
+        }
+    }
+
+    /// Begins on the side that has dialled.
+    pub(super) async fn connect(tls: Option<&Tls>, stream: TcpStream) -> io::Result<Self> {
+        match tls {
+            Some(tls) => Self::secure(stream, |stream| tls.connect(stream)).await,
+            None => Ok(Self::Plain(stream)),
+        }
+    }
+
+    /// Begins with a worker that asks for credentials, on the side that was dialled.
+    pub(super) async fn accept_newcomer(tls: &Tls, stream: TcpStream) -> io::Result<Self> {
+        Self::secure(stream, |stream| tls.accept_newcomer(stream)).await
+    }
+
+    /// Begins with a member, on the side of a worker that asks for credentials.
+    pub(super) async fn connect_newcomer(newcomer: &Newcomer, stream: TcpStream) -> io::Result<Self> {
+        Self::secure(stream, |stream| newcomer.connect(stream)).await
+    }
+
+    async fn secure<F>(stream: TcpStream, handshake: impl FnOnce(Guarded) -> F) -> io::Result<Self>
+    where
+        F: Future<Output = io::Result<security::Stream<Guarded>>>,
+    {
+        let (guard, reader, writer, mut ended) = Guard::new(stream);
+        // TLS reads little at once, so a buffer saves system calls.
+        let stream = tokio::io::join(BufReader::with_capacity(READ_BUFFER, reader), writer);
+        let tls = or_end(&mut ended, handshake(stream)).await?;
+        Ok(Self::Secure(Box::new(Secure { tls, guard, ended })))
+    }
+
+    pub(super) async fn read_exact(&mut self, bytes: &mut [u8]) -> io::Result<()> {
+        match self {
+            Self::Plain(stream) => stream.read_exact(bytes).await.map(drop),
+            Self::Secure(secure) => or_end(&mut secure.ended, secure.tls.read_exact(bytes)).await.map(drop),
+        }
+    }
+
+    pub(super) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Plain(stream) => stream.write_all(bytes).await,
+            Self::Secure(secure) => {
+                secure.tls.write_all(bytes).await?;
+                secure.tls.flush().await
+            }
+        }
+    }
+
+    /// Returns the public key that the other side has proved to have, if it is that of a worker.
+    pub(super) fn key(&self) -> Option<[u8; 32]> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Secure(secure) => secure.tls.key(),
+        }
+    }
+
+    /// Returns a refusal if the certificate of the other side belongs to another process than its hello.
+    pub(super) fn contradicts(&self, theirs: &Hello) -> Option<Refusal> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Secure(secure) => secure.tls.contradicts(&theirs.name()).map(|why| Refusal::Untrusted { why }),
+        }
+    }
+
+    /// Turns the stream into that of a link.
+    pub(super) fn into_link(self) -> LinkStream {
+        match self {
+            Self::Plain(stream) => {
+                let (guard, reader, writer, ended) = Guard::new(stream);
+                let reader = BufReader::with_capacity(READ_BUFFER, reader);
+                LinkStream { guard, ended, halves: halves(reader, writer) }
+            }
+            Self::Secure(secure) => {
+                let Secure { tls, guard, ended } = *secure;
+                let (reader, writer) = tokio::io::split(tls);
+                LinkStream { guard, ended, halves: halves(reader, writer) }
+            }
+        }
+    }
+}
+
+fn halves(
+    reader: impl AsyncRead + Send + Unpin + 'static,
+    writer: impl AsyncWrite + Send + Unpin + 'static,
+) -> NetworkStream {
+    let (reader, writer) = (Box::new(reader), Box::new(writer));
+    NetworkStream::External { peer_label: None, local_label: None, reader, writer }
+}
+
+/// Does some work on a guarded stream. The guard does not report the end of the stream to its reader, so this function
+/// waits for the end as well.
+async fn or_end<T>(ended: &mut mpsc::Receiver<Ending>, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::select! {
+        // Data that arrived before the end still counts.
+        biased;
+        done = work => done,
+        _ = ended.recv() => Err(ErrorKind::UnexpectedEof.into()),
+    }
+}
+
+/// Size of the read buffer, in bytes. ractor_cluster reads eight bytes first and then the rest.
+const READ_BUFFER: usize = 16 * 1024;

@@ -1,0 +1,213 @@
+//! The monitor of a link: it opens the session, watches the link, and cleans up after its end.
+//!
+//! # Invariants
+//!
+//! * Every accepted link has exactly one monitor. When the monitor ends, its socket and session are closed.
+//! * Silence and stalls are counted in checks, not in elapsed time. After a pause of our own process, the peer gets the
+//!   whole time again, because its data may wait unread in the socket.
+//! * After the last frame of a burst, two frames without new information follow. They show the peer's kernel that an
+//!   earlier frame is missing, so it is sent again at once and not after the kernel's timer of 200 ms. An idle link
+//!   sends none of them.
+//! * If the peer's side closes the link, this is reported within two milliseconds. In this time, the frames that it
+//!   sent before pass through the mailboxes of the session.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor_cluster::NetworkStream;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::Shared;
+use super::evidence::{self, Answered};
+use super::session::{Opening, Session};
+use super::stream::{Ending, Guard, Progress};
+use crate::links::Closed;
+use crate::links::link::Link;
+
+/// Watches one link until its end.
+pub(super) struct LinkMonitor {
+    pub shared: Arc<Shared>,
+    pub link: Arc<Link>,
+    pub guard: Arc<Guard>,
+    pub ended: mpsc::Receiver<Ending>,
+    pub is_dialled_by_us: bool,
+    pub peers_gateway: String,
+}
+
+/// Age, silence and write stall of one link, counted in checks. There is one check every 500 ms ([`LOOK`]).
+#[derive(Default)]
+struct Watch {
+    age: u32,
+    silent: u32,
+    stalled: u32,
+    last: Option<Progress>,
+}
+
+impl LinkMonitor {
+    /// Opens the session, watches the link until it ends, and cleans up.
+    pub(super) async fn run(mut self, stream: NetworkStream) {
+        let opening = Opening {
+            link: &self.link,
+            guard: &self.guard,
+            our_gateway: self.shared.gateway_name(),
+            peers_gateway: std::mem::take(&mut self.peers_gateway),
+            cookie: &self.shared.cookie,
+            is_dialled_by_us: self.is_dialled_by_us,
+        };
+        let session = Session::open(opening, stream).await;
+        let why = match &session {
+            Ok(_) => self.watch().await,
+            Err(error) => {
+                tracing::warn!(
+                    target: "actors::links::cluster::keeper",
+                    peer = %self.link.peer.node, %error,
+                    "a link could not be set up"
+                );
+                Closed::BySelf
+            }
+        };
+        self.close(why).await;
+        if let Ok(session) = session {
+            session.stop().await;
+        }
+    }
+
+    /// Waits for the end of the link and returns the reason.
+    async fn watch(&mut self) -> Closed {
+        let mut looks = interval(LOOK);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut watch = Watch::default();
+        let link = self.link.clone();
+        let nudges = nudge(&link);
+        tokio::pin!(nudges);
+        loop {
+            tokio::select! {
+                () = &mut nudges => unreachable!("it never ends"),
+                ending = self.ended.recv() => return match ending {
+                    Some(Ending::ByPeer) => Closed::ByPeer,
+                    Some(Ending::Stalled) => Closed::Stalled,
+                    Some(Ending::Session) => Closed::Violation,
+                    // The code that cut the stream has closed the link and reported the reason.
+                    Some(Ending::Cut) | None => Closed::BySelf,
+                },
+                _ = looks.tick() => {
+                    if let Some(why) = watch.look(self.guard.progress(), self.link.is_up()) {
+                        return why;
+                    }
+                    self.guard.note_silence(LOOK * watch.silent);
+                }
+            }
+        }
+    }
+
+    async fn close(&self, why: Closed) {
+        let (table, peer) = (&self.shared.table, self.link.peer);
+        let mut answered = None;
+        if why == Closed::ByPeer && peer.role.is_node() && self.shared.may_dial(peer.addr) {
+            // Meanwhile, the peer's last frames pass through the mailboxes.
+            answered = timeout(GRACE, evidence::ask(peer.addr)).await.ok();
+        }
+        table.close(&self.link, why);
+        let is_crash = matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation);
+        self.guard.cut(is_crash);
+        if self.link.ended_by().is_some() {
+            self.shared.has_worked(peer.node);
+        }
+        self.shared.changed();
+        if self.link.ended_by() == Some(Closed::ByPeer) && peer.role.is_node() {
+            evidence::gather(&self.shared, peer, answered == Some(Answered::Refused));
+        }
+    }
+}
+
+/// Sends two extra frames after each burst, so that the loss of its last frame is noticed at once.
+async fn nudge(link: &Link) {
+    loop {
+        link.stirred().await;
+        for pause in NUDGES {
+            // Any other frame has the same effect, so wait until no more frames are sent.
+            let mut before = link.frames();
+            loop {
+                sleep(pause).await;
+                let now = link.frames();
+                if std::mem::replace(&mut before, now) == now {
+                    break;
+                }
+            }
+            link.nudge();
+        }
+    }
+}
+
+impl Watch {
+    fn look(&mut self, now: Progress, is_up: bool) -> Option<Closed> {
+        let before = self.last.replace(now).unwrap_or(now);
+        self.age += 1;
+        self.silent = if now.reads == before.reads { self.silent + 1 } else { 0 };
+        let is_stuck = now.is_writing && now.writes == before.writes;
+        self.stalled = if is_stuck { self.stalled + 1 } else { 0 };
+        if !is_up && self.age > HANDSHAKE_LOOKS {
+            return Some(Closed::Violation);
+        }
+        if self.silent > IDLE_LOOKS {
+            return Some(Closed::Idle);
+        }
+        (self.stalled > STALL_LOOKS).then_some(Closed::Stalled)
+    }
+}
+
+/// Interval between two checks of a link.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Checks without received data after which a link is closed. A healthy session sends something at least every five
+/// seconds.
+const IDLE_LOOKS: u32 = 20;
+
+/// Checks without progress of a write after which a link is closed.
+const STALL_LOOKS: u32 = 20;
+
+/// Checks that a session may take from the hello until it can be used.
+const HANDSHAKE_LOOKS: u32 = 8;
+
+/// Pause before each of the two extra frames.
+const NUDGES: [Duration; 2] = [Duration::from_millis(4), Duration::from_millis(8)];
+
+/// Time that the report of a closed link waits for the answer of the peer's address.
+const GRACE: Duration = Duration::from_millis(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn progress(reads: u64, writes: u64, is_writing: bool) -> Progress {
+        Progress { reads, writes, is_writing }
+    }
+
+    #[test]
+    fn a_link_that_speaks_now_and_then_lives() {
+        let mut watch = Watch::default();
+        assert!((0..1000).all(|look| watch.look(progress(look / 15, 0, false), true).is_none()));
+    }
+
+    #[test]
+    fn a_silent_link_is_idle_after_ten_seconds() {
+        let mut watch = Watch::default();
+        let first = (1..).find_map(|look| watch.look(progress(7, look, false), true).map(|why| (look, why)));
+        assert_eq!(first, Some((21, Closed::Idle)));
+    }
+
+    #[test]
+    fn a_write_without_progress_stalls_even_if_the_peer_speaks() {
+        let mut watch = Watch::default();
+        let first = (1..).find_map(|look| watch.look(progress(look, 7, true), true).map(|why| (look, why)));
+        assert_eq!(first, Some((21, Closed::Stalled)));
+    }
+
+    #[test]
+    fn a_session_that_never_becomes_ready_is_given_up() {
+        let mut watch = Watch::default();
+        let first = (1..).find_map(|look| watch.look(progress(look, look, false), false));
+        assert_eq!(first, Some(Closed::Violation));
+    }
+}

@@ -1,0 +1,229 @@
+//! Tests of encrypted links over loopback.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use protocol::state::WorkerList;
+use protocol::{NodeId, wire};
+use security::{Files, KeyPair, Name, Secret, token_hash, worker_id};
+use tempfile::TempDir;
+use tokio::net::TcpStream;
+
+use super::*;
+use crate::links::LinkEvent;
+use crate::links::tests::{down, identity, message, until, up};
+
+type Node = (Arc<ClusterLinks>, Inbox);
+
+fn secret() -> String {
+    Secret::generate().to_text().to_string()
+}
+
+/// Writes a file with secrets.
+fn write(path: &Path, secrets: &[&str]) {
+    std::fs::write(path, secrets.join("\n")).unwrap();
+    std::fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
+}
+
+fn keyring(cluster: &str, secret: PathBuf) -> Arc<Keyring> {
+    Keyring::open(cluster, Files { secret, tls: None }).unwrap()
+}
+
+async fn start(identity: Identity, tls: Option<Arc<Tls>>) -> Node {
+    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let config = Config { identity, listen, advertise: None, secret: None, tls, insecure: false };
+    super::start(config).await.expect("loopback can be listened on")
+}
+
+/// Starts a node that encrypts.
+async fn secure(node: u64, keyring: &Arc<Keyring>) -> Node {
+    let identity = identity(node);
+    let tls = encryption(keyring.clone(), &identity);
+    start(identity, Some(tls)).await
+}
+
+fn target(links: &ClusterLinks) -> Target {
+    Target { addr: links.address(), node: None }
+}
+
+/// Dials a node that does not accept the dialler, and returns the reason.
+async fn refusal(from: &mut Node, to: &ClusterLinks) -> String {
+    from.0.set_targets(vec![target(to)]);
+    let why = until(&mut from.1, |event| match event {
+        LinkEvent::Refused { why, .. } => Some(why.to_string()),
+        LinkEvent::Up(peer) => panic!("a link with {peer:?}"),
+        _ => None,
+    });
+    why.await
+}
+
+/// Waits until a node has logged that it gave a caller no link, for this reason.
+async fn told(links: &ClusterLinks, why: &str) {
+    let is_told = || links.shared.turned_away.lock().unwrap().iter().any(|(_, line)| line.contains(why));
+    let wait = async {
+        while !is_told() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), wait).await.expect(why);
+}
+
+/// Returns a file with one new secret, and its keys for the cluster `photos`.
+fn photos() -> (TempDir, PathBuf, Arc<Keyring>) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("photos.secret");
+    write(&path, &[&secret()]);
+    let keyring = keyring("photos", path.clone());
+    (folder, path, keyring)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_messages_arrive_and_the_end_of_a_node_is_noticed() {
+    let (_folder, _, keys) = photos();
+    let ((a, mut inbox_a), (b, mut inbox_b)) = (secure(1, &keys).await, secure(2, &keys).await);
+    a.set_targets(vec![target(&b)]);
+    up(&mut inbox_a).await;
+    up(&mut inbox_b).await;
+    let long = Bytes::from_iter((0..wire::MAX_MESSAGE).map(|at| (at % 251) as u8));
+    for _ in 0..3 {
+        while a.send(NodeId(2), Class::Data, long.clone()) == Err(SendError::Busy) {
+            until(&mut inbox_a, |event| matches!(event, LinkEvent::Writable { .. }).then_some(())).await;
+        }
+        assert!(message(&mut inbox_b).await == long);
+        b.send(NodeId(1), Class::Control, Bytes::from_static(b"thanks")).unwrap();
+        assert_eq!(message(&mut inbox_a).await, "thanks");
+    }
+    drop((b, inbox_b));
+    assert_eq!(down(&mut inbox_a).await.1, Closed::ByPeer);
+    until(&mut inbox_a, |event| matches!(event, LinkEvent::Evidence { .. }).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_are_refused_with_the_reason_and_delay_no_member() {
+    let (folder, path, keys) = photos();
+    let (a, mut inbox_a) = secure(1, &keys).await;
+    let mut silent = Vec::new();
+    for _ in 0..100 {
+        silent.push(TcpStream::connect(a.address()).await.unwrap());
+    }
+
+    let other = folder.path().join("other");
+    write(&other, &[&secret()]);
+    let mut with_other_secret = secure(2, &keyring("photos", other)).await;
+    assert!(refusal(&mut with_other_secret, &a).await.contains("another secret"));
+
+    let videos = Identity { cluster_name: "videos".into(), ..identity(3) };
+    let tls = encryption(keyring("videos", path), &videos);
+    let mut of_other_cluster = start(videos, Some(tls)).await;
+    assert!(refusal(&mut of_other_cluster, &a).await.contains("another cluster name"));
+
+    let mut open = start(identity(4), None).await;
+    assert_eq!(refusal(&mut open, &a).await, Refusal::SecretNeeded.to_string());
+
+    let name = Name::new("photos", NodeId(5), "member");
+    let yesterday = Arc::new(Tls::new(keys.clone(), name.clone(), || unix_time() - 30 * 3600));
+    let (expired, _inbox) = start(identity(5), Some(yesterday)).await;
+    let mut watcher = secure(6, &keys).await;
+    assert!(refusal(&mut watcher, &expired).await.contains("check the clocks"));
+
+    let mut impostor = start(identity(7), Some(Arc::new(Tls::new(keys.clone(), name, unix_time)))).await;
+    assert!(refusal(&mut impostor, &a).await.contains("the certificate of tenure://photos/0000000000000005"));
+
+    assert!(a.peers().is_empty());
+    let (member, mut inbox) = secure(8, &keys).await;
+    member.set_targets(vec![target(&a)]);
+    up(&mut inbox).await;
+    assert_eq!(up(&mut inbox_a).await.node, NodeId(8));
+    for why in ["has another secret", "does not encrypt", "the certificate of tenure://photos/0000000000000005"] {
+        told(&a, why).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_secret_refuses_one_without() {
+    let (_folder, _, keys) = photos();
+    let (mut secure, (open, _inbox)) = (secure(1, &keys).await, start(identity(2), None).await);
+    assert!(refusal(&mut secure, &open).await.contains("started without a secret"));
+    told(&open, &Refusal::SecretNeeded.to_string()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn links_stay_while_the_secret_is_replaced() {
+    let (folder, path, keys) = photos();
+    let old = std::fs::read_to_string(&path).unwrap();
+    let new = secret();
+    let ((a, mut inbox_a), (b, mut inbox_b)) = (secure(1, &keys).await, secure(2, &keys).await);
+    a.set_targets(vec![target(&b)]);
+    let link = up(&mut inbox_a).await;
+    up(&mut inbox_b).await;
+    let (only_old, only_new) = (folder.path().join("old"), folder.path().join("new"));
+    write(&only_old, &[&old]);
+    write(&only_new, &[&new]);
+
+    write(&path, &[&new, &old]);
+    keys.reload().unwrap();
+    let (newcomer, mut inbox) = secure(3, &keyring("photos", only_new)).await;
+    newcomer.set_targets(vec![target(&a)]);
+    up(&mut inbox).await;
+
+    write(&path, &[&new]);
+    keys.reload().unwrap();
+    let mut late = secure(4, &keyring("photos", only_old)).await;
+    assert!(refusal(&mut late, &a).await.contains("another secret"));
+
+    a.send(NodeId(2), Class::Data, Bytes::from_static(b"still here")).unwrap();
+    assert_eq!(message(&mut inbox_b).await, "still here");
+    assert!(a.peers().contains(&link), "the first link is still there");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_without_the_secret_has_links_while_it_is_admitted() {
+    let (_folder, _, keys) = photos();
+    let (member, mut inbox) = secure(1, &keys).await;
+    let workers = watch::Sender::new(None);
+    let (requests, mut wanted) = tokio::sync::mpsc::channel(1);
+    member.open_gate(Gate { workers: workers.subscribe(), requests });
+
+    let (pair, token) = (KeyPair::generate(), keys.join_token(vec![]).unwrap());
+    let node = NodeId(pair.node());
+    let newcomer = security::Newcomer::with_token("photos", &pair, &token).unwrap();
+    let give = async {
+        let request: CredentialsRequest = wanted.recv().await.unwrap();
+        assert_eq!((worker_id(&request.key), request.name.as_str()), (pair.node(), "w"));
+        assert_eq!(request.token, Some(token_hash(&token.secret())));
+        let grant = keys.grant(request.key, &worker_name("photos", node), unix_time()).unwrap();
+        request.answer.send(Ok(grant)).unwrap();
+    };
+    let ask = ask_for_credentials(&newcomer, member.address(), "w", Some(token.secret()));
+    let (grant, ()) = tokio::join!(ask, give);
+    let keyring = Keyring::of_worker("photos", pair, &grant.unwrap()).unwrap();
+
+    let identity = Identity { role: Role::Worker, ..identity(node.0) };
+    let tls = encryption(keyring, &identity);
+    let mut worker = start(identity, Some(tls)).await;
+    assert_eq!(refusal(&mut worker, &member).await, Refusal::NoLog.to_string());
+    let list = |admitted: &[NodeId], removed: &[NodeId]| {
+        let nodes = |nodes: &[NodeId]| nodes.iter().copied().collect();
+        let (admitted, removed) = (nodes(admitted), nodes(removed));
+        Some(Arc::new(WorkerList { admitted, removed, ..WorkerList::default() }))
+    };
+    workers.send_replace(list(&[node], &[]));
+    up(&mut worker.1).await;
+    assert_eq!(up(&mut inbox).await.role, Role::Worker);
+    workers.send_replace(list(&[], &[node]));
+    assert_eq!(down(&mut inbox).await.0.node, node);
+    let is_removed = |event| matches!(event, LinkEvent::Refused { why: Refusal::Removed, .. }).then_some(());
+    until(&mut worker.1, is_removed).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_stream_ends_its_handshake() {
+    let (_folder, _, keys) = photos();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    drop(listener.accept().await.unwrap());
+    let tls = encryption(keys, &identity(1));
+    let handshake = tokio::time::timeout(Duration::from_secs(30), HelloStream::connect(Some(&tls), stream));
+    assert!(handshake.await.expect("it ends").is_err());
+}

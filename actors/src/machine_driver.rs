@@ -1,0 +1,113 @@
+//! Carries out the effects of a state machine, always in the same order: persist (batches, then images), send, deliver
+//! to the other state machines, publish.
+//!
+//! A driver owns a state machine, its timer and the buffer of its effects. Each actor is a driver with a mailbox. The
+//! actor connects its state machine to the outside and never makes a decision.
+//!
+//! # Invariants
+//!
+//! * `now` is read when an input is handled, not when it was queued. A full mailbox therefore makes a leader's lease
+//!   shorter and a follower's promise longer, and both are safe.
+//! * A message is sent only when the batch that it names is durable.
+
+use std::io;
+
+use protocol::effects::{Effects, Event, Local};
+use protocol::gate::Gate;
+use protocol::{Nanos, client, master, replica, worker};
+
+use crate::deadline_timer::DeadlineTimer;
+use crate::outbound::Outbound;
+
+/// The functions that all state machines of `protocol` have in common.
+pub(crate) trait Machine: Send + 'static {
+    /// The input of the state machine.
+    type Input: Send + 'static;
+    /// Makes the input "a deadline may have passed" for this state machine.
+    const TICK: fn() -> Local;
+
+    /// Handles one input.
+    fn step(&mut self, now: Nanos, input: Self::Input, effects: &mut Effects);
+    /// Returns the time at which the next tick is due.
+    fn next_deadline(&self) -> Nanos;
+}
+
+/// A state machine with its timer and its outbound side.
+pub(crate) struct MachineDriver<M> {
+    pub(crate) machine: M,
+    pub(crate) outbound: Outbound,
+    effects: Effects,
+    gate: Gate,
+    timer: DeadlineTimer,
+}
+
+impl<M: Machine> MachineDriver<M> {
+    /// Creates a driver. Must be called on a tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// The system has no timer left.
+    pub(crate) fn new(machine: M, outbound: Outbound) -> io::Result<Self> {
+        let timer = DeadlineTimer::new({
+            let outbound = outbound.clone();
+            move || outbound.deliver(M::TICK())
+        })?;
+        Ok(Self { machine, outbound, effects: Effects::new(), gate: Gate::default(), timer })
+    }
+
+    /// Handles one input and carries out the effects. `publish` receives the events for the application.
+    pub(crate) fn step(&mut self, input: M::Input, publish: impl FnMut(Event)) {
+        self.machine.step(self.outbound.clock().now(), input, &mut self.effects);
+        self.carry_out(publish);
+    }
+
+    /// Sends the messages that waited until all batches up to `seq` are durable.
+    pub(crate) fn open_gate(&mut self, seq: u64) {
+        for outgoing in self.gate.open(seq) {
+            self.outbound.send(outgoing.to, outgoing.body);
+        }
+    }
+
+    fn carry_out(&mut self, publish: impl FnMut(Event)) {
+        for batch in self.effects.persist.drain(..) {
+            self.outbound.persist(batch);
+        }
+        for work in self.effects.images.drain(..) {
+            self.outbound.image(work);
+        }
+        for outgoing in self.effects.send.drain(..) {
+            if let Some(outgoing) = self.gate.pass(outgoing) {
+                self.outbound.send(outgoing.to, outgoing.body);
+            }
+        }
+        for local in self.effects.local.drain(..) {
+            self.outbound.deliver(local);
+        }
+        self.effects.publish.drain(..).for_each(publish);
+        self.timer.set(self.machine.next_deadline(), self.outbound.clock());
+    }
+}
+
+/// Implements [`Machine`] for a state machine of `protocol`. All of them have these two functions and a `Tick` of their
+/// own.
+macro_rules! machine {
+    ($machine:ty, $input:ty, $local:ident) => {
+        impl Machine for $machine {
+            type Input = $input;
+            const TICK: fn() -> Local = || Local::$local(<$input>::Tick);
+
+            fn step(&mut self, now: Nanos, input: Self::Input, effects: &mut Effects) {
+                Self::step(self, now, input, effects);
+            }
+
+            fn next_deadline(&self) -> Nanos {
+                Self::next_deadline(self)
+            }
+        }
+    };
+}
+
+machine!(replica::Replica, replica::Input, Replica);
+machine!(master::Mastership, master::Input, Master);
+machine!(worker::Worker, worker::Input, Worker);
+machine!(client::Client, client::Input, Client);

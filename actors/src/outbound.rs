@@ -1,0 +1,149 @@
+//! Sends the effects of a state machine to the store, to other nodes and to the other state machines of this process.
+//! Also holds the clock that they share.
+//!
+//! # Invariants
+//!
+//! * A message to this node itself is delivered like one from another node, but without a link.
+//! * Nothing here waits. A message that cannot be sent at once is dropped and counted, and the state machines send it
+//!   again. If it was the dispatch of a task, the master is told, because the loss would otherwise be noticed late.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use protocol::durable::Persist;
+use protocol::effects::Local;
+use protocol::image::Work;
+use protocol::message::Body;
+use protocol::{Incarnation, NodeId, client, master, replica, route, wire, worker};
+use ractor::ActorRef;
+
+use crate::clock::Clock;
+use crate::links::{Credit, Links, SendError};
+use crate::store::StoreHandle;
+use crate::{client as client_actor, master as master_actor, replica as replica_actor, worker as worker_actor};
+
+/// The outbound side of a driver. Cheap to clone; all drivers of a process share one.
+#[derive(Clone)]
+pub(crate) struct Outbound {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    node: NodeId,
+    incarnation: Incarnation,
+    clock: Clock,
+    links: Arc<dyn Links>,
+    store: Option<StoreHandle>,
+    routes: OnceLock<Routes>,
+}
+
+/// The actors of this process. An outside client has only `client`.
+pub(crate) struct Routes {
+    pub(crate) replica: Option<ActorRef<replica_actor::Message>>,
+    pub(crate) master: Option<ActorRef<master_actor::Message>>,
+    pub(crate) worker: Option<ActorRef<worker_actor::Message>>,
+    pub(crate) client: ActorRef<client_actor::Message>,
+}
+
+impl Outbound {
+    pub(crate) fn new(
+        node: NodeId,
+        incarnation: Incarnation,
+        clock: Clock,
+        links: Arc<dyn Links>,
+        store: Option<StoreHandle>,
+    ) -> Self {
+        Self { inner: Arc::new(Inner { node, incarnation, clock, links, store, routes: OnceLock::new() }) }
+    }
+
+    /// Sets the actors that receive inputs. Until then, inputs are dropped.
+    pub(crate) fn connect(&self, routes: Routes) {
+        assert!(self.inner.routes.set(routes).is_ok(), "the actors of a process are started once");
+    }
+
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.inner.clock
+    }
+
+    pub(crate) fn links(&self) -> &dyn Links {
+        &*self.inner.links
+    }
+
+    pub(crate) fn persist(&self, batch: Persist) {
+        self.inner.store.as_ref().expect("only a replica persists, and it has a store").persist(batch);
+    }
+
+    /// Passes work on images to the store, after the batches that it already has. The store cuts a saved state into
+    /// chunks, one at a time.
+    pub(crate) fn image(&self, work: Work) {
+        let store = self.inner.store.as_ref().expect("only a replica has images, and it has a store");
+        match work {
+            Work::Save { meta, state } => store.save(meta, state.image()),
+            Work::Read { to, last, place } => store.read(to, last, place),
+            Work::Forget { last } => store.forget(last),
+            Work::Version(version) => store.note_version(version),
+            Work::Stage { last, turn, place, chunk } => store.stage(turn, last, place, chunk),
+        }
+    }
+
+    pub(crate) fn send(&self, to: NodeId, body: Body) {
+        let Inner { node, incarnation, .. } = *self.inner;
+        if to == node {
+            self.deliver(route::receive(node, incarnation, node, body));
+            return;
+        }
+        let class = body.class();
+        let bytes = match wire::encode(&body, wire::MAX_MESSAGE) {
+            Ok(bytes) => Bytes::from(bytes),
+            Err(error) => {
+                tracing::error!(
+                    target: "actors::outlet",
+                    %error, %to,
+                    "a message could not be encoded and was dropped"
+                );
+                return;
+            }
+        };
+        match self.inner.links.send(to, class, bytes) {
+            Ok(()) | Err(SendError::NoLink) => {}
+            Err(SendError::Busy) => {
+                metrics::counter!("tenure_link_busy_total").increment(1);
+                route::unsent(to, &body).into_iter().for_each(|local| self.deliver(local));
+            }
+            Err(error @ SendError::TooLong { .. }) => {
+                tracing::error!(target: "actors::outlet", %error, %to, "a message was dropped")
+            }
+        }
+    }
+
+    /// Delivers an input to its state machine, if this process has it and it is still running.
+    pub(crate) fn deliver(&self, local: Local) {
+        self.deliver_held(local, Credit::default());
+    }
+
+    /// Delivers an input from a peer. The peer gets its credit back when the input has been handled.
+    pub(crate) fn deliver_held(&self, local: Local, credit: Credit) {
+        let Some(routes) = self.inner.routes.get() else { return };
+        match local {
+            Local::Replica(input) => cast(routes.replica.as_ref(), replica_actor::Message::Step(input, credit)),
+            Local::Master(input) => cast(routes.master.as_ref(), master_actor::Message(input, credit)),
+            Local::Worker(input) => cast(routes.worker.as_ref(), worker_actor::Message(input, credit)),
+            Local::Client(input) => cast(Some(&routes.client), client_actor::Message::Step(input, credit)),
+        }
+    }
+
+    /// Sends every state machine its first input, so that it sets its timer.
+    pub(crate) fn wake_all(&self) {
+        self.deliver(Local::Replica(replica::Input::Tick));
+        self.deliver(Local::Master(master::Input::Tick));
+        self.deliver(Local::Worker(worker::Input::Tick));
+        self.deliver(Local::Client(client::Input::Tick));
+    }
+}
+
+/// Puts a message into a mailbox, if there is one. If the mailbox is closed, the node is stopping.
+fn cast<M: ractor::Message>(actor: Option<&ActorRef<M>>, message: M) {
+    if let Some(actor) = actor {
+        let _ = actor.cast(message);
+    }
+}

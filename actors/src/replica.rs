@@ -1,0 +1,205 @@
+//! The actor that drives the replica: elections, the log and the replicated state.
+//!
+//! It answers requests for the [`Status`] and publishes the [`Mastership`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use protocol::effects::{Authority, Event, Part, Role};
+use protocol::replica::{Figures, Input, Replica, Status};
+use protocol::state::WorkerList;
+use protocol::{ClusterId, Epoch, NodeId};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use security::audit;
+use tokio::sync::{oneshot, watch};
+
+use crate::clock;
+use crate::links::{Credit, Links};
+use crate::machine_driver::MachineDriver;
+use crate::supervisor::Fatal;
+use crate::violations::Violations;
+
+/// A message to the actor.
+#[expect(clippy::large_enum_variant, reason = "nearly all messages are inputs, and a box for each would cost more")]
+pub(crate) enum Message {
+    /// An input for the state machine, and the credit that its sender gets back when it has been handled.
+    Step(Input, Credit),
+    /// Reads the status in one step.
+    Status(oneshot::Sender<Status>),
+    /// Reads the numbers for the metrics in one step. `None` if this node does not hold the log.
+    Figures(oneshot::Sender<Option<Figures>>),
+}
+
+impl ractor::Message for Message {}
+
+/// The actor. Its data is in [`State`].
+pub(crate) struct ReplicaActor;
+
+/// The arguments with which the actor starts.
+pub(crate) struct Arguments {
+    pub(crate) driver: MachineDriver<Replica>,
+    pub(crate) views: Views,
+}
+
+/// The values and handles through which the actor shows what happened.
+#[derive(Clone)]
+pub(crate) struct Views {
+    pub(crate) mastership: watch::Sender<Mastership>,
+    pub(crate) links: Arc<dyn Links>,
+    pub(crate) fatal: Fatal,
+    /// The workers that have joined with a token, or `None` while this node does not hold the log.
+    pub(crate) workers: watch::Sender<Option<Arc<WorkerList>>>,
+    pub(crate) violations: Violations,
+}
+
+/// The current leader and the role of this node, as far as this node knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Mastership {
+    /// The role of this node.
+    pub role: Role,
+    /// The epoch of this role.
+    pub epoch: Epoch,
+    /// The leader of the epoch, if it is known.
+    pub leader: Option<NodeId>,
+    /// On the master: the time until which no other node can be master.
+    pub authority: Option<Authority>,
+    /// The cluster of this node.
+    pub cluster: ClusterId,
+    /// The role of this node in the log: voter, learner or none.
+    pub part: Part,
+    /// True if an operator removed this node from the cluster, so that it must stop.
+    pub is_removed: bool,
+}
+
+pub(crate) struct State {
+    driver: MachineDriver<Replica>,
+    views: Views,
+    /// The voters that were seen last.
+    voters: BTreeSet<NodeId>,
+}
+
+impl Actor for ReplicaActor {
+    type Msg = Message;
+    type State = State;
+    type Arguments = Arguments;
+
+    async fn pre_start(&self, _: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
+        // With the value zero, the first election shows as an increase.
+        metrics::counter!("tenure_elections_won_total").increment(0);
+        Ok(State { driver: arguments.driver, views: arguments.views, voters: BTreeSet::new() })
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<Message>,
+        message: Message,
+        state: &mut State,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            Message::Step(input, _credit) => state.step(input),
+            // The caller may have stopped waiting.
+            Message::Status(reply) => {
+                drop(reply.send(state.driver.machine.status(state.driver.outbound.clock().now())))
+            }
+            Message::Figures(reply) => drop(reply.send(state.driver.machine.figures())),
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn step(&mut self, input: Input) {
+        if let Input::Persisted { seq } = input {
+            self.driver.open_gate(seq);
+        }
+        let views = &self.views;
+        self.driver.step(input, |event| views.show(event));
+        views.show_workers(self.driver.machine.workers());
+        self.note_voters();
+    }
+
+    /// Records a change of the voters, on the master.
+    fn note_voters(&mut self) {
+        let voters = &self.driver.machine.state().roster().voters;
+        if *voters == self.voters {
+            return;
+        }
+        // A node that starts reads old changes from its log again.
+        let is_first = std::mem::replace(&mut self.voters, voters.clone()).is_empty();
+        if !is_first && self.views.mastership.borrow().role == Role::Leader {
+            let voters = self.voters.iter().map(ToString::to_string).collect();
+            audit::record(&audit::Event::VotersChanged { voters });
+        }
+    }
+}
+
+impl Views {
+    fn show_workers(&self, workers: Option<&Arc<WorkerList>>) {
+        self.workers.send_if_modified(|shown| {
+            // The list is shared until it changes.
+            let is_same = match (&*shown, workers) {
+                (Some(shown), Some(workers)) => Arc::ptr_eq(shown, workers),
+                (None, None) => true,
+                _ => false,
+            };
+            if !is_same {
+                *shown = workers.cloned();
+            }
+            !is_same
+        });
+    }
+
+    fn show(&self, event: Event) {
+        match event {
+            Event::Role { role, epoch, leader } => {
+                tracing::info!(
+                    target: "actors::election",
+                    ?role, %epoch, leader = leader.map(tracing::field::display),
+                    "role changed"
+                );
+                metrics::gauge!("tenure_epoch").set(epoch.0 as f64);
+                if self.mastership.borrow().epoch != epoch {
+                    metrics::gauge!("tenure_epoch_since_seconds").set(clock::unix_ms() as f64 / 1000.0);
+                }
+                if role == Role::Leader {
+                    metrics::counter!("tenure_elections_won_total").increment(1);
+                }
+                metrics::gauge!("tenure_is_master").set(if role == Role::Leader { 1.0 } else { 0.0 });
+                self.mastership.send_modify(|view| *view = Mastership { role, epoch, leader, ..*view });
+            }
+            Event::Founded(genesis) => {
+                tracing::info!(
+                    target: "actors::election",
+                    cluster = %genesis.cluster, voters = genesis.voters.len(),
+                    "in a cluster"
+                );
+                self.links.set_cluster(genesis.cluster);
+                self.mastership.send_modify(|view| view.cluster = genesis.cluster);
+            }
+            Event::Removed => self.mastership.send_modify(|view| view.is_removed = true),
+            Event::Part(part) => {
+                tracing::info!(target: "actors::election", ?part, "place in the log changed");
+                self.mastership.send_modify(|view| view.part = part);
+            }
+            Event::Authority(authority) => {
+                // The lease is extended with every heartbeat. Watchers are woken only when it begins or ends.
+                self.mastership.send_if_modified(|view| {
+                    let is_news = view.authority.is_some() != authority.is_some();
+                    view.authority = authority;
+                    is_news
+                });
+            }
+            Event::Note(line) => tracing::warn!(target: "actors::election", "{line}"),
+            Event::Fatal(why) => self.fatal.raise(why),
+            Event::Violation(violation) => self.violations.report(*violation),
+            Event::Start(_)
+            | Event::Abort { .. }
+            | Event::Drained
+            | Event::Completed { .. }
+            | Event::Kept { .. }
+            | Event::Ended { .. } => {
+                unreachable!("a replica neither runs attempts nor answers calls of its own")
+            }
+        }
+    }
+}

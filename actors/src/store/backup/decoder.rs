@@ -1,0 +1,128 @@
+//! Reads a backup piece by piece, in whatever portions its bytes arrive.
+
+use bytes::BytesMut;
+use protocol::wire;
+use sha2::{Digest, Sha256};
+
+use super::super::tables::{FORMAT, NEWEST_FORMAT};
+use super::encoder::checksum;
+use super::{BackupError, HEAD, MAGIC, PIECE_MAX, Piece};
+
+/// Reads a backup. Add each portion of bytes, and then take pieces until there is none.
+#[derive(Default)]
+pub struct Decoder {
+    /// Bytes that were added and not taken.
+    buffer: BytesMut,
+    /// The number of bytes that were taken.
+    taken: u64,
+    /// The beginning of the last piece.
+    latest: u64,
+    /// The hash of the bytes that were taken.
+    hash: Sha256,
+    /// The number of the next piece.
+    next: u32,
+    stage: Stage,
+}
+
+/// The part of the backup that comes next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Head,
+    Description,
+    Chunks,
+    /// The backup is whole.
+    Nothing,
+}
+
+impl Decoder {
+    /// Adds the next bytes of the file.
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Returns the next piece, or `None` if more bytes are needed for it.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`] for bytes that are not the next part of a backup.
+    pub fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
+        if self.stage == Stage::Head && !self.read_head()? {
+            return Ok(None);
+        }
+        self.latest = self.taken;
+        if self.stage == Stage::Nothing {
+            return if self.buffer.is_empty() { Ok(None) } else { Err(self.damaged("there are bytes after the end")) };
+        }
+        let Some(&[a, b, c, d, sum @ ..]) = self.buffer.first_chunk::<HEAD>() else { return Ok(None) };
+        let (len, sum) = (u32::from_le_bytes([a, b, c, d]) as usize, u32::from_le_bytes(sum));
+        if len > PIECE_MAX {
+            return Err(self.damaged(format!("a piece of {len} bytes is longer than the {PIECE_MAX} allowed")));
+        }
+        if self.buffer.len() < HEAD + len {
+            return Ok(None);
+        }
+        let part = self.buffer.split_to(HEAD + len);
+        let found = checksum(self.next, &part[HEAD..]);
+        if found != sum {
+            return Err(self.damaged(format!("checksum {found:08x}, expected {sum:08x}")));
+        }
+        let piece = wire::decode(&part[HEAD..], PIECE_MAX).map_err(|why| self.damaged(why.to_string()))?;
+        self.stage = match (self.stage, &piece) {
+            (Stage::Description, Piece::Description(_)) | (Stage::Chunks, Piece::Chunk(_)) => Stage::Chunks,
+            (Stage::Chunks, Piece::End(sum)) if *sum == <[u8; 32]>::from(self.hash.clone().finalize()) => {
+                Stage::Nothing
+            }
+            (Stage::Chunks, Piece::End(_)) => return Err(self.damaged("the SHA-256 of the file is another one")),
+            _ => return Err(self.damaged("a piece is in the wrong place")),
+        };
+        self.hash.update(&part);
+        self.taken += part.len() as u64;
+        self.next += 1;
+        Ok(Some(piece))
+    }
+
+    /// Returns the number of bytes in the backup, after its last byte was added and all pieces were taken.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError::Incomplete`] if the end is missing.
+    pub fn finish(&self) -> Result<u64, BackupError> {
+        let position = self.len();
+        if self.stage == Stage::Nothing { Ok(position) } else { Err(BackupError::Incomplete { position }) }
+    }
+
+    /// Returns the number of bytes that were added.
+    pub(super) fn len(&self) -> u64 {
+        self.taken + self.buffer.len() as u64
+    }
+
+    /// Returns the size of the buffer, in bytes.
+    #[cfg(test)]
+    pub(in crate::store) fn capacity(&self) -> usize {
+        self.buffer.capacity()
+    }
+
+    /// Returns the error for the last piece.
+    pub(super) fn damaged(&self, what: impl Into<String>) -> BackupError {
+        BackupError::Damaged { position: self.latest, what: what.into() }
+    }
+
+    /// Reads the magic and the format. Returns false if they have not arrived yet.
+    fn read_head(&mut self) -> Result<bool, BackupError> {
+        let known = self.buffer.len().min(MAGIC.len());
+        if self.buffer[..known] != MAGIC[..known] {
+            return Err(BackupError::Foreign);
+        }
+        let Some(&format) = self.buffer[known..].first_chunk::<4>() else { return Ok(false) };
+        let found = u32::from_le_bytes(format);
+        if !(FORMAT..=NEWEST_FORMAT).contains(&found) {
+            return Err(BackupError::Format { found, known: NEWEST_FORMAT });
+        }
+        let head = self.buffer.split_to(known + 4);
+        self.hash.update(&head);
+        self.taken += head.len() as u64;
+        self.stage = Stage::Description;
+        Ok(true)
+    }
+}

@@ -1,0 +1,157 @@
+//! Backups: files that hold the state of a cluster after one log entry.
+//!
+//! A file begins with the eight bytes `tenurebk` and the data format, as in the redb file. Pieces follow: a
+//! [`Description`], the chunks of a snapshot image in their order, and the end with a hash of everything before it.
+//! Each piece has its length, a checksum, and its content. All numbers are little-endian and have four bytes.
+//!
+//! | part of a piece | content |
+//! |---|---|
+//! | length | that of the content, at most [`PIECE_MAX`] |
+//! | checksum | CRC-32C of the number of the piece, counted from zero, and of the content |
+//! | content | an encoded [`Piece`] |
+//!
+//! An [`Encoder`] makes the parts of a file, and a [`Decoder`] reads them. Neither of them does any I/O.
+//!
+//! # Invariants
+//!
+//! * No beginning of a backup passes for a whole one, because only the last piece has the hash.
+//! * A backup has the data format of its cluster, like a data folder. So the same releases can read both.
+//! * Arbitrary input causes no panic, and makes the decoder hold at most one piece and the bytes that were just added.
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use protocol::ClusterId;
+use protocol::durable::SnapMeta;
+use protocol::replica::SavedState;
+use protocol::state::{Contents, Restore};
+use protocol::wire;
+use serde::{Deserialize, Serialize};
+
+mod decoder;
+mod encoder;
+
+pub use decoder::Decoder;
+pub use encoder::Encoder;
+
+/// The origin of a backup, and a summary of its content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The id of the cluster.
+    pub cluster_id: ClusterId,
+    /// The wall clock when the backup was made, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The last log entry that the state contains.
+    pub meta: SnapMeta,
+    /// The content of the state.
+    pub contents: Contents,
+}
+
+/// The content of a piece. New variants are appended, and need a new data format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Piece {
+    /// The first piece.
+    Description(Box<Description>),
+    /// The next chunk of the snapshot image.
+    Chunk(Bytes),
+    /// The last piece: the SHA-256 of all bytes before it.
+    End([u8; 32]),
+}
+
+/// A backup that was read as a whole.
+#[derive(Debug)]
+pub struct Backup {
+    /// The description in the file.
+    pub description: Description,
+    /// The state, from which a new cluster can begin.
+    pub saved: SavedState,
+    /// The size of the file, in bytes.
+    pub bytes: u64,
+}
+
+/// The reason why a backup cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The file is something else.
+    #[error("this is not a backup of Tenure")]
+    Foreign,
+    /// The file has another data format. Use the release that wrote it, or a later one.
+    #[error("the backup has format {found}, this program reads format {known}")]
+    Format {
+        /// The format of the file.
+        found: u32,
+        /// The newest format that this program reads.
+        known: u32,
+    },
+    /// The end is missing, because the file was cut or never completed.
+    #[error("the backup is incomplete: it ends at byte {position}")]
+    Incomplete {
+        /// The length of the file, in bytes.
+        position: u64,
+    },
+    /// The content has changed since it was written.
+    #[error("the backup is damaged at byte {position}: {what}")]
+    Damaged {
+        /// The beginning of the damaged piece, counted from zero.
+        position: u64,
+        /// The damage.
+        what: String,
+    },
+    /// The file cannot be read.
+    #[error("cannot read the backup after byte {position}: {cause}")]
+    Io {
+        /// The number of bytes that were read.
+        position: u64,
+        /// The error of the operating system.
+        #[source]
+        cause: io::Error,
+    },
+}
+
+impl Backup {
+    /// Reads and checks a whole backup. Needs as much memory as the state takes on a node, and a few MiB.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`] with the position and the cause.
+    pub fn read(mut source: impl Read) -> Result<Self, BackupError> {
+        let mut decoder = Decoder::default();
+        let (mut description, mut restore) = (None, Restore::default());
+        let mut portion = vec![0; PORTION];
+        loop {
+            match source.read(&mut portion) {
+                Ok(0) => break,
+                Ok(len) => decoder.add(&portion[..len]),
+                Err(cause) if cause.kind() == io::ErrorKind::Interrupted => {}
+                Err(cause) => return Err(BackupError::Io { position: decoder.len(), cause }),
+            }
+            while let Some(piece) = decoder.next_piece()? {
+                match piece {
+                    Piece::Description(found) => description = Some(*found),
+                    Piece::Chunk(chunk) => restore.take(&chunk).map_err(|why| decoder.damaged(why.to_string()))?,
+                    Piece::End(_) => {}
+                }
+            }
+        }
+        let bytes = decoder.finish()?;
+        let state = restore.finish().map_err(|why| decoder.damaged(why.to_string()))?;
+        let description = description.ok_or(BackupError::Incomplete { position: bytes })?;
+        let saved = SavedState::new(description.meta.clone(), description.unix_ms, state);
+        let saved = saved.ok_or_else(|| decoder.damaged(format!("no log reaches entry {}", description.meta.last)))?;
+        Ok(Self { description, saved, bytes })
+    }
+}
+
+/// The first bytes of a backup.
+const MAGIC: [u8; 8] = *b"tenurebk";
+
+/// The length of the part of a piece before its content, in bytes.
+const HEAD: usize = 8;
+
+/// The largest content of a piece, in bytes. Most chunks are much smaller, but one record may be as large as a message.
+pub const PIECE_MAX: usize = wire::MAX_MESSAGE + 64;
+
+/// The number of bytes that are read from a file at a time.
+const PORTION: usize = 64 * 1024;

@@ -1,0 +1,67 @@
+//! Inspection of a data folder. It changes nothing in the folder.
+
+use std::path::Path;
+
+use super::StoreError;
+use super::disk::{self, FILE, JOURNAL};
+use super::folder;
+
+/// The log in a data folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contents {
+    /// There is no log.
+    Nothing,
+    /// A log of this format, which this build reads.
+    Format(u32),
+    /// A log whose format is not known. Its node was killed, or the file is damaged. The next start checks it.
+    Unknown,
+}
+
+/// Returns the contents of the data folder `path`. The folder need not exist.
+///
+/// The files are locked while they are read, for some milliseconds. A node that starts in this time finds them in use.
+///
+/// # Errors
+///
+/// [`StoreError::InUse`] if a process uses the folder. [`StoreError::Format`] or [`StoreError::Engine`] if a later
+/// release wrote the log. Other errors if the log is missing beside its journal, or if a file cannot be read.
+pub fn inspect(path: &Path) -> Result<Contents, StoreError> {
+    folder::check_unused(path)?;
+    let log = path.join(FILE);
+    let exists = log.try_exists().map_err(|cause| StoreError::io("open", &log, cause))?;
+    disk::check_journal(&path.join(JOURNAL), &log, exists)?;
+    if !exists {
+        return Ok(Contents::Nothing);
+    }
+    Ok(disk::read_format(&log)?.map_or(Contents::Unknown, Contents::Format))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::NodeId;
+    use protocol::version::Version;
+
+    use super::super::{Change, DiskStore, LogStore as _, tables};
+    use super::*;
+
+    #[test]
+    fn a_folder_tells_its_format_unless_a_node_uses_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let missing = folder.path().join("missing");
+        assert_eq!(inspect(&missing).unwrap(), Contents::Nothing);
+        assert!(!missing.exists(), "nothing was created");
+
+        let mut store = DiskStore::open(folder.path(), 1, NodeId(7)).unwrap();
+        let own = std::process::id();
+        assert!(matches!(inspect(folder.path()), Err(StoreError::InUse { pid: Some(pid), .. }) if pid == own));
+        store.load().unwrap();
+        drop(store);
+        assert_eq!(inspect(folder.path()).unwrap(), Contents::Format(tables::FORMAT));
+
+        let mut store = DiskStore::open(folder.path(), 1, NodeId(7)).unwrap();
+        store.commit(&[Change::Version(Version::NEWEST.next())]).unwrap();
+        drop(store);
+        let newer = tables::NEWEST_FORMAT + 1;
+        assert!(matches!(inspect(folder.path()), Err(StoreError::Format { found, .. }) if found == newer));
+    }
+}

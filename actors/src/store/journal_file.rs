@@ -1,0 +1,45 @@
+//! File access for the journal. Data that was read is dropped from the page cache.
+//!
+//! The kernel keeps a file in memory in blocks that are as large as the reads and writes that loaded them. It writes a
+//! block as a whole, even if only one byte has changed. So after a read of the whole file, a commit of 400 bytes could
+//! write 1 MiB.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::time::Instant;
+
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use redb::StorageBackend;
+
+/// The open file.
+#[derive(Debug)]
+pub(super) struct JournalFile(pub(super) File);
+
+impl StorageBackend for JournalFile {
+    fn len(&self) -> io::Result<u64> {
+        self.0.metadata().map(|data| data.len())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read_exact_at(out, offset)?;
+        // Data that is not synced yet stays in memory. If the kernel ignores this advice, commits are slow but correct.
+        let _ = posix_fadvise(&self.0, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        let begun = Instant::now();
+        self.0.sync_data()?;
+        metrics::histogram!("tenure_store_sync_seconds").record(begun.elapsed());
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write_all_at(data, offset)
+    }
+}

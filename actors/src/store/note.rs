@@ -1,0 +1,78 @@
+//! Small files in the data folder that the next start reads, in addition to the log.
+//!
+//! # Invariants
+//!
+//! * After a crash, a note has its old text or its new one. After a write, its text and its name are durable.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use protocol::LogId;
+use protocol::durable::Durable;
+
+use super::{Change, LogStore, StoreError};
+
+/// A small file and its new text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Note {
+    /// The file.
+    pub path: PathBuf,
+    /// The whole content.
+    pub text: String,
+}
+
+impl Note {
+    /// Writes the text to the file, durably.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] with the path and the cause.
+    pub fn write(&self) -> Result<(), StoreError> {
+        let written = if fs::read(&self.path).is_ok_and(|found| found == self.text.as_bytes()) {
+            // The process that wrote it may have ended before it could sync.
+            File::open(&self.path).and_then(|file| file.sync_all())
+        } else {
+            self.replace()
+        };
+        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        written
+            .and_then(|()| File::open(folder)?.sync_all())
+            .map_err(|cause| StoreError::io("write", &self.path, cause))
+    }
+
+    /// Writes a new file, makes it durable, and gives it the name of the old one.
+    fn replace(&self) -> io::Result<()> {
+        let beside = self.path.with_extension("new");
+        let mut file = File::create(&beside)?;
+        file.write_all(self.text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&beside, &self.path)
+    }
+}
+
+/// A store that writes notes before it acknowledges the genesis of a cluster.
+pub(crate) struct Noting {
+    pub(crate) store: Box<dyn LogStore>,
+    /// The notes to write at that time.
+    pub(crate) at_genesis: Vec<Note>,
+}
+
+impl LogStore for Noting {
+    fn load(&mut self) -> Result<Durable, StoreError> {
+        self.store.load()
+    }
+
+    fn commit(&mut self, changes: &[Change]) -> Result<bool, StoreError> {
+        let is_untidy = self.store.commit(changes)?;
+        if changes.iter().filter_map(Change::batch).any(|batch| batch.genesis.is_some()) {
+            self.at_genesis.iter().try_for_each(Note::write)?;
+        }
+        Ok(is_untidy)
+    }
+
+    fn read(&mut self, last: LogId, place: u32) -> Result<Option<(u32, Bytes)>, StoreError> {
+        self.store.read(last, place)
+    }
+}

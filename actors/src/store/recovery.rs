@@ -1,0 +1,314 @@
+//! Recovery of a data folder: creates a new cluster from the data of one node.
+//!
+//! 1. The old files are copied, and the copy is read. So the folder does not change until the new files are complete.
+//! 2. The new files are written in a folder inside the data folder. One rename makes them valid.
+//! 3. The old and new files are exchanged one by one. After a crash, the next process that locks the folder continues.
+//!    The old files stay in a folder of their own.
+//!
+//! An undamaged log is read as it is. If there is none, or if it is damaged or belongs to no cluster, the damaged logs
+//! in the folder are read as far as possible (see [`super::salvage`]). A normal start of a node never does that.
+//!
+//! # Invariants
+//!
+//! * A process that locks the folder finds only old files or only new ones, never a mixture.
+//! * The old files are neither changed nor removed.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use protocol::durable::{Durable, Persist, Snapshot};
+use protocol::replica::{Remembered, Successor, Unrecoverable};
+use protocol::version::Version;
+
+use super::disk::{DiskStore, FILE, JOURNAL};
+use super::folder::{self, Folder};
+use super::{Change, LogStore, Note, StoreError, salvage};
+
+/// A data folder that can be recovered. It stays locked until this is dropped.
+#[derive(Debug)]
+pub struct Recovery {
+    folder: Folder,
+    /// The data of the node.
+    pub remembered: Remembered,
+    /// The time of the last write to the log, if the file system knows it.
+    pub written: Option<SystemTime>,
+    /// The redb file that was read, if it is a damaged one. Everything after its last readable entry is lost.
+    pub damaged: Option<PathBuf>,
+}
+
+/// The reason why a data folder cannot be recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The folder contains no log.
+    #[error("{} holds no data of a node", .0.display())]
+    NoData(PathBuf),
+    /// The folder contains a log, but not enough data to create a cluster.
+    #[error("nothing can be recovered from {}: {why}", path.display())]
+    Unrecoverable {
+        /// The folder.
+        path: PathBuf,
+        /// The missing data.
+        why: Unrecoverable,
+    },
+    /// The folder is in use, damaged, or cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl Recovery {
+    /// Reads the data in a folder that no node uses. `unix_ms` is the wall clock.
+    ///
+    /// # Errors
+    ///
+    /// [`RecoveryError`], and nothing in the folder has changed.
+    pub fn read(path: &Path, unix_ms: u64) -> Result<Self, RecoveryError> {
+        if salvage::databases(path).is_empty() && !path.join(EXCHANGE).exists() {
+            return Err(RecoveryError::NoData(path.to_path_buf()));
+        }
+        let folder = Folder::claim(path)?;
+        let log = match Log::read(&folder, None, unix_ms) {
+            Err(error) if error.is_of_the_log() => Log::salvage(&folder, unix_ms, error)?,
+            read => read?,
+        };
+        let Log { remembered, journal, damaged } = log;
+        let written = journal.and_then(|journal| fs::metadata(journal).and_then(|journal| journal.modified()).ok());
+        Ok(Self { folder, remembered, written, damaged })
+    }
+
+    /// Turns the folder into that of a new cluster with this name. Returns the folder with the old files.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
+    pub fn finish(&self, new: Successor, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
+        let Self { folder, remembered, .. } = self;
+        begin_anew(folder, remembered.succeeded_by(new), remembered.state.version(), name, unix_ms)
+    }
+}
+
+/// Replaces the files in the folder by those of a new cluster with this name. Returns the folder with the old files.
+///
+/// # Errors
+///
+/// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
+pub(super) fn begin_anew(
+    folder: &Folder,
+    new: Durable,
+    version: Version,
+    name: &str,
+    unix_ms: u64,
+) -> Result<PathBuf, StoreError> {
+    let draft = new_draft(folder)?;
+    let written = write_files(&draft, new, version, name, unix_ms);
+    if let Err(error) = written.and_then(|()| rename(&draft, &folder.file(EXCHANGE))) {
+        // Usually the disk is full. The node that uses the folder next needs the room.
+        let _ = remove(&draft);
+        return Err(error);
+    }
+    folder.sync()?;
+    let aside = complete(folder)?;
+    Ok(aside.expect("there is an exchange to complete"))
+}
+
+/// Writes the files of a new cluster with this name, durably.
+fn write_files(draft: &Path, new: Durable, version: Version, name: &str, unix_ms: u64) -> Result<(), StoreError> {
+    let files = draft.join(NEW);
+    write_store(&files, new, version, unix_ms)?;
+    // The addresses of the old members are of no use, so the lists are empty.
+    for (file, text) in [(NAME, &*format!("{name}\n")), (MEMBERS, ""), (JOIN, "{\"addresses\":[]}\n")] {
+        Note { path: files.join(file), text: text.to_owned() }.write()?;
+    }
+    folder::sync(draft)
+}
+
+/// Completes the exchange of files that a recovery has begun in this folder, if there is one. Returns the folder with
+/// the old files.
+pub(super) fn complete(folder: &Folder) -> Result<Option<PathBuf>, StoreError> {
+    // A recovery that was killed has left a draft, which may be as large as the data. It does no other harm.
+    let _ = remove(&folder.file(DRAFT));
+    let exchange = folder.file(EXCHANGE);
+    if !exchange.exists() {
+        return Ok(None);
+    }
+    let files = exchange.join(NEW);
+    for name in [FILE, JOURNAL, NAME, MEMBERS, JOIN] {
+        let (new, place) = (files.join(name), folder.file(name));
+        // While the new file is still here, its place in the data folder has the old file or none.
+        if !new.exists() {
+            continue;
+        }
+        if place.exists() {
+            rename(&place, &exchange.join(name))?;
+            folder::sync(&exchange)?;
+            folder.sync()?;
+        }
+        rename(&new, &place)?;
+        folder.sync()?;
+        folder::sync(&files)?;
+    }
+    remove(&files)?;
+    folder.set_aside(EXCHANGE, ASIDE).map(Some)
+}
+
+/// Completes an interrupted recovery. Called before anything in the folder is read.
+///
+/// # Errors
+///
+/// [`StoreError`] if the folder is in use or cannot be changed.
+pub fn complete_recovery(path: &Path) -> Result<(), StoreError> {
+    if path.join(EXCHANGE).exists() { Folder::claim(path).map(drop) } else { Ok(()) }
+}
+
+/// A log that was read.
+struct Log {
+    remembered: Remembered,
+    /// The journal that was read with it.
+    journal: Option<PathBuf>,
+    /// See [`Recovery::damaged`].
+    damaged: Option<PathBuf>,
+}
+
+impl Log {
+    /// Reads a copy of the folder's log, because opening a log writes to it. With `damaged`, reads a copy of that log
+    /// as far as possible.
+    fn read(folder: &Folder, damaged: Option<PathBuf>, unix_ms: u64) -> Result<Self, RecoveryError> {
+        let draft = new_draft(folder)?;
+        let database = damaged.clone().unwrap_or_else(|| folder.file(FILE));
+        let read = || {
+            copy(&database, &draft.join(FILE))?;
+            let journal = if damaged.is_some() {
+                salvage::mend(&draft, folder.path())?
+            } else {
+                copy(&folder.file(JOURNAL), &draft.join(JOURNAL))?;
+                Some(folder.file(JOURNAL))
+            };
+            Ok((DiskStore::open(&draft, unix_ms, UNUSED)?.load()?, journal))
+        };
+        let read = read();
+        remove(&draft)?;
+        // Errors name the original file, because the operator does not know the copy.
+        let (durable, journal) = read.map_err(|error| match error {
+            StoreError::Corrupt { what, .. } => StoreError::Corrupt { path: database.clone(), what },
+            StoreError::Retired { node, .. } => StoreError::Retired { path: database.clone(), node },
+            StoreError::Format { found, known, .. } => StoreError::Format { path: database.clone(), found, known },
+            other => other,
+        })?;
+        let unrecoverable = |why| RecoveryError::Unrecoverable { path: folder.path().to_path_buf(), why };
+        Ok(Self { remembered: Remembered::of(&durable).map_err(unrecoverable)?, journal, damaged })
+    }
+
+    /// Reads the damaged logs in the folder. `error` is the reason why its own log cannot be used. Among the logs of
+    /// the node's last cluster, returns the one with the newest last entry.
+    fn salvage(folder: &Folder, unix_ms: u64, mut error: RecoveryError) -> Result<Self, RecoveryError> {
+        let mut newest: Option<Self> = None;
+        for database in salvage::databases(folder.path()) {
+            match Self::read(folder, Some(database), unix_ms) {
+                Ok(log) => {
+                    let is_newer = |than: &Self| {
+                        let (log, than) = (&log.remembered, &than.remembered);
+                        log.cluster == than.cluster && log.last > than.last
+                    };
+                    if newest.as_ref().is_none_or(is_newer) {
+                        newest = Some(log);
+                    }
+                }
+                Err(other) if !other.is_of_the_log() => return Err(other),
+                // The error of a damaged log tells more than that another log is empty.
+                Err(other) if error.is_of_an_empty_log() => error = other,
+                Err(_) => {}
+            }
+        }
+        newest.ok_or(error)
+    }
+}
+
+impl RecoveryError {
+    /// Returns true if this log is damaged or empty, so that another one may hold more. A log of a later format is
+    /// neither.
+    fn is_of_the_log(&self) -> bool {
+        matches!(
+            self,
+            Self::Unrecoverable { .. } | Self::Store(StoreError::Corrupt { .. } | StoreError::Retired { .. })
+        )
+    }
+
+    fn is_of_an_empty_log(&self) -> bool {
+        matches!(self, Self::Unrecoverable { why: Unrecoverable::Empty | Unrecoverable::NoLog, .. })
+    }
+}
+
+/// Copies a file, if it exists.
+fn copy(from: &Path, to: &Path) -> Result<(), StoreError> {
+    match fs::copy(from, to) {
+        Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(StoreError::io("copy", from, cause)),
+        _ => Ok(()),
+    }
+}
+
+/// Creates a store with this data, and reads it again as a check.
+fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Result<(), StoreError> {
+    let mut store = DiskStore::open(path, unix_ms, new.node)?;
+    let Snapshot { meta, chunks } = new.snapshot.as_ref().expect("a recovered node begins with a snapshot");
+    let stage = |(place, chunk): (u32, &bytes::Bytes)| Change::Stage { last: meta.last, place, chunk: chunk.clone() };
+    let changes: Vec<Change> = (0..).zip(chunks).map(stage).collect();
+    for portion in changes.chunks(CHUNKS_AT_ONCE) {
+        store.commit(portion)?;
+    }
+    store.commit(&[Change::Version(version)])?;
+    store.commit(&[Change::Batch(Persist {
+        seq: 1,
+        promised: Some(new.promised),
+        genesis: new.genesis.clone(),
+        hard_state: Some(new.hard_state),
+        install: Some(Box::new(meta.clone())),
+        commit_hint: Some(new.commit_hint),
+        ..Persist::default()
+    })])?;
+    let written = store.load()?;
+    assert_eq!(Durable { incarnation: new.incarnation, ..written }, new, "a store remembers what it was told");
+    Ok(())
+}
+
+/// Creates the folder for the new files. Removes one that was left after a crash.
+fn new_draft(folder: &Folder) -> Result<PathBuf, StoreError> {
+    let draft = folder.file(DRAFT);
+    remove(&draft)?;
+    fs::create_dir(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
+    Ok(draft)
+}
+
+/// Removes a folder, if it exists.
+fn remove(path: &Path) -> Result<(), StoreError> {
+    match fs::remove_dir_all(path) {
+        Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(StoreError::io("remove", path, cause)),
+        _ => Ok(()),
+    }
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
+    fs::rename(from, to).map_err(|cause| StoreError::io("move", from, cause))
+}
+
+/// The folder in which a recovery works. Its content has no effect.
+pub(super) const DRAFT: &str = "recovery.new";
+
+/// The folder of a recovery that has taken effect. The old files are exchanged with those in its folder [`NEW`].
+const EXCHANGE: &str = "recovery";
+const NEW: &str = "new";
+
+/// The first part of the names of folders with old files. A number follows.
+const ASIDE: &str = "before-recovery-";
+
+/// Files in the data folder that the crate `node` writes: the cluster's name, the addresses of its members, and the
+/// join list of the last start.
+const NAME: &str = "cluster";
+const MEMBERS: &str = "members";
+const JOIN: &str = "join";
+
+/// Number of chunks that are written in one commit. Together they have 16 MiB.
+const CHUNKS_AT_ONCE: usize = 64;
+
+/// The identity that a new log would get. A copied log has one already.
+const UNUSED: protocol::NodeId = protocol::NodeId(u64::MAX);

@@ -1,0 +1,62 @@
+//! Salvage: reads the undamaged parts of damaged logs, for a recovery that has nothing better.
+//!
+//! A log is a redb file and a journal of the commits after it. The redb file is read as a whole or not at all. The
+//! journal is read up to the first damaged place. Each of its records names its node, round and place. So every journal
+//! in the folder can be tried, and only the records that continue the redb file count.
+//!
+//! # Invariants
+//!
+//! * Only copies are opened, so nothing in the data folder changes.
+//! * The result is a state that the node's disk has had. No commit is skipped, and none counts in part.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::StoreError;
+use super::disk::{self, DAMAGED, FILE, JOURNAL, JOURNAL_DAMAGED};
+use super::journal::Journal;
+use super::tables::{self, Reader};
+
+/// Returns the redb files in a data folder that may hold data: first its own, then those that were moved away, the
+/// newest first.
+pub(super) fn databases(folder: &Path) -> Vec<PathBuf> {
+    files(folder, FILE, DAMAGED)
+}
+
+/// Repairs the copy of a damaged log in `draft`, so that it can be opened. Combines the redb file there with the
+/// journal in `folder` that continues it, and returns the path of that journal, if there is one.
+pub(super) fn mend(draft: &Path, folder: &Path) -> Result<Option<PathBuf>, StoreError> {
+    let database = draft.join(FILE);
+    let (node, round) = disk::guarded(&database, || {
+        let engine = disk::reopen(&database)?;
+        let rows = Reader::new(engine.db(), &database)?;
+        rows.check_format()?;
+        if rows.row(tables::RETIRED)? {
+            tables::transaction(engine.db(), &database, |rows| rows.put(tables::RETIRED, &false))?;
+        }
+        Ok((rows.row(tables::NODE)?, rows.row(tables::ROUND)?))
+    })?;
+    let (mut records, mut source) = (Vec::new(), None);
+    for journal in files(folder, JOURNAL, JOURNAL_DAMAGED) {
+        disk::check_journal(&journal, &database, true)?;
+        let image = fs::read(&journal).map_err(|cause| StoreError::io("read", &journal, cause))?;
+        let found = Journal::readable(&image, node, round);
+        if found.len() > records.len() {
+            (records, source) = (found.to_vec(), Some(journal));
+        }
+    }
+    let journal = draft.join(JOURNAL);
+    fs::write(&journal, Journal::image(node, &records)).map_err(|cause| StoreError::io("write", &journal, cause))?;
+    Ok(source)
+}
+
+/// Returns the file `own`, if it exists, and those that were moved away under `name` and a number, the highest number
+/// first.
+fn files(folder: &Path, own: &str, name: &str) -> Vec<PathBuf> {
+    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let number = |file: &std::ffi::OsStr| file.to_str()?.strip_prefix(name)?.parse::<u64>().ok();
+    let mut numbers: Vec<u64> = names.filter_map(|file| number(&file)).collect();
+    numbers.sort_unstable_by(|a, b| b.cmp(a));
+    let aside = numbers.into_iter().map(|number| folder.join(format!("{name}{number}")));
+    Some(folder.join(own)).filter(|own| own.exists()).into_iter().chain(aside).collect()
+}

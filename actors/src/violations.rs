@@ -1,0 +1,91 @@
+//! Reports of the invariant monitor: a metric, an error in the log, and a file with the last changes.
+//!
+//! # Invariants
+//!
+//! * The replica never waits for these files, because the disk may hang.
+//! * The folder holds at most [`FILES_MAX`] files. The oldest one is removed first.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io, thread};
+
+use protocol::replica::{Rule, Violation};
+
+use crate::clock;
+
+/// Reports violations.
+#[derive(Clone, Debug)]
+pub(crate) struct Violations {
+    /// The folder for the files. `None` if the node stores nothing.
+    folder: Option<PathBuf>,
+}
+
+impl Violations {
+    /// Creates the metric with the value zero for every rule, so that the first violation shows as an increase.
+    pub(crate) fn new(data: Option<&Path>) -> Self {
+        Rule::ALL.into_iter().for_each(|rule| count(rule, 0));
+        Self { folder: data.map(|data| data.join("violations")) }
+    }
+
+    /// Reports a violation. Those without a history are only counted, because there may be many.
+    pub(crate) fn report(&self, violation: Violation) {
+        count(violation.rule, 1);
+        if violation.history.is_empty() {
+            return;
+        }
+        tracing::error!(
+            target: "actors::monitor",
+            rule = violation.rule.as_str(), evidence = %violation.evidence,
+            "an invariant of the cluster is broken: please report this with the folder `violations` of the data folder"
+        );
+        let Some(folder) = self.folder.clone() else { return };
+        let name = format!("{:015}-{}.txt", clock::unix_ms(), violation.rule.as_str());
+        let save = move || {
+            if let Err(error) = save(&folder, &name, &violation) {
+                tracing::warn!(target: "actors::monitor", %error, "cannot save the history of a violation");
+            }
+        };
+        // The system may refuse a thread. The log has the evidence.
+        let _ = thread::Builder::new().name("tenure-violation".into()).spawn(save);
+    }
+}
+
+fn count(rule: Rule, violations: u64) {
+    metrics::counter!("tenure_invariant_violations_total", "rule" => rule.as_str()).increment(violations);
+}
+
+/// Writes a history, and removes the oldest ones.
+fn save(folder: &Path, name: &str, violation: &Violation) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    let text = format!("{}: {}\n\n{}\n", violation.rule.as_str(), violation.evidence, violation.history.join("\n"));
+    fs::write(folder.join(name), text)?;
+    let mut files = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    // The names begin with the time.
+    files.sort();
+    let surplus = files.len().saturating_sub(FILES_MAX);
+    files.iter().take(surplus).try_for_each(fs::remove_file)
+}
+
+/// The number of files in the folder.
+const FILES_MAX: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_histories_are_kept() {
+        let data = tempfile::tempdir().unwrap();
+        let folder = data.path().join("violations");
+        let history = vec!["t1 ended".to_owned(), "t1 ended".to_owned()];
+        let violation = Violation { rule: Rule::OneResult, evidence: "t1 ended twice".into(), history };
+        for number in 0..FILES_MAX + 3 {
+            save(&folder, &format!("{number:015}-one-result.txt"), &violation).unwrap();
+        }
+        let mut names: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        names.sort();
+        assert_eq!(names.len(), FILES_MAX);
+        assert_eq!(names[0], "000000000000003-one-result.txt");
+        let text = fs::read_to_string(folder.join(&names[0])).unwrap();
+        assert_eq!(text, "one-result: t1 ended twice\n\nt1 ended\nt1 ended\n");
+    }
+}

@@ -1,0 +1,54 @@
+"""``python -m tenure worker MODULE``: run the tasks of a module."""
+
+from __future__ import annotations
+
+import argparse
+import importlib
+import os
+import signal
+import sys
+
+from .errors import TenureError
+from .tasks import TaskFunction
+from .worker import Worker
+
+
+def main(words: list[str] | None = None) -> int:
+    """Run the command line, and return its exit code."""
+    parser = argparse.ArgumentParser(prog="python -m tenure", description=__doc__)
+    verbs = parser.add_subparsers(dest="verb", required=True)
+    worker = verbs.add_parser("worker", help="run the functions of modules that are marked with @tenure.task")
+    worker.add_argument("modules", nargs="+", metavar="MODULE", help="name of a module, or path of its file")
+    worker.add_argument("--slots", type=int, default=4, help="number of tasks that run at the same time [default: 4]")
+    args = parser.parse_args(words)
+    functions = [function for name in args.modules for function in _load(name)]
+    if not functions:
+        parser.error("no function of these modules is marked with @tenure.task")
+    running = Worker(functions, slots=args.slots, note=lambda line: print(line, file=sys.stderr, flush=True))
+
+    def stop(kind: int, _frame: object) -> None:
+        running.stop()
+        signal.signal(kind, signal.SIG_DFL)  # A second signal ends the process at once.
+
+    for kind in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(kind, stop)
+    try:
+        running.run()
+    except TenureError as error:
+        print(f"error: {error}", file=sys.stderr)
+        return 3 if error.code == "unreachable" else 1
+    return 0
+
+
+def _load(name: str) -> list[TaskFunction[..., object]]:
+    folder, file = os.path.split(name)
+    # `python -m` adds the current folder, so modules beside the caller are found.
+    if name.endswith(".py"):
+        sys.path.insert(0, os.path.abspath(folder))
+        name = file[: -len(".py")]
+    module = importlib.import_module(name)
+    return [value for value in vars(module).values() if isinstance(value, TaskFunction)]
+
+
+if __name__ == "__main__":
+    sys.exit(main())

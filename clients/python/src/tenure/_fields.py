@@ -1,0 +1,62 @@
+"""Fields of requests and answers: bytes, results, durations and dates."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from .errors import TaskFailed
+
+
+def decoded(document: Mapping[str, Any], field: str) -> bytes:
+    """Return the bytes of a field that has its encoding beside it."""
+    text = document.get(field) or ""
+    return base64.b64decode(text) if document.get(f"{field}_encoding") == "base64" else text.encode()
+
+
+def encoded(data: bytes, field: str) -> dict[str, str]:
+    """Return a field with bytes, and its encoding."""
+    try:
+        return {field: data.decode()}
+    except ValueError:
+        return {field: base64.b64encode(data).decode(), f"{field}_encoding": "base64"}
+
+
+def result_of(view: Mapping[str, Any]) -> Any:
+    """Return the result of a task that has ended: its JSON value, or its text if it is no JSON."""
+    output = decoded(view, "output")
+    if view["state"] != "done":
+        message = view.get("message") or f"the task is {view['state']}"
+        raise TaskFailed(f"{view['id']}: {message}", task=view["id"], state=view["state"], output=output)
+    if not output:
+        return None
+    try:
+        return json.loads(output)
+    except ValueError:
+        pass
+    try:
+        return output.decode()
+    except ValueError:
+        return output
+
+
+def millis(span: float | timedelta) -> int:
+    """Return a duration, which may be given in seconds, in milliseconds. Only zero becomes zero."""
+    seconds = span.total_seconds() if isinstance(span, timedelta) else span
+    if seconds < 0:
+        raise ValueError(f"a duration cannot be negative: {span}")
+    return max(1, round(seconds * 1000)) if seconds else 0
+
+
+def moment(name: str, when: datetime | timedelta | None) -> dict[str, Any]:
+    """Return the field for a date or a time from now. A date without a zone is in that of this machine."""
+    if when is None:
+        return {}
+    if isinstance(when, datetime):
+        return {f"{name}_at": when.astimezone(timezone.utc).isoformat()}
+    if isinstance(when, timedelta):
+        return {f"{name}_in_ms": millis(max(when, timedelta()))}
+    raise TypeError(f"`{name}` must be a datetime or a timedelta, not {when!r}")

@@ -1,0 +1,193 @@
+"""Find the nodes of a cluster and the credentials for them, like the command line.
+
+The order is: arguments, ``TENURE_NODES``, a context of ``tenure context``, the cluster of ``tenure dev`` that was
+started last and still runs, and ``127.0.0.1:7480``.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from .errors import TenureError
+
+DEFAULT_NODE = "127.0.0.1:7480"
+
+
+@dataclass(frozen=True)
+class Place:
+    """The nodes of a cluster, and the credentials for them."""
+
+    nodes: tuple[str, ...]
+    token: str | None = None
+    #: The authorities of the nodes, in PEM format.
+    authority: str | None = None
+
+    def __repr__(self) -> str:
+        return f"Place({', '.join(self.nodes)})"
+
+
+def find(
+    nodes: str | Sequence[str] | None = None,
+    *,
+    token: str | None = None,
+    ca: str | None = None,
+    context: str | None = None,
+) -> Place:
+    """Return the cluster that these arguments and the environment name."""
+    listed = _listed(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
+    saved = _saved(context) if context or not listed else {}
+    if "secret" in saved:
+        raise _unusable("the context has the secret of the cluster", "save a context with --token-file instead")
+    token = token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token")
+    ca = ca or os.environ.get("TENURE_CA")
+    authority = _read(Path(ca)) if ca else saved.get("authority")
+    return Place(listed or _listed(saved.get("nodes", ())) or _local() or (DEFAULT_NODE,), token, authority)
+
+
+def _listed(nodes: str | Sequence[str]) -> tuple[str, ...]:
+    words = nodes.split(",") if isinstance(nodes, str) else nodes
+    bare = (word.strip().rstrip("/") for word in words)
+    return tuple(word[len("http://") :] if word.startswith("http://") else word for word in bare if word)
+
+
+def _local() -> tuple[str, ...]:
+    """Return the nodes of the newest cluster on this machine. Those that still run come first."""
+    found: list[tuple[bool, float, tuple[str, ...]]] = []
+    for path in _folder("XDG_STATE_HOME", ".local/state").glob("context-*.json"):
+        try:
+            text, written = path.read_text("utf-8"), path.stat().st_mtime
+            about = json.loads(text)
+            found.append((_runs(int(about["pid"])), written, _listed(about["nodes"])))
+        except (OSError, ValueError, KeyError, TypeError):
+            continue  # The cluster has just ended, or the power failed while the file was written.
+    return max(found)[2] if found else ()
+
+
+def _runs(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    except OSError:
+        pass  # It belongs to another user.
+    return True
+
+
+def _saved(name: str | None) -> Mapping[str, Any]:
+    """Return a context of ``tenure context``: the one with this name, or the chosen one."""
+    path = _folder("XDG_CONFIG_HOME", ".config") / "context.toml"
+    if not path.exists():
+        if name:
+            raise _unusable(f"there is no context `{name}`", "`tenure context add` saves one")
+        return {}
+    if path.stat().st_mode & 0o077:
+        raise _unusable(f"other users can read the tokens in {path}", f"run `chmod 600 {path}`, and replace the tokens")
+    table = parse_toml(_read(path))
+    name = name or table.get("current")
+    if name is None:
+        return {}
+    context = table.get("contexts", {}).get(name)
+    if context is None:
+        raise _unusable(f"there is no context `{name}`", "`tenure context ls` lists the contexts")
+    return dict(context)
+
+
+def _folder(variable: str, default: str) -> Path:
+    if os.environ.get("TENURE_CONTEXT"):
+        return Path(os.environ["TENURE_CONTEXT"])
+    base = os.environ.get(variable)
+    return (Path(base) if base else Path.home() / default) / "tenure"
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text("utf-8")
+    except (OSError, ValueError) as error:
+        raise _unusable(f"cannot read {path}: {error}", None) from None
+
+
+def _unusable(why: str, hint: str | None) -> TenureError:
+    return TenureError(why, code="config", hint=hint)
+
+
+def parse_toml(text: str) -> dict[str, Any]:
+    """Parse a file of ``tenure context``. Python has a parser for TOML only since 3.11."""
+    if sys.version_info >= (3, 11):
+        import tomllib
+
+        try:
+            return tomllib.loads(text)
+        except tomllib.TOMLDecodeError:
+            raise _unusable("the file with the contexts is not valid", "correct it, or delete it") from None
+    return parse_simple_toml(text)
+
+
+def parse_simple_toml(text: str) -> dict[str, Any]:
+    """Parse tables, strings and lists of strings, which is all that ``tenure context`` writes."""
+    root: dict[str, Any] = {}
+    table, at = root, 0
+    while True:
+        at = _matched(_SPACE, text, at).end()
+        if at == len(text):
+            return root
+        if text[at] == "[":
+            header = _matched(_HEADER, text, at)
+            table, at = root, header.end()
+            for part in _KEY.findall(header.group(1)):
+                table = table.setdefault(_word(part), {})
+            continue
+        key = _matched(_ENTRY, text, at)
+        table[_word(key.group(1))], at = _value(text, key.end())
+
+
+def _value(text: str, at: int) -> tuple[Any, int]:
+    if text[at : at + 1] == "[":
+        items, at = [], _matched(_COMMAS, text, at + 1).end()
+        while text[at : at + 1] != "]":
+            item, at = _value(text, at)
+            items.append(item)
+            at = _matched(_COMMAS, text, at).end()
+        return items, at + 1
+    string = _matched(_STRING, text, at)
+    long, long_literal, basic, literal = string.groups()
+    if literal is not None or long_literal is not None:
+        return literal if literal is not None else long_literal, string.end()
+    escaped = long if long is not None else basic
+    return json.loads('"' + _ESCAPE.sub(_as_json, escaped) + '"'), string.end()
+
+
+def _as_json(found: re.Match[str]) -> str:
+    sign = found.group()
+    if sign.startswith("\\U"):
+        return json.dumps(chr(int(sign[2:], 16)))[1:-1]
+    return sign if sign.startswith("\\") else json.dumps(sign)[1:-1]
+
+
+def _word(part: str) -> str:
+    return str(json.loads(part)) if part[0] == '"' else part.strip("'")
+
+
+def _matched(pattern: re.Pattern[str], text: str, at: int) -> re.Match[str]:
+    found = pattern.match(text, at)
+    if found is None:
+        line = text.count("\n", 0, at) + 1
+        raise _unusable(f"line {line} of the file with the contexts is not valid", "correct it, or delete the file")
+    return found
+
+
+_SPACE = re.compile(r"(?:\s|#[^\n]*)*")
+_COMMAS = re.compile(r"(?:[\s,]|#[^\n]*)*")
+_KEY = re.compile(r"""[A-Za-z0-9_-]+|"(?:[^"\\]|\\.)*"|'[^']*'""")
+_HEADER = re.compile(r"""\[((?:[\w.\s-]|"(?:[^"\\]|\\.)*"|'[^']*')+)\]""")
+_ENTRY = re.compile(rf"({_KEY.pattern})[ \t]*=[ \t]*")
+_STRING = re.compile(
+    r'''"""\n?((?:[^\\]|\\.)*?)"""|\'\'\'\n?(.*?)\'\'\'|"((?:[^"\\\n]|\\.)*)"|'([^'\n]*)\'''', re.DOTALL
+)
+_ESCAPE = re.compile(r'\\U[0-9a-fA-F]{8}|\\.|["\x00-\x1f]', re.DOTALL)

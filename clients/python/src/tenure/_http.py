@@ -1,0 +1,245 @@
+"""Requests to a cluster through any node that answers.
+
+A request that may have been executed is sent again only if it is safe to repeat: a read, or a write with a once key.
+"""
+
+from __future__ import annotations
+
+import http.client
+import ipaddress
+import json
+import random
+import selectors
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote
+
+from ._find import Place
+from .errors import TenureError, Unavailable, of_problem
+
+
+@dataclass(frozen=True)
+class Reply:
+    """An answer with a status below 400."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+    #: The address of the node that answered.
+    node: str
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+
+class _Unreached(Exception):
+    """A node gave no answer."""
+
+    def __init__(self, why: str, *, sent: bool) -> None:
+        super().__init__(why)
+        self.sent = sent
+
+
+class _UnixConnection(http.client.HTTPConnection):
+    """A connection to the Unix socket of a node."""
+
+    def __init__(self, path: str, timeout: float) -> None:
+        super().__init__("localhost", timeout=timeout)
+        self._path = path
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(self._path)
+
+
+class Transport:
+    """Sends requests to the nodes of a cluster. Threads can share it."""
+
+    def __init__(self, place: Place, timeout: float = 10.0) -> None:
+        self.place = place
+        self.timeout = timeout
+        self._lock = threading.Lock()
+        #: The place of the node that is asked first: usually the one that answered last.
+        self._first = 0
+        self._idle: dict[str, list[http.client.HTTPConnection]] = {}
+        self._is_closed = False
+        self._tls = ssl.create_default_context(cadata=place.authority) if place.authority else None
+
+    def close(self) -> None:
+        """Close the connections that nobody uses, and later the others."""
+        with self._lock:
+            self._is_closed = True
+            idle, self._idle = self._idle, {}
+        for connection in (one for all_ in idle.values() for one in all_):
+            connection.close()
+
+    def send(
+        self,
+        method: str,
+        path: str,
+        body: bytes | Mapping[str, Any] | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+        repeatable: bool | None = None,
+        wait: float = 0.0,
+        node: str | None = None,
+        timeout: float | None = None,
+    ) -> Reply:
+        """Send a request to one node after the other until one answers.
+
+        ``wait`` is the time that a good answer may take because the node waits for something. With ``node``, only that
+        node is asked.
+        """
+        repeatable = method == "GET" if repeatable is None else repeatable
+        nodes = (node,) if node else self.place.nodes
+        end = time.monotonic() + (self.timeout if timeout is None else timeout) + wait
+        failure: TenureError | None = None
+        pause = 0.02
+        while True:
+            reached = False
+            first = 0 if node else self._first
+            for step in range(len(nodes)):
+                place = (first + step) % len(nodes)
+                left = end - time.monotonic()
+                if left <= 0:
+                    break
+                # A repeatable request does not stay with one node for long, because that node may be frozen.
+                span = min(left, 4.0 + wait) if repeatable else left
+                try:
+                    reply = self._ask(nodes[place], method, path, body, headers or {}, span, wait)
+                except _Unreached as why:
+                    reached = reached or why.sent
+                    failure = failure if failure and failure.code != "unreachable" else _silence(nodes, why)
+                    if not node:
+                        self._first = (place + 1) % len(nodes)
+                    if why.sent and not repeatable:
+                        raise Unavailable(
+                            f"no answer from {nodes[place]}: {why}",
+                            code="deadline",
+                            hint="check if it was done before you repeat it",
+                            maybe_applied=True,
+                        ) from None
+                    continue
+                if reply.status < 400:
+                    if not node:
+                        self._first = place
+                    return reply
+                reached = True
+                failure = _problem(reply)
+                if not isinstance(failure, Unavailable) or (failure.maybe_applied and not repeatable):
+                    raise failure
+            if time.monotonic() + pause >= end or (not reached and pause > 1.0):
+                raise failure or _silence(nodes, _Unreached("no answer in time", sent=False))
+            time.sleep(pause * random.uniform(0.5, 1.0))
+            pause = min(pause * 2, 0.5) if reached else pause * 2
+
+    def _ask(
+        self,
+        node: str,
+        method: str,
+        path: str,
+        body: bytes | Mapping[str, Any] | None,
+        headers: Mapping[str, str],
+        span: float,
+        wait: float,
+    ) -> Reply:
+        sent = {"X-Timeout-Ms": str(max(1, int((span - wait) * 750))), **headers}
+        if isinstance(body, Mapping):
+            body = json.dumps(body).encode()
+            sent["Content-Type"] = "application/json"
+        connection, is_private = self._connection(node, span)
+        if self.place.token and is_private:
+            sent["Authorization"] = f"Bearer {self.place.token}"
+        try:
+            if connection.sock is None:
+                connection.timeout = min(span, 1.0)
+                connection.connect()
+        except (OSError, http.client.HTTPException) as error:
+            connection.close()
+            raise _Unreached(str(error) or type(error).__name__, sent=False) from None
+        try:
+            connection.sock.settimeout(span)
+            connection.request(method, path, body=body, headers=sent)
+            response = connection.getresponse()
+            reply = Reply(response.status, dict(response.headers.items()), response.read(), node)
+        except (OSError, http.client.HTTPException) as error:
+            connection.close()
+            raise _Unreached(str(error) or type(error).__name__, sent=True) from None
+        except BaseException:
+            connection.close()  # Its answer would be taken for that of another request.
+            raise
+        with self._lock:
+            keeps = not response.will_close and not self._is_closed
+            if keeps:
+                self._idle.setdefault(node, []).append(connection)
+        if not keeps:
+            connection.close()
+        return reply
+
+    def _connection(self, node: str, span: float) -> tuple[http.client.HTTPConnection, bool]:
+        """Return a connection, and true if no other machine can read what is sent through it."""
+        is_local = node.startswith("unix:") or _is_local(node)
+        is_encrypted = node.startswith("https://") or (self._tls is not None and not is_local)
+        while True:
+            with self._lock:
+                idle = self._idle.get(node)
+                connection = idle.pop() if idle else None
+            if connection is None:
+                break
+            if not _is_closed(connection):
+                return connection, is_local or is_encrypted
+            connection.close()
+        if node.startswith("unix:"):
+            return _UnixConnection(node[len("unix:") :], span), True
+        if is_encrypted:
+            if self._tls is None:
+                hint = "name its file with `ca` or TENURE_CA"
+                raise TenureError(f"{node} uses HTTPS, and no authority is known", code="config", hint=hint)
+            address = node[len("https://") :] if node.startswith("https://") else node
+            return http.client.HTTPSConnection(address, timeout=span, context=self._tls), True
+        return http.client.HTTPConnection(node, timeout=span), is_local
+
+
+def _is_closed(connection: http.client.HTTPConnection) -> bool:
+    """Return true if the node has closed an idle connection, or has sent what nobody asked for."""
+    if connection.sock is None:
+        return True
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
+
+
+def _is_local(node: str) -> bool:
+    host = node.rpartition("://")[2].rpartition(":")[0].strip("[]")
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def _problem(reply: Reply) -> TenureError:
+    try:
+        problem = reply.json()
+    except ValueError:
+        problem = None
+    if not isinstance(problem, dict):
+        return TenureError(f"{reply.node} answered {reply.status}: {reply.body[:200].decode('utf-8', 'replace')}")
+    return of_problem(reply.status, problem)
+
+
+def _silence(nodes: tuple[str, ...], why: _Unreached) -> Unavailable:
+    hint = "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"
+    return Unavailable(f"no node was reached at {', '.join(nodes)}: {why}", code="unreachable", hint=hint)
+
+
+def escape(text: str) -> str:
+    """Escape a name for a path or a query."""
+    return quote(text, safe="")

@@ -1,0 +1,120 @@
+"""Tasks and schedules for ``async`` code."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, tzinfo
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .client import Client
+from .schedules import Missed, Overlap, Schedule
+from .submitted import RunOptions, SubmitOptions, Task
+from .tasks import TaskFunction
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec, Self, Unpack
+
+    P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class AsyncClient:
+    """The tasks and schedules of a cluster, with the methods of :class:`tenure.Client` as coroutines.
+
+    None of them blocks the event loop. ``await`` a :class:`tenure.Task` for its result.
+    """
+
+    def __init__(self, client: Client | None = None) -> None:
+        self._client = client or Client()
+        self._own_client = client is None
+        self._pool = ThreadPoolExecutor(8, thread_name_prefix="tenure-client")
+        self.schedules = AsyncSchedules(self)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the client, unless it was given."""
+        if self._own_client:
+            await self._call(self._client.close)
+        self._pool.shutdown(wait=False)
+
+    async def submit(self, kind: str | TaskFunction[Any, Any], *args: Any, **options: Unpack[SubmitOptions]) -> Task:
+        """Submit a task, as :meth:`tenure.Client.submit` does."""
+        return await self._call(self._client.submit, kind, *args, **options)
+
+    async def status(self, task: Task | str) -> Any:
+        """Return the state of a task and its history."""
+        return await self._call(self._task(task).status)
+
+    async def cancel(self, task: Task | str, reason: str = "") -> None:
+        """Cancel a task. A task that has ended keeps its result."""
+        await self._call(self._task(task).cancel, reason)
+
+    async def schedule(
+        self,
+        name: str,
+        kind: str | TaskFunction[Any, Any],
+        *args: Any,
+        cron: str | None = None,
+        tz: str | tzinfo | None = None,
+        every: float | timedelta | None = None,
+        overlap: Overlap = "skip",
+        missed: Missed = "once",
+        **options: Unpack[RunOptions],
+    ) -> Schedule:
+        """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
+        dates = partial(self._client.schedule, cron=cron, tz=tz, every=every, overlap=overlap, missed=missed)
+        return await self._call(dates, name, kind, *args, **options)
+
+    def _task(self, task: Task | str) -> Task:
+        return self._client.task(task) if isinstance(task, str) else task
+
+    async def _call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        # The threads are not those of the loop, which other code may need meanwhile.
+        return await asyncio.get_running_loop().run_in_executor(self._pool, partial(function, *args, **kwargs))
+
+
+class AsyncSchedules:
+    """The schedules of a cluster, with the methods of :class:`tenure.Schedules` as coroutines."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._call = client._call
+        self._schedules = client._client.schedules
+
+    async def list(self) -> tuple[Schedule, ...]:
+        """Return all schedules in the order of their names."""
+        return await self._call(lambda: tuple(self._schedules.list()))
+
+    async def get(self, name: str) -> Schedule | None:
+        """Return a schedule, or ``None`` if it does not exist."""
+        return await self._call(self._schedules.get, name)
+
+    async def next(self, name: str, count: int = 5) -> tuple[datetime, ...]:
+        """Return the next dates of a schedule."""
+        return await self._call(self._schedules.next, name, count)
+
+    async def run(self, name: str) -> Task:
+        """Submit the task of a schedule at once."""
+        return await self._call(self._schedules.run, name)
+
+    async def pause(self, name: str) -> Schedule:
+        """Stop a schedule until it is resumed."""
+        return await self._call(self._schedules.pause, name)
+
+    async def resume(self, name: str) -> Schedule:
+        """Let a paused schedule continue with its next date."""
+        return await self._call(self._schedules.resume, name)
+
+    async def remove(self, name: str) -> bool:
+        """Remove a schedule. Returns false if it did not exist."""
+        return await self._call(self._schedules.remove, name)
+
+
+__all__ = ["AsyncClient", "AsyncSchedules"]

@@ -1,0 +1,85 @@
+"""The errors of the package. Each has the code and the hint that the cluster gives."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+
+class TenureError(Exception):
+    """An error of the cluster, or of the way to it."""
+
+    def __init__(
+        self, message: str, *, code: str = "internal", hint: str | None = None, maybe_applied: bool = False
+    ) -> None:
+        super().__init__(f"{message} ({hint})" if hint else message)
+        self.message = message
+        #: The kind of failure, as ``tenure`` prints it.
+        self.code = code
+        #: What to do next.
+        self.hint = hint
+        #: True if the request may have been executed in spite of the error.
+        self.maybe_applied = maybe_applied
+
+
+class Unavailable(TenureError):
+    """No node answered in time, or the cluster has no master at the moment. Try again later."""
+
+
+class NotFound(TenureError):
+    """There is no such task, key or session."""
+
+
+class Invalid(TenureError, ValueError):
+    """The cluster refuses the request, for example because a cron expression is wrong."""
+
+
+class Conflict(TenureError):
+    """A key is at another revision than expected."""
+
+
+class Held(TenureError):
+    """Another client holds the right."""
+
+
+class Lost(TenureError):
+    """The right, the session or the attempt has ended."""
+
+
+class TaskFailed(TenureError):
+    """The task has ended without a result."""
+
+    def __init__(self, message: str, *, task: str, state: str, output: bytes = b"") -> None:
+        super().__init__(message, code="task-failed")
+        #: The id of the task.
+        self.task = task
+        #: The state of the task: ``failed``, ``cancelled`` or ``lost``.
+        self.state = state
+        #: What the task had written before it failed.
+        self.output = output
+
+
+_CLASSES: Mapping[str, type[TenureError]] = {
+    "no-quorum": Unavailable,
+    "busy": Unavailable,
+    "deadline": Unavailable,
+    "unreachable": Unavailable,
+    "session-expired": Unavailable,
+    "not-found": NotFound,
+    "invalid": Invalid,
+    "usage": Invalid,
+    "conflict": Conflict,
+    "held": Held,
+    "fenced": Lost,
+    "lost": Lost,
+    "no-session": Lost,
+}
+
+
+def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
+    """Return the error for a problem document (RFC 9457)."""
+    code = str(problem.get("code") or "internal")
+    message = str(problem.get("detail") or f"the node answered {status}")
+    return _CLASSES.get(code, TenureError)(
+        message, code=code, hint=problem.get("hint"), maybe_applied=bool(problem.get("maybe_applied"))
+    )

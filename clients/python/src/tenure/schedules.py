@@ -1,0 +1,147 @@
+"""Schedules: tasks that the cluster submits again and again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone, tzinfo
+from typing import Any, Literal
+
+from ._ends import Ends
+from ._fields import millis
+from ._http import escape
+from .errors import NotFound
+from .submitted import Task
+
+#: The effect of a date while the task of an earlier one has not ended.
+Overlap = Literal["skip", "queue", "parallel"]
+
+#: The number of tasks that follow if dates were missed.
+Missed = Literal["once", "skip", "all"]
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """A schedule as it was when the cluster answered."""
+
+    name: str
+    #: The kind of its task.
+    kind: str
+    #: The dates as a cron expression, in the time zone ``tz``. ``None`` if the schedule has a fixed interval.
+    cron: str | None
+    tz: str | None
+    #: The time between two dates. ``None`` if the schedule has a cron expression.
+    every: timedelta | None
+    overlap: Overlap
+    missed: Missed
+    is_paused: bool
+    #: The next date. ``None`` while the schedule is paused.
+    next: datetime | None
+    #: The last date that was due.
+    last: datetime | None
+    #: The id of the last task, such as ``t42``.
+    last_task: str | None
+    #: The number of dates without a task, because an earlier one had not ended.
+    skipped: int
+
+
+class Schedules:
+    """The schedules of a cluster. :meth:`tenure.Client.schedule` adds one."""
+
+    def __init__(self, ends: Ends) -> None:
+        self._ends = ends
+        self._http = ends.http
+
+    def list(self) -> Iterator[Schedule]:
+        """Yield all schedules in the order of their names."""
+        after = ""
+        while True:
+            page = self._http.send("GET", f"/v1/schedules?after={escape(after)}").json()
+            yield from map(_schedule, page["schedules"])
+            if page.get("next") is None:
+                return
+            after = page["next"]
+
+    def get(self, name: str) -> Schedule | None:
+        """Return a schedule, or ``None`` if it does not exist."""
+        try:
+            return _schedule(self._http.send("GET", _path(name)).json())
+        except NotFound:
+            return None
+
+    def next(self, name: str, count: int = 5) -> tuple[datetime, ...]:
+        """Return the next dates of a schedule, at most 100. There are none while it is paused."""
+        dates = self._http.send("GET", f"{_path(name)}?next={count}").json()["next"]
+        return tuple(map(datetime.fromisoformat, dates))
+
+    def run(self, name: str) -> Task:
+        """Submit the task of a schedule at once."""
+        # Without an answer, the task may run. A second one could run beside it, so this is not repeated.
+        return Task(self._ends, self._http.send("POST", f"{_path(name)}/run").json()["id"])
+
+    def pause(self, name: str) -> Schedule:
+        """Stop a schedule until it is resumed."""
+        return _schedule(self._http.send("POST", f"{_path(name)}/pause", repeatable=True).json())
+
+    def resume(self, name: str) -> Schedule:
+        """Let a paused schedule continue with its next date."""
+        return _schedule(self._http.send("POST", f"{_path(name)}/resume", repeatable=True).json())
+
+    def remove(self, name: str) -> bool:
+        """Remove a schedule. A task that runs goes on. Returns false if the schedule did not exist."""
+        try:
+            self._http.send("DELETE", _path(name))
+        except NotFound:
+            return False
+        return True
+
+    def _set(self, name: str, new: Mapping[str, Any]) -> Schedule:
+        # A second request sets the same schedule again.
+        return _schedule(self._http.send("PUT", _path(name), new, repeatable=True).json())
+
+
+def describe_schedule(
+    task: Mapping[str, Any], cron: str | None, tz: str | tzinfo | None, every: float | timedelta | None
+) -> dict[str, Any]:
+    """Return the description of a new schedule."""
+    if (cron is None) == (every is None):
+        raise ValueError("a schedule needs either `cron` or `every`")
+    if every is not None:
+        if tz is not None:
+            raise ValueError("`tz` is the time zone of `cron`, and has no meaning for `every`")
+        return {"every_ms": millis(every), "task": task}
+    return {"cron": cron, "zone": _zone(tz), "task": task}
+
+
+def _zone(tz: str | tzinfo | None) -> str:
+    if tz is None or tz is timezone.utc:
+        return "UTC"
+    name = tz if isinstance(tz, str) else getattr(tz, "key", None)
+    if not isinstance(name, str):
+        raise ValueError(f"{tz!r} has no name; use for example zoneinfo.ZoneInfo('Europe/Berlin')")
+    return name
+
+
+def _path(name: str) -> str:
+    return f"/v1/schedules/{escape(name)}"
+
+
+def _schedule(view: Mapping[str, Any]) -> Schedule:
+    dates, last, every = view.get("next"), view.get("last"), view.get("every_ms")
+    return Schedule(
+        name=view["name"],
+        kind=view["kind"],
+        cron=view.get("cron"),
+        tz=view.get("zone"),
+        every=None if every is None else timedelta(milliseconds=every),
+        overlap=view["overlap"],
+        missed=view["missed"],
+        is_paused=view["is_paused"],
+        next=datetime.fromisoformat(dates[0]) if dates else None,
+        last=datetime.fromisoformat(last) if last else None,
+        last_task=view.get("last_task"),
+        skipped=view["skipped"],
+    )
+
+
+__all__ = ["Missed", "Overlap", "Schedule", "Schedules"]

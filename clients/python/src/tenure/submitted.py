@@ -1,0 +1,162 @@
+"""Tasks as clients submit them and wait for them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import uuid
+from collections.abc import Generator, Iterable, Mapping, Sequence
+from concurrent.futures import Future
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, TypedDict
+
+from ._ends import PATIENCE, Ends
+from ._fields import millis, moment, result_of
+from ._http import escape
+from .errors import Unavailable
+from .tasks import TaskFunction
+
+if TYPE_CHECKING:
+    #: A date, or a time from now.
+    When = datetime | timedelta
+
+
+class Task:
+    """A submitted task. ``await task`` returns its result, too."""
+
+    def __init__(self, ends: Ends, id: str) -> None:
+        self._ends = ends
+        self._http = ends.http
+        #: The id of the task, such as ``t42``.
+        self.id = id
+
+    def __repr__(self) -> str:
+        return f"Task({self.id})"
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
+        future: Future[Any] = Future()
+        self._ends.add([(self.id, future)])
+        return asyncio.wrap_future(future).__await__()
+
+    def status(self) -> Any:
+        """Return the state of the task and its history."""
+        return self._http.send("GET", f"/v1/tasks/{escape(self.id)}").json()
+
+    def cancel(self, reason: str = "") -> None:
+        """Cancel the task. A task that has ended keeps its result."""
+        self._http.send("POST", f"/v1/tasks/{escape(self.id)}/cancel", {"reason": reason}, repeatable=True)
+
+    def result(self, timeout: float | None = None) -> Any:
+        """Wait until the task has ended, and return its result.
+
+        Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds.
+        """
+        end = None if timeout is None else time.monotonic() + timeout
+        heard: float | None = None
+        while True:
+            left = 10.0 if end is None else max(0.0, min(10.0, end - time.monotonic()))
+            path = f"/v1/tasks/{escape(self.id)}?wait={int(left * 1000)}ms"
+            # Without a master, the node gives no answer. The caller gets the error soon after its own limit.
+            patience = 30.0 if end is None else min(30.0, max(0.0, end - time.monotonic() - left) + 2.0)
+            try:
+                view = self._http.send("GET", path, wait=left, timeout=patience).json()
+            except Unavailable:
+                # A node that restarts comes back, and the task goes on without it.
+                now = time.monotonic()
+                if heard is None or now - heard > PATIENCE or (end is not None and now >= end):
+                    raise
+                time.sleep(0.2)
+                continue
+            heard = time.monotonic()
+            if view["is_final"]:
+                return result_of(view)
+            if end is not None and heard >= end:
+                raise TimeoutError(f"task {self.id} is still {view['state']}")
+
+
+def describe(
+    kind: str | TaskFunction[Any, Any], args: Sequence[Any], kwargs: dict[str, Any], *, key: str | None = None
+) -> dict[str, Any]:
+    """Return the description of a new task. It always has a key, so that it can be sent again."""
+    if isinstance(kind, TaskFunction):
+        new: dict[str, Any] = {"kind": kind.kind, "payload": kind.encode(args, kwargs)}
+        if kind.retries is not None:
+            new["retries"] = kind.retries
+        if kind.timeout is not None:
+            new["timeout_ms"] = millis(kind.timeout)
+    elif isinstance(kind, str):
+        if kwargs:
+            raise TypeError(f"the task `{kind}` takes no named arguments")
+        new = {"kind": kind, "payload": args[0] if len(args) == 1 else list(args) or None}
+    else:
+        raise TypeError(f"{kind!r} is not a task; mark the function with @tenure.task, so that workers can run it")
+    # A token may allow only names with a certain beginning, which the kind has.
+    new["once_key"] = key or f"{new['kind'][:400]}#{uuid.uuid4().hex}"
+    new["queue"] = True
+    return new
+
+
+class RunOptions(TypedDict, total=False):
+    """How a task runs: see :meth:`tenure.Client.submit`."""
+
+    retries: int | None
+    timeout: float | timedelta | None
+    keep: float | timedelta | None
+    priority: int | None
+    needs: Mapping[str, str] | None
+    tenant: str | None
+    limits: str | Iterable[str]
+    one_per: str | None
+    at_most_once: bool
+
+
+class SubmitOptions(RunOptions, total=False):
+    """The named arguments of :meth:`tenure.Client.submit`."""
+
+    key: str | None
+    start: When | None
+    deadline: When | None
+    after: Task | str | Iterable[Task | str]
+    after_any: Task | str | Iterable[Task | str]
+
+
+def running(options: RunOptions) -> dict[str, Any]:
+    """Return the fields that say how a task runs."""
+    timeout, needs, at_most_once = options.get("timeout"), options.get("needs"), options.get("at_most_once")
+    limits, keep = options.get("limits", ()), options.get("keep")
+    fields: dict[str, Any] = {
+        "retries": 0 if at_most_once and options.get("retries") is None else options.get("retries"),
+        "timeout_ms": None if timeout is None else millis(timeout),
+        "keep_ms": None if keep is None else millis(keep),
+        "priority": options.get("priority"),
+        "needs": dict(needs) if needs else None,
+        "tenant": options.get("tenant"),
+        "limits": ([limits] if isinstance(limits, str) else list(limits)) or None,
+        "one_per": options.get("one_per"),
+        "delivery": "at-most-once" if at_most_once else None,
+    }
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def planned(
+    start: When | None,
+    deadline: When | None,
+    after: Task | str | Iterable[Task | str],
+    after_any: Task | str | Iterable[Task | str],
+) -> dict[str, Any]:
+    """Return the fields for the conditions under which a task starts and counts."""
+    tasks, any_end = _ids(after), _ids(after_any)
+    if tasks and any_end:
+        raise ValueError("give only one of `after` and `after_any`")
+    fields = {**moment("start", start), **moment("deadline", deadline)}
+    if tasks or any_end:
+        fields["after"] = tasks or any_end
+    if any_end:
+        fields["any_end"] = True
+    return fields
+
+
+def _ids(tasks: Task | str | Iterable[Task | str]) -> list[str]:
+    listed = [tasks] if isinstance(tasks, (str, Task)) else tasks
+    return [task.id if isinstance(task, Task) else task for task in listed]

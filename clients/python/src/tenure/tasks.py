@@ -1,0 +1,243 @@
+"""Functions that run as tasks, and the attempt that such a function runs in."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+import threading
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextvars import ContextVar
+from datetime import timedelta
+from functools import update_wrapper
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
+
+from .errors import TenureError
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec
+
+    P = ParamSpec("P")
+else:
+    P = TypeVar("P")
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+class TaskFunction(Generic[P, R]):
+    """A function that workers can run. Calling it runs it here.
+
+    Arguments and result must have a JSON form. One argument is the input of the task as it is, several are a list, as
+    in Rust.
+    """
+
+    def __init__(
+        self,
+        function: Callable[P, R],
+        *,
+        name: str | None = None,
+        retries: int | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> None:
+        #: The kind of task: the name of the function, unless another one is given.
+        self.kind = name or function.__name__
+        self.retries = retries
+        self.timeout = timeout
+        self.function = function
+        self._signature = inspect.signature(function)
+        fixed = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+        if any(parameter.kind not in fixed for parameter in self._signature.parameters.values()):
+            raise TypeError(f"the task `{self.kind}` must have a fixed number of arguments")
+        update_wrapper(self, function)
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        return self.function(*args, **kwargs)
+
+    def encode(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Return the input of a task for these arguments."""
+        bound = self._signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        values = list(bound.args)
+        if not values:
+            return None
+        return values[0] if len(values) == 1 else values
+
+    def decode(self, payload: bytes) -> list[Any]:
+        """Return the arguments for the input of a task."""
+        value = json.loads(payload or b"null")
+        count = len(self._signature.parameters)
+        if count == 0:
+            return []
+        if count == 1:
+            return [value]
+        if not isinstance(value, list) or len(value) != count:
+            raise Fatal(f"`{self.kind}` needs a list of {count} arguments")
+        return value
+
+
+@overload
+def task(function: Callable[P, R]) -> TaskFunction[P, R]: ...
+
+
+@overload
+def task(
+    *, name: str | None = None, retries: int | None = None, timeout: float | timedelta | None = None
+) -> Callable[[Callable[P, R]], TaskFunction[P, R]]: ...
+
+
+def task(
+    function: Callable[P, R] | None = None,
+    *,
+    name: str | None = None,
+    retries: int | None = None,
+    timeout: float | timedelta | None = None,
+) -> TaskFunction[P, R] | Callable[[Callable[P, R]], TaskFunction[P, R]]:
+    """Mark a function, also an ``async`` one, as a task that workers can run.
+
+    ``name`` is its kind in the cluster, ``retries`` the number of further attempts after failed ones, and ``timeout``
+    the limit for one attempt, in seconds or as a ``timedelta``.
+    """
+
+    def mark(function: Callable[P, R]) -> TaskFunction[P, R]:
+        return TaskFunction(function, name=name, retries=retries, timeout=timeout)
+
+    return mark if function is None else mark(function)
+
+
+class Fatal(TenureError):
+    """Raised by a task: another attempt would fail, too."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, code="invalid")
+
+
+class Stopped(TenureError):
+    """The attempt has lost its right to run."""
+
+    def __init__(self) -> None:
+        super().__init__("the attempt was stopped", code="lost")
+
+
+class SavesCheckpoints(Protocol):
+    def __call__(self, data: bytes) -> None: ...
+
+
+class Attempt:
+    """The attempt that a function runs in: see :func:`current`."""
+
+    def __init__(
+        self,
+        *,
+        task: str,
+        attempt: str,
+        fence: int,
+        once_key: str,
+        checkpoint: bytes | None = None,
+        save: SavesCheckpoints | None = None,
+        previous: Mapping[str, Any] | None = None,
+        undo: Callable[[str | TaskFunction[Any, Any], Sequence[Any]], None] | None = None,
+        write: Callable[[int, bytes], None] | None = None,
+    ) -> None:
+        #: The id of the task, such as ``t42``.
+        self.task = task
+        #: The id of the attempt, such as ``t42#1``.
+        self.attempt = attempt
+        #: A number that is larger than that of every earlier attempt. A storage system can refuse lower ones.
+        self.fence = fence
+        #: A key that is the same in all attempts of the task, for systems that refuse a second write.
+        self.once_key = once_key
+        #: The ``number``, ``end``, ``node`` and ``message`` of the last attempt that may have begun, if there is one.
+        self.previous = previous
+        #: Set when the attempt has lost its right to run. A long function should look at it.
+        self.stopped = threading.Event()
+        #: Changes that are written together with the result, exactly once.
+        self.effects: list[dict[str, Any]] = []
+        #: Called when the attempt has lost its right to run.
+        self.on_stop: Callable[[], object] | None = None
+        #: The last reported progress: a fraction from 0 to 1, and a text.
+        self.reported: tuple[float | None, str] | None = None
+        self._checkpoint = checkpoint
+        self._save = save
+        self._undo = undo
+        self._write = write
+        self._writing = threading.Lock()
+        self._written = 0
+
+    def stop(self) -> None:
+        """Note that the attempt has lost its right to run. An ``async`` function is cancelled."""
+        self.stopped.set()
+        if self.on_stop is not None:
+            self.on_stop()
+
+    def resume(self, default: T) -> T:
+        """Return the last checkpoint of an earlier attempt, or ``default``."""
+        return default if self._checkpoint is None else json.loads(self._checkpoint)
+
+    def checkpoint(self, state: Any) -> None:
+        """Store a state from which the next attempt can continue."""
+        if self.stopped.is_set():
+            raise Stopped
+        if self._save is not None:
+            self._save(json.dumps(state).encode())
+
+    async def checkpoint_async(self, state: Any) -> None:
+        """Do the same in an ``async`` function, without blocking the others."""
+        await asyncio.to_thread(self.checkpoint, state)
+
+    def undo(self, kind: str | TaskFunction[Any, Any], *args: Any) -> None:
+        """Record a task that runs if this attempt ends without a result. Call this before the side effect."""
+        if self.stopped.is_set():
+            raise Stopped
+        if self._undo is not None:
+            self._undo(kind, args)
+
+    def log(self, text: str) -> None:
+        """Add a line to the output that ``tenure task logs`` shows."""
+        line = f"{text}\n".encode("utf-8", "replace")
+        with self._writing:
+            offset, self._written = self._written, self._written + len(line)
+            if self._write is not None:
+                self._write(offset, line)
+
+    def progress(self, fraction: float | None, text: str = "") -> None:
+        """Report the part of the work that is done, from 0 to 1. It is shown with the task within seconds."""
+        self.reported = (fraction, text)
+
+    def put(self, key: str, value: str) -> None:
+        """Set a key when the result is recorded."""
+        self.effects.append({"put": key, "value": value})
+
+    def delete(self, key: str) -> None:
+        """Remove a key when the result is recorded."""
+        self.effects.append({"delete": key})
+
+    def add(self, counter: str, by: int = 1) -> None:
+        """Add to a counter when the result is recorded."""
+        self.effects.append({"add": counter, "by": by})
+
+
+_CURRENT: ContextVar[Attempt] = ContextVar("tenure_attempt")
+
+
+def current() -> Attempt:
+    """Return the attempt that runs the calling function. Outside of a worker, this is an attempt that nobody sees."""
+    attempt = _CURRENT.get(None)
+    if attempt is None:
+        attempt = Attempt(task="t0", attempt="t0#1", fence=0, once_key="t0")
+        _CURRENT.set(attempt)
+    return attempt
+
+
+def run_sync(function: TaskFunction[Any, Any], attempt: Attempt, args: Sequence[Any]) -> Any:
+    """Run a function within an attempt."""
+    token = _CURRENT.set(attempt)
+    try:
+        return function.function(*args)
+    finally:
+        _CURRENT.reset(token)
+
+
+async def run_async(function: TaskFunction[Any, Coroutine[Any, Any, R]], attempt: Attempt, args: Sequence[Any]) -> R:
+    """Run an ``async`` function within an attempt."""
+    _CURRENT.set(attempt)
+    return await function.function(*args)

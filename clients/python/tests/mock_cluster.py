@@ -1,0 +1,220 @@
+"""A small imitation of a cluster: a few HTTP servers on this machine that share their tasks."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Callable
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+Answer = tuple[int, dict[str, Any]]
+
+
+class MockCluster:
+    """Some nodes. Each has workers of its own, and all have the same tasks."""
+
+    def __init__(self, count: int = 1) -> None:
+        self.changed = threading.Condition()
+        self.tasks: dict[str, dict[str, Any]] = {}
+        self.workers: dict[str, dict[str, Any]] = {}
+        self.schedules: dict[str, dict[str, Any]] = {}
+        self.fence = 0
+        #: Called for every request. It may answer itself, or raise an error to break the connection.
+        self.fault: Callable[[str, str], Answer | None] = lambda method, path: None
+        #: All requests, each as its method and path.
+        self.requests: list[str] = []
+        self.servers = [_Server(self) for _ in range(count)]
+
+    @property
+    def nodes(self) -> list[str]:
+        return [server.address for server in self.servers]
+
+    def __enter__(self) -> MockCluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for node in self.nodes:
+            self.kill(node)
+
+    def kill(self, node: str) -> None:
+        """End a node. The attempts of its workers run again elsewhere."""
+        server = next(server for server in self.servers if server.address == node)
+        server.end()
+        with self.changed:
+            for id in [id for id, worker in self.workers.items() if worker["node"] == node]:
+                self.drop(id)
+
+    def drop(self, id: str) -> None:
+        del self.workers[id]
+        for task in self.tasks.values():
+            if task["state"] == "assigned" and task["worker"] == id:
+                task.update(state="pending", worker=None)
+        self.changed.notify_all()
+
+    def answer(self, node: str, method: str, target: str, body: dict[str, Any]) -> Answer:
+        url = urlsplit(target)
+        query = {name: values[0] for name, values in parse_qs(url.query, keep_blank_values=True).items()}
+        parts = url.path.strip("/").split("/")[1:]
+        with self.changed:
+            if parts[0] == "tasks:batch":
+                return 201, {"tasks": [self.submit(task) for task in body["tasks"]]}
+            if parts[0] == "tasks" and method == "POST":
+                if len(parts) == 3:
+                    self.tasks[parts[1]].update(state="cancelled", message="the task was cancelled")
+                    self.changed.notify_all()
+                    return 200, self.view(parts[1])
+                return 201, self.submit(body)
+            if parts[0] == "tasks":
+                ids = query["ended"].split(",") if "ended" in query else [parts[1]]
+                self.changed.wait_for(lambda: self.ended(ids), int(query.get("wait", "0ms")[:-2]) / 1000)
+                return 200, {"tasks": self.ended(ids), "missing": []} if "ended" in query else self.view(ids[0])
+            if parts[0] == "schedules":
+                return self.of_schedule(method, parts[1:], query, body)
+            if len(parts) == 1:
+                id = f"w{len(self.workers)}{time.monotonic_ns()}"
+                self.workers[id] = {**body, "node": node}
+                return 201, {"worker": id, "ttl_ms": body["ttl_ms"]}
+            worker = self.workers.get(parts[1])
+            if worker is None or worker["node"] != node:
+                return 404, {"code": "not-found", "detail": "no such worker"}
+            if method == "DELETE":
+                self.drop(parts[1])
+                return 200, {}
+            return self.of_worker(parts[1], worker, parts[2], body)
+
+    def submit(self, new: dict[str, Any]) -> dict[str, Any]:
+        for task in self.tasks.values():
+            if task["once_key"] == new["once_key"]:
+                return {"id": task["id"], "fresh": False}
+        id = f"t{len(self.tasks) + 1}"
+        self.tasks[id] = {**new, "id": id, "state": "pending", "attempts": 0, "worker": None, "results": 0}
+        self.changed.notify_all()
+        return {"id": id, "fresh": True}
+
+    def ended(self, ids: list[str]) -> list[dict[str, Any]]:
+        return [view for view in map(self.view, ids) if view["is_final"]]
+
+    def view(self, id: str) -> dict[str, Any]:
+        task = self.tasks[id]
+        fields = ("id", "state", "attempts", "output", "output_encoding", "message")
+        return {
+            **{name: task.get(name) for name in fields},
+            "is_final": task["state"] in ("done", "failed", "cancelled"),
+        }
+
+    def of_schedule(self, method: str, words: list[str], query: dict[str, str], body: dict[str, Any]) -> Answer:
+        if not words:
+            name = min((name for name in self.schedules if name > query["after"]), default=None)
+            return 200, {"schedules": [self.schedules[name]] if name else [], "next": name}
+        if method == "PUT":
+            dates = [f"2026-12-{day}T02:00:00+01:00" for day in range(24, 29)]
+            about = {"name": words[0], "kind": body["task"]["kind"], "is_paused": False, "last": None, "skipped": 0}
+            self.schedules[words[0]] = {**body, **about, "next": dates}
+        if words[0] not in self.schedules:
+            return 404, {"code": "not-found", "detail": f"there is no schedule `{words[0]}`"}
+        schedule = self.schedules[words[0]]
+        if method == "DELETE":
+            return 200, self.schedules.pop(words[0])
+        if words[1:] == ["run"]:
+            return 201, self.submit({**schedule["task"], "once_key": f"{words[0]} {len(self.tasks)}"})
+        if words[1:]:
+            schedule["is_paused"] = words[1] == "pause"
+        dates = [] if schedule["is_paused"] else schedule["next"][: int(query.get("next", 1))]
+        return 200, {**schedule, "next": dates}
+
+    def of_worker(self, id: str, worker: dict[str, Any], verb: str, body: dict[str, Any]) -> Answer:
+        if verb == "drain":
+            worker["kinds"] = []
+            return 200, {}
+        if verb == "poll":
+            waiting: list[dict[str, Any]] = []
+
+            def look() -> bool:
+                found = (task for task in self.tasks.values() if task["state"] == "pending")
+                waiting[:] = [task for task in found if task["kind"] in worker["kinds"]][: body["max"]]
+                return bool(waiting) or id not in self.workers
+
+            self.changed.wait_for(look, body["wait_ms"] / 1000)
+            return 200, {"tasks": [self.assign(task, id) for task in waiting], "is_leaving": False}
+        own = {task["fence"]: task for task in self.tasks.values() if task["worker"] == id}
+        if verb == "heartbeat":
+            self.changed.wait(body["wait_ms"] / 1000)
+            return 200, {"stop": [fence for fence in body["held"] if own.get(fence, {}).get("state") != "assigned"]}
+        task = own.get(body["fence"])
+        if task is None or task["state"] != "assigned":
+            return 409, {"code": "fenced", "detail": "the result was refused: another worker has the task"}
+        if verb == "checkpoint":
+            task["checkpoint"] = body["checkpoint"]
+            return 200, {}
+        if verb in ("undo", "log"):
+            task.setdefault(verb, []).append(body)
+            return 200, {}
+        task.update(body, results=task["results"] + 1)
+        may_retry = verb == "fail" and body["retry"] and task["attempts"] <= task.get("retries", 3)
+        task["state"] = "done" if verb == "complete" else "pending" if may_retry else "failed"
+        self.changed.notify_all()
+        return 200, {"state": task["state"]}
+
+    def assign(self, task: dict[str, Any], id: str) -> dict[str, Any]:
+        self.fence += 1
+        task.update(state="assigned", worker=id, fence=self.fence, attempts=task["attempts"] + 1)
+        fields = ("id", "fence", "kind", "once_key", "checkpoint")
+        given: dict[str, Any] = {name: task[name] for name in fields if name in task}
+        attempt = f"{task['id']}#{task['attempts']}"
+        if task.get("message"):
+            given["previous"] = {"number": task["attempts"] - 1, "end": "failed", "message": task["message"]}
+        return {**given, "attempt": attempt, "payload": json.dumps(task["payload"]), "payload_encoding": "utf-8"}
+
+
+class _Server(ThreadingHTTPServer):
+    daemon_threads = True
+    request_queue_size = 64
+
+    def __init__(self, cluster: MockCluster) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.cluster = cluster
+        self.address = f"127.0.0.1:{self.server_port}"
+        self.is_dead = False
+        threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
+
+    def end(self) -> None:
+        if not self.is_dead:
+            self.is_dead = True
+            self.shutdown()
+            self.server_close()
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    server: _Server
+
+    def setup(self) -> None:
+        super().setup()
+        self.connection.setsockopt(6, 1, 1)  # TCP_NODELAY
+
+    def respond(self) -> None:
+        cluster = self.server.cluster
+        length = int(self.headers.get("content-length") or 0)
+        body = json.loads(self.rfile.read(length) or b"{}")
+        cluster.requests.append(f"{self.command} {self.path}")
+        try:
+            answer = cluster.fault(self.command, self.path)
+            status, document = answer or cluster.answer(self.server.address, self.command, self.path, body)
+        except ConnectionError:
+            status, document = 0, {}
+        if self.server.is_dead or status == 0:
+            self.close_connection = True
+            return
+        text = json.dumps(document).encode()
+        self.send_response(status)
+        self.send_header("content-length", str(len(text)))
+        self.end_headers()
+        self.wfile.write(text)
+
+    do_GET = do_POST = do_PUT = do_DELETE = respond
+
+    def log_message(self, format: str, *args: Any) -> None:
+        pass

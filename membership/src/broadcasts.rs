@@ -1,0 +1,292 @@
+//! Facts that gossip carries in addition to the member table: node tags, leave messages and the current master.
+//!
+//! Each fact is a small item with a version. foca attaches items to its packets and asks [`Broadcasts`] whether an item
+//! is new. Push-pull delivers the items that gossip lost.
+//!
+//! # Invariants
+//!
+//! * A stored version, epoch or incarnation never decreases.
+//! * No received item causes an error in foca, which would drop the rest of the packet. Invalid items are counted and
+//!   ignored.
+//! * The tags of at most [`MAX_OWNERS`] nodes are stored, and as many leave messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use protocol::wire::{self, WireError};
+use protocol::{Epoch, Incarnation, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::identity::Identity;
+use crate::member::{MAX_TAGS, Tags};
+
+/// A fact that gossip carries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Item {
+    /// The current master. If lost, push-pull delivers it. An old one has a lower epoch and is ignored.
+    Master {
+        /// Its epoch.
+        epoch: Epoch,
+        /// The master.
+        node: NodeId,
+    },
+    /// The tags of a node. If lost, another node asks for them. Old ones have a lower version.
+    Tags {
+        /// The node that the tags describe.
+        node: NodeId,
+        /// The process that set them.
+        incarnation: Incarnation,
+        /// The version of the tags, counted from one in each process.
+        version: u64,
+        /// The encoded tags.
+        tags: Bytes,
+    },
+    /// The leave message of a node. If lost, the others take its end for a crash. A repetition changes nothing.
+    Leave {
+        /// The node that leaves.
+        node: NodeId,
+        /// The process that ends.
+        incarnation: Incarnation,
+    },
+}
+
+/// The facts that are still relevant.
+#[derive(Debug, Default)]
+pub(crate) struct Broadcasts {
+    /// The master with the highest epoch that this node has heard of.
+    pub(crate) master: Option<(Epoch, NodeId)>,
+    /// Nodes whose tags have changed since the engine last read this set.
+    pub(crate) changed: BTreeSet<NodeId>,
+    /// Nodes whose leave message has arrived since the engine last read this set.
+    pub(crate) farewells: BTreeSet<NodeId>,
+    /// True if the master has changed since the engine last read this flag.
+    pub(crate) is_master_news: bool,
+    /// Number of items that could not be decoded.
+    pub(crate) malformed: u64,
+    tags: BTreeMap<NodeId, Tagged>,
+    leaving: BTreeMap<NodeId, Incarnation>,
+}
+
+#[derive(Debug)]
+struct Tagged {
+    incarnation: Incarnation,
+    version: u64,
+    tags: Arc<Tags>,
+    item: Bytes,
+}
+
+/// The broadcasts, shared by foca and the engine. Both run on one thread, so the lock is never contended.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedBroadcasts(Arc<Mutex<Broadcasts>>);
+
+/// Identifies items of which a newer one replaces an older one in foca's queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Key {
+    Master,
+    Tags(NodeId),
+    Leave(NodeId),
+}
+
+impl SharedBroadcasts {
+    /// Locks the broadcasts.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Broadcasts> {
+        self.0.lock().expect("nobody panics while holding the broadcasts")
+    }
+}
+
+impl foca::BroadcastHandler<Identity> for SharedBroadcasts {
+    type Key = Key;
+    type Error = Infallible;
+
+    fn receive_item(&mut self, data: &[u8], _: Option<&Identity>) -> Result<Option<Key>, Infallible> {
+        Ok(self.lock().post(data))
+    }
+}
+
+impl foca::Invalidates for Key {
+    fn invalidates(&self, other: &Self) -> bool {
+        self == other
+    }
+}
+
+impl Broadcasts {
+    /// Adds an item. Returns `Some` if it is new, so that foca passes it on.
+    pub(crate) fn post(&mut self, data: &[u8]) -> Option<Key> {
+        match wire::decode(data, MAX_ITEM) {
+            Ok(Item::Master { epoch, node }) => self.post_master(epoch, node),
+            Ok(Item::Tags { node, incarnation, version, tags }) => {
+                self.post_tags(node, incarnation, version, &tags, data)
+            }
+            Ok(Item::Leave { node, incarnation }) => self.post_leave(node, incarnation),
+            Err(_) => {
+                self.malformed += 1;
+                None
+            }
+        }
+    }
+
+    /// Forgets a node.
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.tags.remove(&node);
+        self.leaving.remove(&node);
+    }
+
+    /// Forgets every node for which `is_known` is false.
+    pub(crate) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
+        self.tags.retain(|node, _| is_known(*node));
+        self.leaving.retain(|node, _| is_known(*node));
+    }
+
+    /// Returns the tags of this process of the node, if they have arrived.
+    pub(crate) fn tags(&self, node: NodeId, incarnation: Incarnation) -> Option<Arc<Tags>> {
+        self.tags.get(&node).filter(|tagged| tagged.incarnation == incarnation).map(|tagged| tagged.tags.clone())
+    }
+
+    /// Returns the version of the tags of this process of the node, or zero if none arrived. If the tags of a later
+    /// process are stored, the result is `u64::MAX`.
+    pub(crate) fn tags_version(&self, node: NodeId, incarnation: Incarnation) -> u64 {
+        match self.tags.get(&node) {
+            Some(tagged) if tagged.incarnation == incarnation => tagged.version,
+            Some(tagged) if tagged.incarnation > incarnation => u64::MAX,
+            _ => 0,
+        }
+    }
+
+    /// Returns the encoded item with the node's tags.
+    pub(crate) fn tags_item(&self, node: NodeId) -> Option<Bytes> {
+        self.tags.get(&node).map(|tagged| tagged.item.clone())
+    }
+
+    /// Returns true if this process of the node, or a later one, has sent a leave message.
+    pub(crate) fn is_leaving(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.leaving.get(&node).is_some_and(|last| *last >= incarnation)
+    }
+
+    /// Returns true if exactly this process of the node has sent the last leave message.
+    pub(crate) fn has_left(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.leaving.get(&node) == Some(&incarnation)
+    }
+
+    fn post_master(&mut self, epoch: Epoch, node: NodeId) -> Option<Key> {
+        if self.master.is_some_and(|(known, _)| known >= epoch) {
+            return None;
+        }
+        self.master = Some((epoch, node));
+        self.is_master_news = true;
+        Some(Key::Master)
+    }
+
+    fn post_tags(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        version: u64,
+        encoded: &[u8],
+        item: &[u8],
+    ) -> Option<Key> {
+        let is_old =
+            self.tags.get(&node).is_some_and(|known| (known.incarnation, known.version) >= (incarnation, version));
+        if is_old || (!self.tags.contains_key(&node) && self.tags.len() >= MAX_OWNERS) {
+            return None;
+        }
+        let Ok(tags) = wire::decode::<Tags>(encoded, MAX_TAGS) else {
+            self.malformed += 1;
+            return None;
+        };
+        let item = Bytes::copy_from_slice(item);
+        self.tags.insert(node, Tagged { incarnation, version, tags: Arc::new(tags), item });
+        self.changed.insert(node);
+        Some(Key::Tags(node))
+    }
+
+    fn post_leave(&mut self, node: NodeId, incarnation: Incarnation) -> Option<Key> {
+        let is_full = !self.leaving.contains_key(&node) && self.leaving.len() >= MAX_OWNERS;
+        if is_full || self.is_leaving(node, incarnation) {
+            return None;
+        }
+        self.leaving.insert(node, incarnation);
+        self.farewells.insert(node);
+        Some(Key::Leave(node))
+    }
+}
+
+/// Encodes an item.
+///
+/// # Errors
+///
+/// [`WireError::TooLong`] beyond [`MAX_ITEM`].
+pub(crate) fn item(item: &Item) -> Result<Bytes, WireError> {
+    wire::encode(item, MAX_ITEM).map(Bytes::from)
+}
+
+/// Encodes a node's tags.
+///
+/// # Errors
+///
+/// [`WireError::TooLong`] beyond [`MAX_TAGS`].
+pub(crate) fn encode_tags(tags: &Tags) -> Result<Bytes, WireError> {
+    wire::encode(tags, MAX_TAGS).map(Bytes::from)
+}
+
+/// Maximum size of an encoded item in bytes: the longest tags and the fields around them. foca would keep an item for
+/// ever, and never send it, if it were too long for a packet. This limit is far below that.
+const MAX_ITEM: usize = MAX_TAGS + 64;
+
+/// Maximum number of nodes whose tags are stored, and of nodes with a leave message.
+const MAX_OWNERS: usize = 8192;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tags(version: u64, incarnation: u64, label: &str) -> Bytes {
+        let tags = encode_tags(&Tags::from([("label".into(), label.into())])).unwrap();
+        item(&Item::Tags { node: NodeId(1), incarnation: Incarnation(incarnation), version, tags }).unwrap()
+    }
+
+    #[test]
+    fn only_news_spreads_on() {
+        let mut broadcasts = Broadcasts::default();
+        assert_eq!(broadcasts.post(&tags(1, 5, "old")), Some(Key::Tags(NodeId(1))));
+        assert_eq!(broadcasts.post(&tags(1, 5, "old")), None);
+        assert_eq!(broadcasts.post(&tags(2, 5, "new")), Some(Key::Tags(NodeId(1))));
+        assert_eq!(broadcasts.post(&tags(9, 4, "earlier run")), None);
+        assert_eq!(broadcasts.tags(NodeId(1), Incarnation(5)).unwrap()["label"], "new");
+        assert_eq!(broadcasts.tags(NodeId(1), Incarnation(6)), None);
+    }
+
+    #[test]
+    fn the_master_of_the_highest_epoch_stands() {
+        let mut broadcasts = Broadcasts::default();
+        let master = |epoch, node| item(&Item::Master { epoch: Epoch(epoch), node: NodeId(node) }).unwrap();
+        assert!(broadcasts.post(&master(3, 1)).is_some());
+        assert!(broadcasts.post(&master(2, 2)).is_none());
+        assert!(broadcasts.post(&master(3, 2)).is_none());
+        assert_eq!(broadcasts.master, Some((Epoch(3), NodeId(1))));
+    }
+
+    #[test]
+    fn noise_is_counted_and_never_an_error() {
+        let mut broadcasts = Broadcasts::default();
+        assert_eq!(broadcasts.post(b"noise"), None);
+        let bad =
+            Item::Tags { node: NodeId(1), incarnation: Incarnation(1), version: 1, tags: Bytes::from_static(b"x") };
+        assert_eq!(broadcasts.post(&item(&bad).unwrap()), None);
+        assert_eq!(broadcasts.malformed, 2);
+    }
+
+    #[test]
+    fn tags_that_are_too_long_are_refused() {
+        let long = Tags::from([("label".into(), "x".repeat(MAX_TAGS))]);
+        assert!(matches!(encode_tags(&long), Err(WireError::TooLong { .. })));
+    }
+
+    #[test]
+    fn the_longest_tags_still_make_an_item() {
+        let node = NodeId(u64::MAX);
+        let tags = Bytes::from(vec![0; MAX_TAGS]);
+        assert!(item(&Item::Tags { node, incarnation: Incarnation(u64::MAX), version: u64::MAX, tags }).is_ok());
+    }
+}

@@ -1,0 +1,127 @@
+//! The status of this node in the cluster: joined, alone, declared down, left, or duplicated.
+//!
+//! # Invariants
+//!
+//! * A node contacts others until one of them knows it under its present identity.
+//! * After its leave message, the node ignores everything that arrives.
+//! * A later process of a node at another address is accepted only when the earlier process no longer answers. Until
+//!   then it counts as a process on a copy of the data folder, and its messages are ignored and not passed on.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use protocol::Nanos;
+
+use super::member_view::Peer;
+use super::{Effects, Engine, Phase};
+use crate::broadcasts::{self, Item};
+use crate::identity::Identity;
+use crate::member::{Event, MemberState};
+use crate::packet::Message;
+
+impl Engine {
+    pub(super) fn on_joined(&mut self, now: Nanos, effects: &mut Effects) {
+        self.is_joined = true;
+        self.rejoin_at = Nanos::NEVER;
+        // Nodes that start together know little of each other. So the first comparison is soon, and the pauses then
+        // grow.
+        self.sync_gap = self.timing.gossip * 4;
+        self.sync_at = now + self.jitter(self.timing.gossip * 2);
+        if !self.is_connected {
+            self.is_connected = true;
+            self.tell(Event::Connected, effects);
+        }
+    }
+
+    pub(super) fn on_alone(&mut self, now: Nanos, effects: &mut Effects) {
+        self.is_joined = false;
+        self.sync_at = Nanos::NEVER;
+        self.rejoin_at = now;
+        if self.is_connected {
+            self.is_connected = false;
+            self.tell(Event::Isolated, effects);
+        }
+    }
+
+    pub(super) fn on_renewed(&mut self, now: Nanos, effects: &mut Effects) {
+        self.stats.renewals += 1;
+        self.is_joined = false;
+        self.generation = 0;
+        self.rejoin_at = now;
+        self.tell(Event::SelfDeclaredDown, effects);
+    }
+
+    pub(super) fn on_leave(&mut self, now: Nanos, effects: &mut Effects) {
+        let me = *self.me();
+        self.timers.clear();
+        self.add_item(&Item::Leave { node: me.node, incarnation: me.incarnation });
+        let outcome = self.foca.leave_cluster(&mut self.outbox);
+        self.count(outcome);
+        self.flush(now, effects);
+        self.say_farewell(now, FAREWELLS, effects);
+    }
+
+    /// Sends the leave message directly to at most 64 members. Gossip carries it to the others.
+    pub(super) fn say_farewell(&mut self, now: Nanos, left: u32, effects: &mut Effects) {
+        let there: Vec<SocketAddr> =
+            self.peers.values().filter(|peer| peer.is_active()).map(|peer| peer.id.addr).collect();
+        if left == 0 || there.is_empty() {
+            self.phase = Phase::Gone;
+            return;
+        }
+        let me = *self.me();
+        if let Ok(item) = broadcasts::item(&Item::Leave { node: me.node, incarnation: me.incarnation }) {
+            for addr in there.into_iter().take(64) {
+                self.send_message(addr, &Message::Items { items: vec![item.clone()] }, effects);
+            }
+        }
+        let outcome = self.foca.gossip(&mut self.outbox);
+        self.count(outcome);
+        self.flush(now, effects);
+        self.phase = Phase::Leaving { left: left - 1, at: now + self.timing.gossip.min(FAREWELL_GAP_MAX) };
+    }
+
+    /// Handles a message that shows another process with this node's identity. One such message may be a stray packet;
+    /// three within ten seconds are reported. This node cannot tell which of the two processes runs on the copy of the
+    /// data folder: it is the one with which no other node has a link.
+    pub(super) fn on_double(&mut self, now: Nanos, effects: &mut Effects) {
+        self.doubles.push_back(now);
+        self.doubles.retain(|at| now.since(*at) <= DOUBLE_WINDOW);
+        if self.doubles.len() < DOUBLES {
+            return;
+        }
+        self.doubles.clear();
+        self.is_doubled = true;
+        let node = self.me().node;
+        self.tell(Event::DuplicateNode(node), effects);
+    }
+
+    /// Returns true for an identity of this node that is greater than the present one. It belongs to a later process of
+    /// the node, or to a process on a copy of its data folder.
+    pub(super) fn is_double(&self, name: &Identity) -> bool {
+        name.node == self.me().node && name > self.me()
+    }
+
+    /// Returns true for another process with this node's identity, and for a later process of an alive member at
+    /// another address.
+    pub(super) fn is_unwelcome(&self, name: &Identity) -> bool {
+        let is_copy = |peer: &Peer| {
+            peer.state == MemberState::Alive
+                && name.incarnation > peer.id.incarnation
+                && (name.addr, name.link) != (peer.id.addr, peer.id.link)
+        };
+        self.is_double(name) || self.peers.get(&name.node).is_some_and(is_copy)
+    }
+}
+
+/// Number of times that the leave message is sent.
+const FAREWELLS: u32 = 3;
+
+/// Maximum time between two leave messages.
+const FAREWELL_GAP_MAX: Duration = Duration::from_millis(100);
+
+/// Number of messages from another process with this node's identity that are reported as a duplicate.
+const DOUBLES: usize = 3;
+
+/// Time within which these messages must arrive.
+const DOUBLE_WINDOW: Duration = Duration::from_secs(10);

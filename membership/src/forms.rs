@@ -1,0 +1,67 @@
+//! Golden bytes of gossip: the datagrams, the packets of foca in them, and the items that they carry.
+
+use std::net::SocketAddr;
+
+use foca::{Codec as _, Header, Member, Message as Packet};
+use protocol::forms::Forms;
+use protocol::{Incarnation, NodeId};
+
+use crate::Tags;
+use crate::broadcasts::Item;
+use crate::codec::Codec;
+use crate::identity::Identity;
+use crate::packet::{Message, cluster_hash, wrap_gossip, wrap_message};
+
+#[test]
+fn forms_never_change() {
+    let mut forms = Forms::open(concat!(env!("CARGO_MANIFEST_DIR"), "/src/forms.txt"));
+    forms.check::<Message>("Message");
+    forms.check::<Item>("Item");
+    forms.check::<Tags>("Tags");
+    let cluster = cluster_hash("photos");
+    forms.add("datagram with a packet", &wrap_gossip(cluster, b"packet"));
+    forms.add("datagram with a message", &wrap_message(cluster, &Message::WantTags { nodes: Vec::new() }).unwrap());
+    add_members(&mut forms);
+    add_packets(&mut forms);
+    forms.finish();
+}
+
+/// Adds a member of foca in every state that can be decoded.
+fn add_members(forms: &mut Forms) {
+    let mut bytes = Vec::new();
+    Codec.encode_member(&Member::alive(identity(1)), &mut bytes).unwrap();
+    for state in 0..=u8::MAX {
+        *bytes.last_mut().expect("the state is the last byte") = state;
+        if let Ok(member) = Codec.decode_member(bytes.as_slice()) {
+            let mut bytes = Vec::new();
+            Codec.encode_member(&member, &mut bytes).unwrap();
+            forms.add(&format!("member {:?}", member.state()), &bytes);
+        }
+    }
+}
+
+/// Adds the header of foca's packets with every message that can be decoded.
+fn add_packets(forms: &mut Forms) {
+    let header = Header { src: identity(1), src_incarnation: 2, dst: identity(3), message: Packet::Announce };
+    let mut bytes = Vec::new();
+    Codec.encode_header(&header, &mut bytes).unwrap();
+    let at = bytes.len() - 1;
+    // Some messages have a number and an identity.
+    bytes.push(4);
+    Codec.encode_member(&Member::alive(identity(5)), &mut bytes).unwrap();
+    for message in 0..=u8::MAX {
+        bytes[at] = message;
+        if let Ok(header) = Codec.decode_header(bytes.as_slice()) {
+            let mut bytes = Vec::new();
+            Codec.encode_header(&header, &mut bytes).unwrap();
+            forms.add(&format!("packet {message}"), &bytes);
+        }
+    }
+}
+
+/// Returns an identity with all parts, or with few if `node` is one.
+fn identity(node: u64) -> Identity {
+    let addr = SocketAddr::from(([127, 0, 0, 1], 7400));
+    let (bump, link) = if node == 1 { (0, addr) } else { (6, SocketAddr::from(([7; 16], 7500))) };
+    Identity { node: NodeId(node), incarnation: Incarnation(8), bump, addr, link }
+}

@@ -1,0 +1,65 @@
+//! Encryption of datagrams, between the socket and the engine.
+//!
+//! A node with a secret encrypts every datagram, and accepts only those of nodes with the same secret. All others are
+//! dropped before anything of them is decoded or answered.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use protocol::NodeId;
+use security::{Keyring, Seal, Unsealed, is_sealed};
+use tracing::warn;
+
+/// Encrypts and decrypts datagrams, if this node has a secret.
+pub(crate) struct Sealing {
+    seal: Option<Seal>,
+    dropped: u64,
+    /// The senders that were logged, with the reason.
+    told: BTreeSet<(IpAddr, String)>,
+}
+
+impl Sealing {
+    pub(crate) fn new(keyring: Option<Arc<Keyring>>, node: NodeId) -> Self {
+        Self { seal: keyring.map(|keyring| Seal::new(keyring, node.0)), dropped: 0, told: BTreeSet::new() }
+    }
+
+    /// Returns the datagram as it is sent.
+    pub(crate) fn seal(&mut self, datagram: Vec<u8>) -> Vec<u8> {
+        match &mut self.seal {
+            Some(seal) => seal.seal(&datagram),
+            None => datagram,
+        }
+    }
+
+    /// Returns the datagram for the engine, or `None` if it must be dropped.
+    pub(crate) fn open<'a>(&mut self, from: SocketAddr, datagram: &'a mut [u8]) -> Option<&'a [u8]> {
+        let why = match &mut self.seal {
+            None if is_sealed(datagram) => "it is encrypted: this node was started without a secret".to_owned(),
+            None => return Some(datagram),
+            Some(seal) => match seal.open(datagram) {
+                Ok(datagram) => return Some(datagram),
+                Err(why @ (Unsealed::Open | Unsealed::OtherSecret(_))) => why.to_string(),
+                // On a bad network, these are no fault of the sender.
+                Err(Unsealed::Forged | Unsealed::Repeated) => {
+                    self.dropped += 1;
+                    return None;
+                }
+            },
+        };
+        self.dropped += 1;
+        if self.told.len() < TOLD_MAX && self.told.insert((from.ip(), why.clone())) {
+            // Logs of this crate are normally hidden, so this line has another target.
+            warn!(target: "security", %from, %why, "gossip is dropped");
+        }
+        None
+    }
+
+    /// Returns the number of datagrams that were dropped.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped
+    }
+}
+
+/// Maximum number of senders that are logged. Senders can be forged, and must not fill the log.
+const TOLD_MAX: usize = 64;

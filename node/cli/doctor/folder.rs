@@ -1,0 +1,196 @@
+//! The data folder: its owner, its mode, and the format of the data in it.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use actors::store::{Contents, StoreError, inspect};
+use nix::unistd::geteuid;
+
+use super::finding::{Finding, Level};
+
+/// The state of a data folder.
+#[derive(Debug)]
+pub(super) struct Folder {
+    path: PathBuf,
+    /// `None` if the folder does not exist yet.
+    owner: io::Result<Option<Owner>>,
+    contents: Result<Contents, StoreError>,
+}
+
+/// The owner and the mode of a folder.
+#[derive(Clone, Copy, Debug)]
+struct Owner {
+    /// The user of the node.
+    user: u32,
+    mode: u32,
+    is_folder: bool,
+    /// True if the folder belongs to root, and its group may write. This is how a container gets a volume.
+    is_volume: bool,
+    /// The owner of a file in the folder, if it is another user.
+    stranger: Option<u32>,
+}
+
+impl Owner {
+    /// The first argument has the owner and the mode of the folder. `files` has the owners of the files in it, and
+    /// `caller` is the user who runs this command.
+    fn new((user, mode): (u32, u32), is_folder: bool, files: &[u32], caller: u32) -> Self {
+        let is_volume = user == 0 && mode & 0o020 != 0;
+        let user = if is_volume { files.iter().copied().find(|owner| *owner != 0).unwrap_or(caller) } else { user };
+        let stranger = files.iter().copied().find(|owner| *owner != user);
+        Self { user, mode: mode & 0o777, is_folder, is_volume, stranger }
+    }
+}
+
+impl Folder {
+    /// Reads the state of the folder, and changes nothing.
+    pub(super) fn read(path: &Path) -> Self {
+        Self { path: path.to_owned(), owner: owner(path), contents: inspect(path) }
+    }
+
+    /// Returns false if the folder certainly does not exist.
+    pub(super) fn exists(&self) -> bool {
+        !matches!(self.owner, Ok(None))
+    }
+
+    /// Judges the state. `is_running` is true if a node listens at the address of this folder's node.
+    pub(super) fn judge(&self, is_running: bool) -> Vec<Finding> {
+        let path = self.path.display().to_string();
+        let mut findings = match &self.owner {
+            Ok(None) => Vec::new(),
+            Ok(Some(owner)) if !owner.is_folder => {
+                let file = Finding::new(Level::Fault, "folder", &path, "not a folder").should_be("a folder");
+                return vec![file.remedy("choose another folder with --data")];
+            }
+            Ok(Some(owner)) => judge_owner(&path, *owner, geteuid().as_raw()),
+            Err(error) => {
+                let unread = Finding::new(Level::Fault, "folder", &path, error.to_string()).should_be("readable");
+                return vec![unread.remedy("run this command as the user of the node")];
+            }
+        };
+        findings.push(judge_contents(&path, &self.contents, is_running));
+        findings
+    }
+}
+
+fn owner(path: &Path) -> io::Result<Option<Owner>> {
+    let folder = match std::fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    };
+    let files = std::fs::read_dir(path).into_iter().flatten().flatten().take(FILES_MAX);
+    let files = files.filter(|file| file.file_name() != LOST_AND_FOUND).filter_map(|file| file.metadata().ok());
+    let owners: Vec<u32> = files.map(|file| file.uid()).collect();
+    Ok(Some(Owner::new((folder.uid(), folder.mode()), folder.is_dir(), &owners, geteuid().as_raw())))
+}
+
+/// Judges the owner and the mode. `user` is the user who runs this command.
+fn judge_owner(path: &str, owner: Owner, user: u32) -> Vec<Finding> {
+    let Owner { user: own, mode, .. } = owner;
+    let (level, value, wanted, remedy) = match owner.stranger {
+        Some(stranger) => {
+            let value = format!("user {own}, but some files in it belong to user {stranger}");
+            // The service has a user of its own, and a command of root has left some files.
+            let service = if own == 0 { stranger } else { own };
+            (Level::Warning, value, service, format!("`chown -R {service} {path}`"))
+        }
+        None if own != user => {
+            (Level::Note, format!("user {own}"), user, format!("run the node and this command as user {own}"))
+        }
+        None => (Level::Ok, format!("user {own}"), own, String::new()),
+    };
+    let owned = Finding::new(level, "owner", format!("owner of {path}"), value).should_be(format!("user {wanted}"));
+    // The node needs the rights of the group in a volume, and other users seldom reach one.
+    let (others, worst, wanted) =
+        if owner.is_volume { (0o007, Level::Note, "770") } else { (OTHERS, Level::Warning, "700") };
+    let level = if mode & others == 0 { Level::Ok } else { worst };
+    let closed = Finding::new(level, "mode", format!("mode of {path}"), format!("{mode:03o}"))
+        .should_be(format!("{wanted}, so that no other user reads the data"))
+        .remedy(format!("`chmod {wanted} {path}`"));
+    vec![owned.remedy(remedy), closed]
+}
+
+fn judge_contents(path: &str, contents: &Result<Contents, StoreError>, is_running: bool) -> Finding {
+    let (level, value, remedy) = match contents {
+        Ok(Contents::Nothing) => (Level::Ok, "none yet".to_owned(), ""),
+        Ok(Contents::Format(format)) => (Level::Ok, format!("format {format}"), ""),
+        Ok(Contents::Unknown) => (Level::Ok, "not closed by its last node; the next start checks it".to_owned(), ""),
+        Err(error @ StoreError::InUse { .. }) => {
+            let level = if is_running { Level::Ok } else { Level::Note };
+            (level, error.to_string(), "stop that process before you start another node, or choose another --data")
+        }
+        Err(error @ (StoreError::Format { .. } | StoreError::Engine { .. })) => {
+            (Level::Fault, error.to_string(), "use the release that wrote the data, or a later one")
+        }
+        Err(error @ StoreError::Corrupt { .. }) => {
+            (Level::Fault, error.to_string(), "`tenure node recover --dry-run` shows what can be read")
+        }
+        Err(error) => (Level::Fault, error.to_string(), "run this command as the user of the node"),
+    };
+    Finding::new(level, "data", format!("data in {path}"), value).remedy(remedy)
+}
+
+/// The bits of a mode that let other users read or change a folder. Members of the group may read it.
+const OTHERS: u32 = 0o027;
+
+/// The folder of root that a file system has at its top.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// Number of files in the folder whose owner is read.
+const FILES_MAX: usize = 1000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_folder_belongs_to_the_user_of_the_node_alone() {
+        let good = Owner::new((7, 0o40700), true, &[7, 7], 7);
+        let levels = |owner| judge_owner("data", owner, 7).iter().map(|finding| finding.level).collect::<Vec<_>>();
+        assert_eq!(levels(good), [Level::Ok, Level::Ok]);
+        assert_eq!(levels(Owner { mode: 0o750, ..good }), [Level::Ok, Level::Ok]);
+        assert_eq!(levels(Owner { mode: 0o755, ..good }), [Level::Ok, Level::Warning]);
+        assert_eq!(levels(Owner { user: 8, ..good }), [Level::Note, Level::Ok]);
+        assert_eq!(levels(Owner::new((7, 0o700), true, &[7, 0], 7)), [Level::Warning, Level::Ok]);
+    }
+
+    #[test]
+    fn a_volume_of_root_is_in_order_if_the_group_of_the_node_can_write() {
+        let levels = |mode, files: &[u32]| {
+            let findings = judge_owner("data", Owner::new((0, mode), true, files, 7), 7);
+            findings.iter().map(|finding| finding.level).collect::<Vec<_>>()
+        };
+        assert_eq!(levels(0o42770, &[]), [Level::Ok, Level::Ok], "before the first start");
+        assert_eq!(levels(0o42775, &[7, 7]), [Level::Ok, Level::Note]);
+        assert_eq!(levels(0o42770, &[0, 7]), [Level::Warning, Level::Ok]);
+        assert_eq!(levels(0o40755, &[7]), [Level::Warning, Level::Warning], "the node cannot write here");
+    }
+
+    #[test]
+    fn the_folder_of_a_file_system_is_no_file_of_another_user() {
+        let disk = tempfile::tempdir().unwrap();
+        let lost = disk.path().join(LOST_AND_FOUND);
+        std::fs::create_dir(&lost).unwrap();
+        // Only root can give it away. For other users, this shows only that the owner is read.
+        let _ = std::os::unix::fs::chown(&lost, Some(12_345), None);
+        assert_eq!(owner(disk.path()).unwrap().unwrap().stranger, None);
+    }
+
+    #[test]
+    fn data_of_a_later_release_is_a_fault() {
+        let level = |contents, is_running| judge_contents("data", &contents, is_running).level;
+        assert_eq!(level(Ok(Contents::Format(6)), false), Level::Ok);
+        assert_eq!(level(Err(StoreError::Format { path: PathBuf::new(), found: 99, known: 8 }), false), Level::Fault);
+        let in_use = || Err(StoreError::InUse { path: PathBuf::new(), pid: Some(1) });
+        assert_eq!([level(in_use(), true), level(in_use(), false)], [Level::Ok, Level::Note]);
+    }
+
+    #[test]
+    fn a_file_is_no_folder() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let findings = Folder::read(file.path()).judge(false);
+        assert_eq!(findings.iter().map(|finding| finding.level).collect::<Vec<_>>(), [Level::Fault]);
+        let missing = Folder::read(&file.path().with_extension("missing")).judge(false);
+        assert!(missing.iter().all(|finding| finding.level == Level::Ok), "{missing:?}");
+    }
+}

@@ -1,0 +1,87 @@
+//! The settings that all verbs share.
+
+use std::time::Duration;
+
+use tenure::diagnostic::Diagnostic;
+use tenure::http::client::{Cluster, Credentials, DEFAULT_NODE};
+use tenure::parse;
+
+use crate::context::Context;
+use crate::contexts::{self, SavedContext};
+use crate::credentials::CredentialArgs;
+use crate::output::Output;
+
+/// Settings that all verbs share: the output, the timeout and the nodes to ask.
+#[derive(Clone, Debug)]
+pub(crate) struct Frame {
+    /// The printer for results, notes and errors.
+    pub(crate) output: Output,
+    /// The value of `--timeout`, if it was given.
+    pub(crate) timeout: Option<Duration>,
+    /// The values of `--node`.
+    pub(crate) nodes: Vec<String>,
+    /// True if `--stale` was given.
+    pub(crate) is_stale: bool,
+    /// True if the last argument comes after `--`, so that it is taken literally.
+    pub(crate) is_last_literal: bool,
+    /// The values of `--token-file`, `--ca` and `--context`.
+    pub(crate) credentials: CredentialArgs,
+}
+
+impl Frame {
+    /// Returns the cluster to send requests to. A request gives up after `--timeout`, or after 10 seconds.
+    ///
+    /// # Errors
+    ///
+    /// If an address is invalid, or if the context or the credentials cannot be used.
+    pub(crate) fn cluster(&self) -> Result<Cluster, Diagnostic> {
+        let (cluster, saved) = self.find()?;
+        let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale);
+        Ok(match self.timeout {
+            Some(timeout) => cluster.timeout(timeout),
+            None => cluster,
+        })
+    }
+
+    /// Returns true if `--node` was given.
+    pub(crate) fn names_nodes(&self) -> bool {
+        !self.nodes.is_empty()
+    }
+
+    /// Returns the addresses of `--node`.
+    pub(crate) fn listed_nodes(&self) -> Vec<String> {
+        self.nodes.iter().flat_map(|text| listed(text)).collect()
+    }
+
+    /// Finds the nodes: those of `--node`, or those of `TENURE_NODES`, or those of a saved context (see [`contexts`]), or
+    /// those of a cluster on this machine (see [`Context`]), or the default address, in this order.
+    ///
+    /// Also returns the credentials of the saved context. If the user has named the nodes, they may belong to another
+    /// cluster than the chosen context. So its credentials are then used only with `--context`.
+    fn find(&self) -> Result<(Cluster, Credentials), Diagnostic> {
+        let name = self.credentials.context.as_deref();
+        let (mut nodes, mut place) = (self.listed_nodes(), "--node");
+        if nodes.is_empty() && name.is_none() {
+            nodes = std::env::var("TENURE_NODES").map(|text| listed(&text)).unwrap_or_default();
+            place = "TENURE_NODES";
+        }
+        let saved = if nodes.is_empty() || name.is_some() { contexts::find(name)? } else { None };
+        let credentials = saved.as_ref().map_or_else(|| Ok(Credentials::default()), SavedContext::credentials)?;
+        if let Some(saved) = saved.filter(|_| nodes.is_empty()) {
+            (nodes, place) = (saved.nodes, "the context");
+        }
+        if !nodes.is_empty() {
+            return Ok((Cluster::checked(nodes, place)?, credentials));
+        }
+        let nodes = match Context::load()? {
+            Some(context) if !context.nodes.is_empty() => context.nodes,
+            _ => vec![DEFAULT_NODE.to_owned()],
+        };
+        Ok((Cluster::new(nodes), credentials))
+    }
+}
+
+/// Splits a list of addresses.
+fn listed(text: &str) -> Vec<String> {
+    parse::list(text).map(str::to_owned).collect()
+}

@@ -1,0 +1,301 @@
+//! Tests of the explanations: one for each kind of reason.
+
+use protocol::state::{Offer, TaskLimits, TaskSpec};
+use protocol::{Fence, Incarnation, SessionId};
+
+use super::*;
+
+/// The time at which the tasks are explained.
+const NOW: ClusterTime = ClusterTime(60_000);
+
+fn node(number: u64, assigned: u32, labels: &[(&str, &str)]) -> NodeView {
+    let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let offer = Offer { label: format!("n{number}"), slots: 4, kinds: ["resize".to_owned()].into(), labels };
+    let (incarnation, session, ttl) = (Incarnation(1), SessionId(number), Duration::from_secs(2));
+    NodeView { node: NodeId(number), incarnation, session, offer, ttl, assigned }
+}
+
+fn line(attempt: u32, what: HistoryEvent) -> HistoryLine {
+    HistoryLine { at: ClusterTime(0), attempt, what }
+}
+
+fn assigned(attempt: u32, node: u64) -> HistoryLine {
+    line(attempt, HistoryEvent::Assigned(NodeId(node)))
+}
+
+fn released(attempt: u32, cause: ReleaseCause) -> HistoryLine {
+    line(attempt, HistoryEvent::Released(cause))
+}
+
+/// Returns the facts about a task that needs these labels.
+fn facts(state: TaskState, nodes: Vec<NodeView>, needs: &[(&str, &str)], history: Vec<HistoryLine>) -> Facts {
+    let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let (id, spec) = (TaskId(42), TaskSpec { needs, ..TaskSpec::new("resize", "") });
+    let failures = history.iter().filter(|line| failure(line, "").is_some()).count();
+    let description = Description {
+        task: id,
+        stage: state.stage(),
+        spec,
+        failures: u32::try_from(failures).unwrap(),
+        deaths: 0,
+        replay: None,
+        limits: TaskLimits::default(),
+    };
+    let attempts = history.iter().map(|line| line.attempt).max().unwrap_or(0);
+    let task =
+        TaskView { id, kind: "resize".into(), state, attempts, once_key: None, submitted: ClusterTime(0), history };
+    let names = (1..4).map(|number| (NodeId(number), format!("n{number}"))).collect();
+    let pauses = PauseView::default();
+    Facts {
+        task,
+        description: Some(description),
+        plan: None,
+        limits: None,
+        pauses,
+        nodes,
+        now: NOW,
+        names,
+        unled: None,
+    }
+}
+
+fn pending() -> TaskState {
+    TaskState::Pending { not_before: ClusterTime(0) }
+}
+
+/// Returns the codes and texts of reasons.
+fn said(reasons: &[Reason]) -> Vec<(&str, &str)> {
+    reasons.iter().map(|reason| (reason.code.as_str(), reason.text.as_str())).collect()
+}
+
+#[track_caller]
+fn check(facts: &Facts, expected: &[(&str, &str)]) {
+    assert_eq!(said(&facts.explanation().reasons), expected);
+}
+
+#[test]
+fn a_task_waits_for_a_node_that_can_run_it() {
+    let waits = |nodes, needs: &[(&str, &str)]| facts(pending(), nodes, needs, Vec::new());
+    check(&waits(vec![], &[]), &[("no-handler", "there is no live node that runs `resize`")]);
+    let nodes = || vec![node(1, 0, &[("zone", "a")]), node(2, 0, &[("gpu", "2")])];
+    for (needs, text) in [
+        (&[("gpu", "1")][..], "no live node that runs `resize` has the label gpu=1"),
+        (&[("gpu", "1"), ("zone", "b")][..], "no live node that runs `resize` has any of the labels gpu=1, zone=b"),
+        (&[("gpu", "2"), ("zone", "a")][..], "no live node that runs `resize` has all of the labels gpu=2, zone=a"),
+    ] {
+        check(&waits(nodes(), needs), &[("no-label", text)]);
+    }
+    let text = "there are free slots on n2, so its next attempt starts soon";
+    check(&waits(nodes(), &[("name", "n2")]), &[("soon", text)]);
+}
+
+#[test]
+fn a_task_waits_while_its_kind_is_paused() {
+    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    facts.pauses.kinds.insert("resize".into(), KindPause::Paused);
+    check(&facts, &[("paused", "kind resize is paused")]);
+    facts.pauses.kinds.insert("resize".into(), KindPause::Draining);
+    check(&facts, &[("soon", "there are free slots on n1, so its next attempt starts soon")]);
+}
+
+#[test]
+fn a_task_waits_for_a_node_that_is_not_drained() {
+    let mut facts = facts(pending(), vec![node(1, 0, &[]), node(2, 4, &[])], &[], Vec::new());
+    facts.pauses.workers.insert(NodeId(1));
+    check(&facts, &[("no-slot", "all 4 slots of the nodes that run `resize` are taken")]);
+    facts.pauses.workers.insert(NodeId(2));
+    check(&facts, &[("drained", "all nodes that could run it are drained: n1, n2")]);
+}
+
+#[test]
+fn a_task_waits_for_a_slot() {
+    let waits = |nodes, needs: &[(&str, &str)]| facts(pending(), nodes, needs, Vec::new());
+    let both = vec![node(1, 4, &[]), node(2, 4, &[])];
+    check(&waits(both, &[]), &[("no-slot", "all 8 slots of the nodes that run `resize` are taken")]);
+    let one = vec![node(1, 0, &[]), node(2, 4, &[("gpu", "1")])];
+    let text = "all 4 slots of the nodes that run `resize` and have its labels are taken";
+    check(&waits(one, &[("gpu", "1")]), &[("no-slot", text)]);
+    for (slots, text) in
+        [(0, "the nodes that run `resize` have no slots"), (1, "the only slot of the nodes that run `resize` is taken")]
+    {
+        let mut small = node(1, slots, &[]);
+        small.offer.slots = slots;
+        check(&waits(vec![small], &[]), &[("no-slot", text)]);
+    }
+}
+
+#[test]
+fn a_task_waits_for_the_time_of_its_next_attempt() {
+    let later = TaskState::Pending { not_before: NOW + Duration::from_secs(12) };
+    let history = vec![
+        assigned(1, 1),
+        line(1, HistoryEvent::Failed("no space".into())),
+        assigned(2, 2),
+        released(2, ReleaseCause::TimedOut),
+    ];
+    let text = "its next attempt starts in 12.0s, because attempt 2 exceeded its time limit";
+    let mut facts = facts(later, vec![node(1, 4, &[])], &[], history);
+    check(&facts, &[("later", text)]);
+    // It would wait even if the time had come.
+    facts.nodes.clear();
+    check(&facts, &[("later", text), ("no-handler", "there is no live node that runs `resize`")]);
+    facts.task.history.truncate(2);
+    assert!(facts.explanation().reasons[0].text.ends_with("because attempt 1 failed: no space"));
+    facts.task.history.clear();
+    assert_eq!(facts.explanation().reasons[0].text, "its next attempt starts in 12.0s");
+}
+
+#[test]
+fn a_task_waits_for_its_start_and_for_other_tasks() {
+    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    let (start, after) = (Some(NOW + Duration::from_millis(89_500)), (1..8).map(TaskId).collect());
+    facts.plan = Some(PlanView { start, after, ..PlanView::default() });
+    let after = "it waits for the result of t1, t2, t3, t4, t5, 2 more";
+    check(&facts, &[("start-time", "it starts in 1m 30s at the earliest"), ("after", after)]);
+    facts.plan = Some(PlanView { after: vec![TaskId(1)], any_end: true, ..PlanView::default() });
+    check(&facts, &[("after", "it waits for the end of t1")]);
+    facts.plan = Some(PlanView { start: Some(NOW), ..PlanView::default() });
+    assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Soon);
+}
+
+#[test]
+fn a_task_waits_for_its_limits() {
+    let mut facts = facts(pending(), vec![node(1, 0, &[])], &[], Vec::new());
+    let limit = |name: &str, limit, taken, started| LimitView {
+        name: name.into(),
+        limit: Some(limit),
+        taken,
+        started,
+        renewed: Some(NOW + Duration::from_secs(12)),
+        waiting: 3,
+    };
+    let ceph = limit("ceph", Limit { at_once: Some(5), rate: None }, 5, 0);
+    let rate = Some(Rate { starts: 100, per: Duration::from_secs(60) });
+    let mailer = limit("mailer", Limit { at_once: None, rate }, 1, 100);
+    let wait = LimitWait { limits: vec![ceph, mailer], one_per: Some("customer-17".into()), running: Some(TaskId(5)) };
+    facts.limits = Some(wait.clone());
+    let key = "t5 runs for `customer-17`, and only one task at a time does";
+    let mailer = "limit `mailer`: 100 of 100 starts in 60s are used; more follow in 12.0s";
+    check(&facts, &[("limit", key), ("limit", "limit `ceph`: 5 of 5 run"), ("limit", mailer)]);
+    let mut limits = wait.limits;
+    limits.truncate(1);
+    limits[0].taken = 4;
+    facts.limits = Some(LimitWait { limits, ..LimitWait::default() });
+    check(&facts, &[("limit", "other tasks come first in the line for `ceph`")]);
+}
+
+#[test]
+fn a_deadline_between_two_attempts_is_no_failure_of_an_attempt() {
+    let message = || "its deadline has passed".to_owned();
+    let history = vec![
+        assigned(1, 1),
+        line(1, HistoryEvent::Failed("no space".into())),
+        line(0, HistoryEvent::Failed(message())),
+    ];
+    let state = TaskState::Failed { message: message(), output: "".into(), at: NOW };
+    let facts = facts(state, Vec::new(), &[], history);
+    check(&facts, &[("failed", "it failed for good: its deadline has passed")]);
+    assert_eq!(said(&facts.explanation().repeats), [("failed", "attempt 1 failed on n1: no space")]);
+}
+
+#[test]
+fn a_task_waits_for_a_node_where_it_has_not_failed() {
+    let history = vec![assigned(1, 1), line(1, HistoryEvent::Failed("no space".into()))];
+    let mut facts = facts(pending(), vec![node(1, 0, &[]), node(2, 4, &[])], &[], history);
+    let text = "free slots are only on n1, where this task or others of its kind went wrong; it waits for another node \
+                for some time";
+    check(&facts, &[("avoided", text)]);
+    facts.nodes[1].assigned = 3;
+    assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Soon);
+    let failing = Failing { kind: "resize".into(), since: ClusterTime(0), why: "no disk".into() };
+    facts.nodes[1].offer.labels.insert(Failing::LABEL.into(), failing.to_label());
+    assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Avoided);
+}
+
+#[test]
+fn a_task_whose_worker_died_waits_for_a_quiet_node() {
+    let history = vec![assigned(1, 1), released(1, ReleaseCause::Evidence)];
+    let mut facts = facts(pending(), vec![node(2, 0, &[])], &[], history);
+    facts.description.as_mut().unwrap().deaths = 1;
+    let text = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
+    check(&facts, &[("isolated", text)]);
+}
+
+#[test]
+fn without_a_master_nothing_begins() {
+    let mut facts = facts(pending(), vec![node(1, 4, &[])], &[], Vec::new());
+    facts.unled = Some("no quorum: 1 of 3 voters answer (n1); need 2".into());
+    let text = "the cluster has no master: no quorum: 1 of 3 voters answer (n1); need 2";
+    assert_eq!(said(&facts.explanation().reasons)[0], ("no-master", text));
+    facts.unled = Some(String::new());
+    assert_eq!(said(&facts.explanation().reasons)[0], ("no-master", "the cluster has no master"));
+    facts.task.state = TaskState::Lost { at: NOW };
+    assert_eq!(facts.explanation().reasons[0].code, ReasonCode::Lost, "its state never changes again");
+}
+
+#[test]
+fn a_task_that_runs_or_has_ended_does_not_wait() {
+    let at = NOW;
+    let running = TaskState::Assigned {
+        number: 2,
+        fence: Fence(9),
+        node: NodeId(1),
+        session: SessionId(1),
+        since: ClusterTime(56_800),
+    };
+    let failed = TaskState::Failed { message: "no such file".into(), output: "".into(), at };
+    for (state, code, text) in [
+        (running, "running", "attempt 2 has been running on n1 for 3.2s"),
+        (TaskState::Done { output: "".into(), at }, "done", "it is done, and its result is recorded"),
+        (failed.clone(), "failed", "it failed for good: no such file"),
+        (TaskState::Cancelled { reason: "no need".into(), at }, "cancelled", "a client cancelled it: no need"),
+        (TaskState::Lost { at }, "lost", "its worker was lost, and it must not run twice; it may or may not have run"),
+    ] {
+        check(&facts(state, Vec::new(), &[], Vec::new()), &[(code, text)]);
+    }
+    let mut facts = facts(failed, Vec::new(), &[], vec![assigned(1, 1), line(1, HistoryEvent::Failed("no".into()))]);
+    assert!(facts.explanation().reasons[0].text.ends_with("; the failure is permanent, so no retry follows"));
+    facts.description.as_mut().unwrap().failures = 4;
+    assert!(facts.explanation().reasons[0].text.ends_with("; all 3 retries are used"));
+}
+
+#[test]
+fn every_attempt_without_a_result_is_explained() {
+    let history = vec![
+        assigned(1, 1),
+        released(1, ReleaseCause::SessionEnded),
+        assigned(2, 2),
+        line(1, HistoryEvent::LateResultRefused(Fence(7))),
+        line(2, HistoryEvent::Failed("no space".into())),
+        assigned(3, 3),
+        released(3, ReleaseCause::Evidence),
+        assigned(4, 9),
+        released(4, ReleaseCause::NotHeld),
+        assigned(5, 1),
+        released(5, ReleaseCause::HandedBack),
+        assigned(6, 1),
+        released(6, ReleaseCause::TimedOut),
+    ];
+    let explanation = facts(pending(), vec![node(2, 0, &[])], &[], history.clone()).explanation();
+    assert_eq!(
+        said(&explanation.repeats),
+        [
+            (
+                "session-ended",
+                "n1 did not renew its session for 2.0s, or restarted, during attempt 1; attempt 2 went to n2; the late \
+                 result of attempt 1 was refused"
+            ),
+            ("failed", "attempt 2 failed on n2: no space; attempt 3 went to n3"),
+            ("evidence", "n3 died during attempt 3: it refused connections; attempt 4 went to 000000"),
+            ("not-held", "000000 lost attempt 4, through no fault of the task; attempt 5 went to n1"),
+            ("handed-back", "n1 handed attempt 5 back before it began; attempt 6 went to n1"),
+            ("timed-out", "attempt 6 exceeded its time limit on n1"),
+        ]
+    );
+    assert_eq!(explanation.repeats[1].attempt, Some(2));
+    let budget = explanation.budget.unwrap();
+    assert_eq!((budget.retries, budget.failures, budget.backoff_ms, budget.worker_deaths_max), (3, 2, 1_000, 3));
+    // The oldest lines of a long history are missing.
+    let cut = facts(pending(), Vec::new(), &[], history[1..].to_vec()).explanation();
+    assert!(cut.repeats[0].text.starts_with("its node did not renew its session, or restarted, during attempt 1"));
+}

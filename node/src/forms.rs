@@ -1,0 +1,65 @@
+//! Golden bytes of the small files in the data folder, the tags of members, and the messages to the process watch.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::SocketAddr;
+
+use protocol::effects::Part;
+use protocol::forms::Forms;
+use protocol::{ClusterId, Incarnation, NodeId};
+
+use crate::folder::NameFile;
+use crate::join_list::{Beginning, JoinList};
+use crate::member_file::{Known, MemberFile};
+use crate::node_access::Identity;
+use crate::process_watch::WatchMessage;
+use crate::{Fence, fenced, gossip};
+
+#[test]
+fn forms_never_change() {
+    let mut forms = Forms::open(concat!(env!("CARGO_MANIFEST_DIR"), "/src/forms.txt"));
+    add_files(&mut forms);
+    for part in [Part::Outside, Part::Learner, Part::Voter] {
+        for (tag, value) in gossip::tags(&identity(), ClusterId(1), part, Some("cd4976e3".into())) {
+            forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
+        }
+    }
+    for kind in 0..=u8::MAX {
+        if let Some(message) = WatchMessage::decode([kind, 0, 0, 0, 0, 0, 0, 1, 2]) {
+            forms.add(&format!("{message:?}"), &message.encode());
+        }
+    }
+    forms.finish();
+}
+
+/// Adds the files that a node and its clients write.
+fn add_files(forms: &mut Forms) {
+    let folder = tempfile::tempdir().unwrap();
+    let addr = address();
+    MemberFile::new(folder.path()).write(&[Known { node: NodeId(1), gossip: addr, link: addr }]);
+    NameFile::new(folder.path()).note("photos").write().unwrap();
+    let list = JoinList { addresses: vec!["a:1".into(), "b:2".into()], voters: Some(3) };
+    Beginning::new(Some(folder.path()), list).note.expect("there is a list").write().unwrap();
+    fenced::File::open(folder.path().join("stock"), Fence(7)).unwrap().write(b"3").unwrap();
+    for entry in fs::read_dir(folder.path()).unwrap() {
+        let entry = entry.unwrap();
+        forms.add(&format!("file {}", entry.file_name().display()), &fs::read(entry.path()).unwrap());
+    }
+}
+
+fn identity() -> Identity {
+    Identity {
+        node: NodeId(1),
+        incarnation: Incarnation(2),
+        cluster: "photos".into(),
+        name: "a".into(),
+        link: address(),
+        http: Some(address()),
+        kinds: BTreeSet::new(),
+        is_forgetful: true,
+    }
+}
+
+fn address() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 7400))
+}

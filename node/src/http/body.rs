@@ -1,0 +1,68 @@
+//! Request bodies. An incomplete body is refused with the reason. JSON is accepted in every encoding that text editors
+//! write.
+
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
+use axum::http::{HeaderMap, StatusCode};
+use serde::Deserialize as _;
+use serde::de::{DeserializeOwned, Deserializer};
+use serde_json::value::RawValue;
+
+use crate::diagnostic::{Code, Diagnostic};
+use crate::parse;
+
+/// A request body as axum passes it to a handler.
+pub(super) type Body = Result<Bytes, BytesRejection>;
+
+/// Returns the whole body. The error for a body that is too large differs from the one for an incomplete body, for
+/// example after a malformed chunk.
+pub(super) fn whole(body: Body) -> Result<Bytes, Diagnostic> {
+    body.map_err(|rejection| match rejection.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            Diagnostic::new(Code::TooLarge, format!("the body is larger than {} bytes", super::BODY_MAX))
+                .hint("send smaller batches; store large payloads elsewhere and pass a reference")
+        }
+        _ => Diagnostic::new(Code::Usage, format!("cannot read the body: {}", rejection.body_text())),
+    })
+}
+
+/// Parses JSON.
+pub(super) fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
+    serde_json::from_slice(&parse::text_of_file(body))
+}
+
+/// Deserializes any JSON value, including `null`, as the exact text that was sent. An absent field becomes `None`.
+pub(super) fn raw<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::<RawValue>::deserialize(source).map(Some)
+}
+
+/// Returns the header `Idempotency-Key`, if there is one.
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Option<String> {
+    headers.get("idempotency-key").map(|value| header_text(value.as_bytes()))
+}
+
+/// Decodes a header that may contain any text. Clients send characters outside ASCII as UTF-8, percent-encoded, or in
+/// Latin-1, which is the default of many HTTP libraries. If the decoded text is plain ASCII, the percent signs may
+/// belong to the text, so they stay.
+fn header_text(value: &[u8]) -> String {
+    let Ok(text) = std::str::from_utf8(value) else { return value.iter().copied().map(char::from).collect() };
+    match String::from_utf8(super::query::unescaped_path(text)) {
+        Ok(decoded) if text.is_ascii() && !decoded.is_ascii() => decoded,
+        _ => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_carries_any_text() {
+        for sent in [&b"Z\xc3\xbcrich 7"[..], b"Z%C3%BCrich%207", b"Z\xfcrich 7"] {
+            assert_eq!(header_text(sent), "Zürich 7", "{sent:?}");
+        }
+        for same in ["50%20", "a+b", "100%", "%FF", "Z\u{fc}rich 50%20"] {
+            assert_eq!(header_text(same.as_bytes()), same);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Long answers, which are read piece by piece.
+//!
+//! # Invariants
+//!
+//! * An answer comes from one node. It cannot continue at another one.
+//! * The time limit applies to each wait for the node, not to the whole answer.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Limited};
+
+use super::{BODY_MAX, Cluster, MARGIN_MAX, Request, root_cause};
+use crate::diagnostic::{Code, Diagnostic};
+
+/// A long answer of one node.
+#[derive(Debug)]
+pub struct Download {
+    /// The address of the node.
+    pub node: String,
+    body: Body,
+    patience: Duration,
+}
+
+impl Cluster {
+    /// Asks for a long answer, which the caller reads piece by piece.
+    ///
+    /// # Errors
+    ///
+    /// See [`Cluster::send`]. The request is sent to one node, after a short request has found one that can answer.
+    pub async fn open(&self, path: &str) -> Result<Download, Diagnostic> {
+        let probe = if self.is_stale { "/v1/status" } else { "/v1/master" };
+        let node = self.send(Request::get(probe)).await?.node;
+        let patience = self.timeout;
+        // The node gives up first, because its error says more than a missing answer.
+        let share = patience - MARGIN_MAX.min(patience / 4);
+        let message = self.message(&Request::get(path), &node, share)?;
+        let response = match tokio::time::timeout(patience, self.http.request(message)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => return Err(broken(&node, &root_cause(&error))),
+            Err(_) => return Err(silent(&node, patience)),
+        };
+        let (head, body) = response.into_parts();
+        if head.status.is_success() {
+            return Ok(Download { node, body: Body::new(body), patience });
+        }
+        let problem = tokio::time::timeout(patience, Limited::new(body, BODY_MAX).collect()).await;
+        let problem = problem.ok().and_then(Result::ok).map(|problem| problem.to_bytes()).unwrap_or_default();
+        Err(Diagnostic::from_problem(head.status.as_u16(), &problem))
+    }
+}
+
+impl Download {
+    /// Returns the next bytes, or `None` at the end.
+    ///
+    /// # Errors
+    ///
+    /// If the connection breaks, or if the node sends nothing for as long as the timeout of the client.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Diagnostic> {
+        loop {
+            let frame = tokio::time::timeout(self.patience, self.body.frame()).await;
+            match frame.map_err(|_| silent(&self.node, self.patience))? {
+                None => return Ok(None),
+                Some(Err(error)) => return Err(broken(&self.node, &root_cause(&error))),
+                // Other frames carry headers.
+                Some(Ok(frame)) => {
+                    if let Ok(bytes) = frame.into_data() {
+                        return Ok(Some(bytes));
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn broken(node: &str, why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Unreachable, format!("the connection to {node} broke before the answer was complete: {why}"))
+        .hint("try again; the log of that node has the reason if the node ended the answer")
+}
+
+fn silent(node: &str, patience: Duration) -> Diagnostic {
+    Diagnostic::new(Code::Deadline, format!("{node} sent nothing for {patience:?}"))
+        .hint("try again, or choose another node with --node")
+}

@@ -1,0 +1,83 @@
+//! `POST /v1/tasks:replay` and `POST /v1/tasks:drop`: submits dead tasks again, or removes their records.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
+use protocol::TaskId;
+
+use super::HttpState;
+use super::body::Body;
+use super::problem::Answer;
+use super::tasks::{parsed, task_id};
+use super::types::{DroppedTasks, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
+use crate::client::Client;
+use crate::dead_tasks::{DeadTasks, find};
+use crate::diagnostic::{Code, Diagnostic};
+
+pub(super) async fn replay(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let client = state.client(&headers);
+    let Chosen { tasks: dead, next } = chosen(&state, &client, body).await?;
+    let replays = state.answer(client.replay_tasks(&dead)).await?;
+    let tasks = dead.iter().zip(replays).map(|(dead, replay)| ReplayedTask {
+        id: dead.to_string(),
+        replay: replay.task.to_string(),
+        fresh: replay.fresh,
+    });
+    Ok(Json(ReplayedTasks { schema: Schema, tasks: tasks.collect(), next }).into_response())
+}
+
+pub(super) async fn drop(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let client = state.client(&headers);
+    let Chosen { tasks, next } = chosen(&state, &client, body).await?;
+    let dropped = state.answer(client.drop_tasks(&tasks)).await?;
+    Ok(Json(DroppedTasks { schema: Schema, dropped, next }).into_response())
+}
+
+/// The tasks that one request is about.
+struct Chosen {
+    tasks: Vec<TaskId>,
+    /// The value of `after` for the next request, if there may be more.
+    next: Option<String>,
+}
+
+/// Returns the tasks that the body names, or the first ones that meet its conditions.
+async fn chosen(state: &HttpState, client: &Client, body: Body) -> Result<Chosen, Diagnostic> {
+    let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all } =
+        parsed(body).map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}, or {"all": true}"#))?;
+    let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
+    let before = before.as_deref().map(task_id).transpose()?;
+    let has_conditions = kind.is_some() || since_ms.is_some() || after.is_some() || before.is_some();
+    if !tasks.is_empty() {
+        if has_conditions || lost || all {
+            return Err(Diagnostic::new(Code::Usage, "`tasks` cannot be combined with conditions"));
+        }
+        if tasks.len() > TASKS_MAX {
+            let why = format!("a request can name at most {TASKS_MAX} tasks, not {}", tasks.len());
+            return Err(Diagnostic::new(Code::Usage, why));
+        }
+        let tasks = tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?;
+        return Ok(Chosen { tasks, next: None });
+    }
+    if !has_conditions && !all {
+        return Err(Diagnostic::new(Code::Usage, "there is no condition, so all dead tasks would be meant")
+            .hint("name tasks; or if you want all, add `--all` (`\"all\": true`)"));
+    }
+    let wanted = DeadTasks { kind, since: since_ms.map(Duration::from_millis), after, before, lost };
+    // The answer must be there before the client gives up.
+    let patience = SEARCH_MAX.min(client.patience() / 4);
+    let found = state.answer(find(client, &wanted, FOUND_MAX, patience)).await?;
+    let tasks = found.tasks.iter().map(|task| task.id).collect();
+    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()) })
+}
+
+/// Maximum number of tasks that a request can name.
+const TASKS_MAX: usize = 1_000;
+
+/// Maximum number of tasks that one request finds by conditions. Their inputs are read and written again.
+const FOUND_MAX: u32 = 100;
+
+/// Time limit for the search.
+const SEARCH_MAX: Duration = Duration::from_secs(1);

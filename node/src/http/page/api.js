@@ -1,0 +1,163 @@
+// Requests to the cluster. If the node does not answer, the page moves to another one.
+
+/** @typedef {{code?: string, detail?: string, title?: string, message?: string, hint?: string}} Problem */
+/** @typedef {Record<string, string>} Fields */
+/** @typedef {{method?: string, body?: unknown, text?: string, headers?: Fields, wait?: number}} Options */
+/** @typedef {{token: string | null, role: string, prefix: string}} Access */
+
+const ROLES = ["observer", "submitter", "operator", "admin"];
+const TOKEN = "tenure-token";
+/** Time for which a node may be silent, in milliseconds. */
+const PATIENCE = 2000;
+/** Additional time for answers that need a search or another node, in milliseconds. */
+const SEARCH = 4000;
+
+/** An answer that is an error. */
+export class Refused extends Error {
+  /**
+   * @param {number} status
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** The origin of the node that answers. */
+let node = location.origin;
+/** @type {string[]} The origins of the other nodes, living ones first. */
+let others = [];
+/** @type {string | null} The id of the cluster. The page sends nothing but a status request to another one. */
+let cluster = null;
+/** @type {Access} */
+let access = { token: null, role: "observer", prefix: "" };
+/** @type {Promise<void> | null} */
+let moving = null;
+
+export const where = () => new URL(node).host;
+export const hasMoved = () => node !== location.origin;
+export const address = () => `${node}/ui${location.hash}`;
+export const own = () => access;
+
+/**
+ * Returns true if the client has this role or a higher one.
+ * @param {string} role
+ */
+export const may = (role) => ROLES.indexOf(access.role) >= ROLES.indexOf(role);
+
+/** @param {string} token */
+export function setToken(token) {
+  sessionStorage.setItem(TOKEN, token);
+}
+
+/**
+ * Sends one request to one node.
+ * @param {string} origin
+ * @param {string} path
+ * @param {Options} options
+ * @returns {Promise<Response>}
+ */
+async function send(origin, path, { method = "GET", body, text, headers = {}, wait = SEARCH }) {
+  const token = sessionStorage.getItem(TOKEN);
+  const all = new Headers(headers);
+  if (token) all.set("authorization", `Bearer ${token}`);
+  if (body !== undefined) all.set("content-type", "application/json");
+  const patience = wait + (method === "GET" ? PATIENCE : 5 * PATIENCE);
+  return fetch(origin + path, {
+    method, headers: all, body: body === undefined ? text : JSON.stringify(body),
+    cache: "no-store", credentials: "omit", signal: AbortSignal.timeout(patience),
+  });
+}
+
+/** Finds another node of the same cluster that answers. */
+async function move() {
+  const from = node;
+  const asked = others.filter((origin) => origin !== from).map(async (origin) => {
+    const response = await send(origin, "/v1/status", { wait: 0 });
+    const status = response.ok ? await response.json() : null;
+    if (!status || (cluster && status.cluster_id !== cluster)) throw new Error("another cluster");
+    return origin;
+  });
+  node = await Promise.any(asked);
+  others = [from, ...others.filter((origin) => origin !== node && origin !== from)];
+}
+
+/**
+ * Sends a request, and returns the answer. A read is repeated at another node if this one does not answer.
+ * @param {string} path
+ * @param {Options} [options]
+ * @returns {Promise<Response>}
+ */
+export async function ask(path, options = {}) {
+  const isRead = (options.method ?? "GET") === "GET";
+  /** @type {Response} */
+  let response;
+  const asked = node;
+  try {
+    response = await send(asked, path, options);
+  } catch {
+    if (node === asked) {
+      moving ??= move().finally(() => { moving = null; });
+      try {
+        await moving;
+      } catch {
+        throw new Refused(0, "no node answers");
+      }
+    }
+    if (!isRead) throw new Refused(0, "the node did not answer, so the change may or may not have been made");
+    response = await send(node, path, options);
+  }
+  if (response.ok) return response;
+  /** @type {Problem} */
+  const problem = await response.json().catch(() => ({}));
+  const message = problem.message ?? problem.detail ?? problem.title ?? `status ${response.status}`;
+  // The hint about tokens is for the command line. The dialog has its own.
+  const hint = response.status !== 401 && problem.hint;
+  throw new Refused(response.status, hint ? `${message} (${hint})` : message);
+}
+
+/**
+ * Reads a document. The node answers from its own state, so this works without a master, too.
+ * @param {string} path
+ * @param {number} [wait] additional time for the answer, in milliseconds
+ * @returns {Promise<any>}
+ */
+export async function read(path, wait) {
+  const stale = `${path}${path.includes("?") ? "&" : "?"}stale`;
+  const response = await ask(stale, { headers: { accept: "application/json" }, wait });
+  return response.json();
+}
+
+/**
+ * Changes something, and returns the answer.
+ * @param {string} method
+ * @param {string} path
+ * @param {unknown} [body]
+ * @returns {Promise<any>}
+ */
+export const change = async (method, path, body) => (await ask(path, { method, body })).json();
+
+/** Reads the permissions of the client. */
+export async function readAccess() {
+  access = await (await ask("/v1/access")).json();
+}
+
+/**
+ * Remembers the nodes to which the page can move.
+ * @param {any[]} members
+ * @param {string} id the id of the cluster
+ */
+export function remember(members, id) {
+  cluster = id;
+  const isLocal = (/** @type {string} */ host) => /^(localhost|127\.[\d.]+|\[::1\])$/.test(host);
+  const isHere = isLocal(location.hostname);
+  const usable = members.filter((member) => member.http && !member.foreign_cluster && member.state !== "left");
+  usable.sort((one, other) => Number(other.state === "alive") - Number(one.state === "alive"));
+  // An address on loopback belongs to the machine of the browser.
+  const origins = usable.map((member) => new URL(`${location.protocol}//${member.http}`));
+  others = origins.filter((url) => isHere || !isLocal(url.hostname)).map((url) => url.origin);
+}
+
+/** @param {string} text */
+export const enc = (text) => encodeURIComponent(text);

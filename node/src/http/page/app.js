@@ -1,0 +1,170 @@
+// The frame of the page: navigation, refresh, messages and the token.
+
+import * as api from "./api.js";
+import { badge, byId, h, show } from "./dom.js";
+import { events } from "./events.js";
+import { keys } from "./keys.js";
+import { overview } from "./overview.js";
+import { kinds, schedules } from "./plans.js";
+import { rights } from "./rights.js";
+import { tasks } from "./tasks.js";
+import { workers } from "./workers.js";
+
+/**
+ * The data that all views need.
+ * @typedef {object} Context
+ * @property {string[]} path the parts of the address after the name of the view
+ * @property {URLSearchParams} query the parameters of the address
+ * @property {any} status the answer of `/v1/status`
+ * @property {any[]} members the nodes
+ * @property {number} now the time of the cluster in milliseconds
+ * @property {(done: string, action: () => Promise<unknown>) => Promise<void>} act runs an action and tells its result
+ * @property {(address: string) => void} go opens another view
+ */
+/** @typedef {(context: Context) => Promise<import("./dom.js").Parts>} View */
+
+/** @type {Record<string, [string, View]>} */
+const VIEWS = {
+  overview: ["Overview", overview], tasks: ["Tasks", tasks], workers: ["Workers", workers], keys: ["Keys", keys],
+  rights: ["Locks", rights], schedules: ["Schedules", schedules], kinds: ["Kinds and limits", kinds],
+  events: ["Events", events],
+};
+/** Time between two refreshes, in milliseconds. */
+const EVERY = 1000;
+
+/** The number of the newest refresh. Older ones show nothing. */
+let turn = 0;
+/** @type {ReturnType<typeof setTimeout> | undefined} */
+let timer;
+/** Time for which the result of an action is shown, in milliseconds. */
+const TOLD_FOR = 15_000;
+
+/** The result of the last action. */
+let told = { text: "", isBad: false, at: 0 };
+let isKnown = false;
+/** The address of the present view, without its parameters. */
+let present = "";
+
+const go = (/** @type {string} */ address) => { location.hash = address; };
+
+/** @returns {{name: string, path: string[], query: URLSearchParams}} */
+function place() {
+  const [path = "", query = ""] = location.hash.replace(/^#\/?/, "").split(/\?(.*)/s);
+  const [name = "", ...rest] = path.split("/").map((part) => {
+    try {
+      return decodeURIComponent(part);
+    } catch {
+      return part;
+    }
+  });
+  return { name: Object.hasOwn(VIEWS, name) ? name : "overview", path: rest, query: new URLSearchParams(query) };
+}
+
+/** @param {string} done @param {() => Promise<unknown>} action */
+async function act(done, action) {
+  try {
+    await action();
+    told = { text: done, isBad: false, at: Date.now() };
+  } catch (error) {
+    told = { text: reason(error), isBad: true, at: Date.now() };
+  }
+  notify();
+  await refresh();
+}
+
+const reason = (/** @type {unknown} */ error) => (error instanceof Error ? error.message : String(error));
+
+/** Shows the messages above the view. @param {string} [problem] */
+function notify(problem) {
+  const moved = api.hasMoved() &&
+    h("p", { class: "odd" }, `⚠ ${location.host} did not answer. This page now reads from ${api.where()}. `,
+      h("a", { href: api.address() }, "Open it there"));
+  const result = Date.now() - told.at < TOLD_FOR && h("p", { class: told.isBad ? "bad" : "good" },
+    `${told.isBad ? "✕" : "✓"} ${told.text}`);
+  show(byId("notice"), [moved, problem && h("p", { class: "bad" }, `✕ ${problem}`), result]);
+}
+
+/** @param {any} status @param {any[]} members */
+function head(status, members) {
+  const voters = members.filter((member) => status.voters.includes(member.node));
+  const alive = voters.filter((member) => member.state === "alive").length;
+  byId("cluster").textContent = status.cluster;
+  const master = status.master_is_fresh
+    ? [badge("master"), ` ${status.master_label}`]
+    : [h("span", { class: "bad" }, "✕ no master")];
+  const { token, role } = api.own();
+  show(byId("health"), [...master, ` · ${alive} of ${status.voters.length} voters · from ${status.label}`,
+    token && ` · ${token} (${role})`]);
+}
+
+/** Updates the navigation. Returns true if another view was opened. */
+function navigate() {
+  const { name, path } = place();
+  const link = (/** @type {[string, [string, View]]} */ [id, [title]]) =>
+    h("a", { href: `#/${id}`, "aria-current": id === name && "page" }, title);
+  show(byId("nav"), Object.entries(VIEWS).map(link));
+  // On a narrow screen, the names do not all fit.
+  byId("nav").querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
+  document.title = `${VIEWS[name][0]} · Tenure`;
+  const before = present;
+  present = [name, ...path].join("/");
+  return present !== before;
+}
+
+/** Reads everything again, and shows it. */
+async function refresh() {
+  const mine = ++turn;
+  clearTimeout(timer);
+  const { name, path, query } = place();
+  try {
+    if (!isKnown) {
+      await api.readAccess();
+      isKnown = true;
+    }
+    const [status, { members }] = await Promise.all([api.read("/v1/status", 0), api.read("/v1/members", 0)]);
+    api.remember(members, status.cluster_id);
+    const now = status.tasks?.time_ms ?? 0;
+    if (mine !== turn) return;
+    head(status, members);
+    notify();
+    const parts = await VIEWS[name][1]({ path, query, status, members, now, act, go });
+    if (mine !== turn) return;
+    show(byId("main"), parts);
+  } catch (error) {
+    if (mine !== turn) return;
+    if (error instanceof api.Refused && error.status === 401) return login(error.message);
+    notify(reason(error));
+  }
+  if (!document.hidden) timer = setTimeout(refresh, EVERY);
+}
+
+/** @param {string} why */
+function login(why) {
+  isKnown = false;
+  byId("login-why").textContent = why;
+  const dialog = /** @type {HTMLDialogElement} */ (byId("login"));
+  if (!dialog.open) dialog.showModal();
+}
+
+byId("login-form").onsubmit = (event) => {
+  event.preventDefault();
+  const input = /** @type {HTMLInputElement} */ (byId("token"));
+  api.setToken(input.value.trim());
+  input.value = "";
+  /** @type {HTMLDialogElement} */ (byId("login")).close();
+  void refresh();
+};
+// Without a token there is nothing to show.
+byId("login").oncancel = (event) => event.preventDefault();
+
+addEventListener("hashchange", () => {
+  // A filter changes only the parameters, and the focus stays where it is.
+  if (navigate()) {
+    show(byId("main"), h("p", { class: "dim" }, "Loading …"));
+    byId("main").focus();
+  }
+  void refresh();
+});
+document.addEventListener("visibilitychange", () => { if (!document.hidden) void refresh(); });
+navigate();
+void refresh();

@@ -1,0 +1,49 @@
+// Locks, elections and the other rights: who holds them, with which fence, and who waits.
+
+import { enc, read } from "./api.js";
+import { h, section, table } from "./dom.js";
+
+/** @type {Record<string, string>} The path of each kind. */
+const PATHS = {
+  lock: "locks", election: "elections", semaphore: "semaphores", group: "groups", barrier: "barriers",
+  once: "once", queue: "queues",
+};
+
+/** @type {import("./app.js").View} */
+export async function rights({ query }) {
+  const [kind, name] = [query.get("kind") ?? "", query.get("name")];
+  const only = Object.hasOwn(PATHS, kind) ? kind : "";
+  const [{ rights: all }, { sessions }] = await Promise.all([
+    read(`/v1/rights?limit=500${only && `&kind=${only}`}`), read("/v1/sessions?limit=1000"),
+  ]);
+  /** @type {Map<string, any>} */
+  const known = new Map(sessions.map((/** @type {any} */ session) => [session.session, session]));
+  const who = (/** @type {string | undefined} */ id) => {
+    if (!id) return "–";
+    const session = known.get(id);
+    return [session?.label, session?.host_label && `on ${session.host_label}`, id].filter(Boolean).join(" ");
+  };
+  const link = (/** @type {Record<string, string>} */ wanted) => `#/rights?${new URLSearchParams(wanted)}`;
+  const rows = all.map((/** @type {any} */ right) => [
+    h("a", { href: link({ kind: right.kind, name: right.name }) }, right.name), right.kind,
+    right.settled ? "settled" : [who(right.session), right.holders > 1 && ` and ${right.holders - 1} more`],
+    right.fence ?? "–", right.waiting, right.items,
+  ]);
+  return [
+    h("h1", {}, "Locks and elections"),
+    h("div", { class: "row" }, ["", ...Object.keys(PATHS)].map((word) =>
+      h("a", { class: "chip", href: link({ kind: word }), "aria-current": word === only && "true" }, word || "all"))),
+    name && only && await holders(only, name, who),
+    h("section", {}, table(["Name", "Kind", "Holder", "Fence", "Waiting", "Items"], rows, "No right is in use.")),
+  ];
+}
+
+/** @param {string} kind @param {string} name @param {(id: string) => string} who */
+async function holders(kind, name, who) {
+  const right = await read(`/v1/${PATHS[kind]}/${enc(name)}`);
+  return section(`${kind} ${name}`,
+    table(["Holder", "Fence", "Claim", "Value"], right.holders.map((/** @type {any} */ holder) =>
+      [who(holder.session), holder.fence, holder.claim, holder.value || "–"]), "No client holds it."),
+    h("p", {}, `${right.waiting} claims wait.`),
+    right.outcome !== undefined && h("pre", {}, right.outcome));
+}

@@ -1,0 +1,212 @@
+//! Protection of a node's HTTP server: HTTPS, tokens, and the check of the host.
+//!
+//! | address | protection |
+//! |---|---|
+//! | loopback | plain HTTP for every process of this machine, but not for web pages: see `guard` |
+//! | others | HTTPS, and a token for each request |
+//! | others, `insecure` | plain HTTP for everyone |
+//!
+//! The settings can add HTTPS and tokens, but not take them away.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use nix::ifaddrs::getifaddrs;
+use security::{HttpsServer, Keyring};
+
+use super::HttpState;
+use super::access::{Admission, KnownTokens};
+use crate::address;
+use crate::diagnostic::{Code, Diagnostic};
+use crate::node_access::{Identity, NodeAccess};
+
+/// Settings of a node's HTTP server.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// The bound listener.
+    pub(crate) listener: TcpListener,
+    /// The path of the Unix socket, if there is one.
+    pub(crate) socket: Option<PathBuf>,
+    /// The addresses in the settings of the node. Its certificate is valid for their hosts.
+    pub(crate) addresses: Vec<String>,
+    /// True if the server uses HTTPS on loopback, too.
+    pub(crate) is_https: bool,
+    /// True if clients need a token on loopback, too.
+    pub(crate) needs_token: bool,
+    /// True if the server is open to everyone who reaches it.
+    pub(crate) is_insecure: bool,
+}
+
+/// The protection of a listener.
+pub(super) struct Protection {
+    pub(super) https: Option<Arc<HttpsServer>>,
+    pub(super) admission: Admission,
+    /// True if only requests for a loopback host are answered.
+    pub(super) is_guarded: bool,
+}
+
+impl Settings {
+    /// Returns settings without additions.
+    pub(crate) fn new(listener: TcpListener) -> Self {
+        let (socket, addresses) = (None, Vec::new());
+        Self { listener, socket, addresses, is_https: false, needs_token: false, is_insecure: false }
+    }
+
+    /// Returns the address at which commands on this machine reach the server, as `tenure` takes it.
+    pub(crate) fn reached_at(&self) -> Option<OsString> {
+        let Some(socket) = &self.socket else { return Some(self.listener.local_addr().ok()?.to_string().into()) };
+        let mut address = OsString::from(UNIX);
+        address.push(std::path::absolute(socket).ok()?);
+        Some(address)
+    }
+
+    /// Returns the protection of the server. Without a secret, a node has no certificate.
+    pub(super) fn protection(
+        &self,
+        listen: IpAddr,
+        node: &Arc<dyn NodeAccess>,
+        keyring: Option<Arc<Keyring>>,
+    ) -> Result<Protection, Diagnostic> {
+        let is_open = listen.is_loopback() || self.is_insecure;
+        let https = match &keyring {
+            _ if is_open && !self.is_https => None,
+            Some(keyring) => {
+                let names = names(node.identity(), listen, &self.addresses);
+                Some(Arc::new(HttpsServer::new(keyring.clone(), names)))
+            }
+            None => return Err(no_certificate()),
+        };
+        let needs_token = !is_open || self.needs_token;
+        let admission = if needs_token {
+            Admission::Tokens(Arc::new(KnownTokens::new(node.clone(), keyring)))
+        } else {
+            Admission::Open
+        };
+        // A web page has no token, so its requests are refused in any case.
+        Ok(Protection { https, admission, is_guarded: !needs_token && !self.is_insecure })
+    }
+}
+
+impl HttpState {
+    /// Returns an error if other machines could read the answer. `secret` names the content that they must not see.
+    pub(super) fn may_answer_with_a(&self, secret: &str) -> Result<(), Diagnostic> {
+        if self.is_private {
+            return Ok(());
+        }
+        Err(Diagnostic::new(Code::Foreign, "this HTTP server can be reached from outside the machine")
+            .cause(format!("a {secret} would not be encrypted on its way"))
+            .hint("ask a member whose --http is a loopback address, or that speaks HTTPS"))
+    }
+}
+
+/// Binds the port. A node with a secret or with `insecure` may serve other machines.
+pub(crate) fn bind(address: SocketAddr, may_be_open: bool) -> Result<TcpListener, Diagnostic> {
+    if !may_be_open && !address.ip().is_loopback() {
+        return Err(Diagnostic::new(
+            Code::Config,
+            format!("the http address {address} can be reached from outside this machine"),
+        )
+        .cause("without a secret, HTTP has no encryption")
+        .hint(
+            "use a loopback address; or create a secret with `tenure secret new > FILE`, and name the file with --secret; \
+             or add --insecure if you trust the network",
+        ));
+    }
+    TcpListener::bind(address).map_err(|error| match error.kind() {
+        std::io::ErrorKind::AddrInUse => {
+            Diagnostic::new(Code::PortInUse, format!("cannot serve HTTP at {address}: the address is in use"))
+                .hint("check with `tenure status` if a node runs there, or choose another address with --http")
+        }
+        std::io::ErrorKind::AddrNotAvailable => {
+            Diagnostic::new(Code::Config, format!("cannot serve HTTP at {address}: {error}"))
+                .hint("set --http to an address of this machine: `ip address` lists them")
+        }
+        _ => Diagnostic::new(Code::Config, format!("cannot serve HTTP at {address}: {error}")),
+    })
+}
+
+/// Returns the error for HTTPS without a secret.
+pub(crate) fn no_certificate() -> Diagnostic {
+    Diagnostic::new(Code::Config, "HTTPS needs a certificate, which a node without a secret does not have")
+        .hint("create a secret with `tenure secret new > FILE`, and name the file with --secret")
+}
+
+/// Returns the host names and IP addresses at which clients may reach the node.
+fn names(identity: &Identity, listen: IpAddr, addresses: &[String]) -> Vec<String> {
+    // The addresses include the join list, which contains the name of this node if it has one. The names of the other
+    // nodes do no harm: each of them could issue this certificate, too.
+    let mut names: BTreeSet<String> = addresses.iter().map(|address| address::host(address).to_owned()).collect();
+    names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
+    if let Ok(hostname) = std::fs::read_to_string("/proc/sys/kernel/hostname") {
+        let hostname = hostname.trim();
+        names.extend(in_domains(hostname, addresses));
+        names.insert(hostname.to_owned());
+    }
+    let mut ips: BTreeSet<IpAddr> =
+        [Some(identity.link), identity.http].into_iter().flatten().map(|at| at.ip()).collect();
+    ips.insert(listen);
+    if listen.is_unspecified() {
+        ips.extend(interfaces().take(INTERFACES_MAX));
+    }
+    names.extend(ips.iter().map(ToString::to_string));
+    names.into_iter().filter(|name| !name.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())).collect()
+}
+
+/// Returns the name of this machine in the domains of the other nodes. A node that was added later is not in the join
+/// list, for example `tenure-3.tenure` in Kubernetes.
+fn in_domains<'a>(hostname: &'a str, addresses: &'a [String]) -> impl Iterator<Item = String> + 'a {
+    let hosts = addresses.iter().map(|address| address::host(address)).filter(|host| host.parse::<IpAddr>().is_err());
+    let is_short = !hostname.is_empty() && !hostname.contains('.');
+    let domains = hosts.filter_map(|host| host.split_once('.')).filter(move |_| is_short);
+    domains.map(move |(_, domain)| format!("{hostname}.{domain}"))
+}
+
+/// Returns the IP addresses of this machine.
+fn interfaces() -> impl Iterator<Item = IpAddr> {
+    getifaddrs().into_iter().flatten().filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+    })
+}
+
+/// The beginning of the address of a Unix socket.
+pub(super) const UNIX: &str = "unix:";
+
+/// Maximum number of addresses of this machine in the certificate.
+const INTERFACES_MAX: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_certificate_has_all_names_of_the_node() {
+        let identity = Identity {
+            node: protocol::NodeId(1),
+            incarnation: protocol::Incarnation(1),
+            cluster: "photos".into(),
+            name: "n1".into(),
+            link: "10.0.0.1:7400".parse().unwrap(),
+            http: Some("192.0.2.1:7480".parse().unwrap()),
+            kinds: BTreeSet::new(),
+            is_forgetful: true,
+        };
+        let addresses = ["n1.example:7400", "[2001:db8::7]:7400", "0.0.0.0:7480"].map(str::to_owned);
+        let names = names(&identity, "0.0.0.0".parse().unwrap(), &addresses);
+        for name in ["n1.example", "2001:db8::7", "10.0.0.1", "192.0.2.1", "localhost", "127.0.0.1"] {
+            assert!(names.iter().any(|known| known == name), "{name}: {names:?}");
+        }
+        assert!(!names.iter().any(|name| name == "0.0.0.0"), "{names:?}");
+    }
+
+    #[test]
+    fn the_certificate_of_a_later_node_has_its_name_in_the_domain_of_the_others() {
+        let addresses = ["10.0.0.7:7400", "tenure-0.tenure:7400", "[::1]:7400", "n1:7400"].map(str::to_owned);
+        assert_eq!(in_domains("tenure-3", &addresses).collect::<Vec<_>>(), ["tenure-3.tenure"]);
+        assert_eq!(in_domains("n3.example", &addresses).count(), 0, "it has a domain");
+    }
+}

@@ -1,0 +1,225 @@
+//! The route `/v1/tasks/{id}/logs`: the output of an attempt, also while it runs.
+//!
+//! The output is on the node that ran the attempt. Any other node reads it there, part by part, and passes it on.
+//!
+//! | parameter | answer |
+//! |---|---|
+//! | none | all output so far, as a stream |
+//! | `follow` | the same, and then all further output until the attempt has ended |
+//! | `wait=30s` | the next part of limited size, as soon as there is any; `x-last` if the attempt has ended and nothing follows |
+//! | `attempt=2`, `offset=100` | another attempt than the last one; a position in its output |
+//!
+//! # Invariants
+//!
+//! * A client that may read the task may read its output.
+//! * A node holds one part per client in memory.
+//! * A node passes a request on at most once, because it names the node that must answer (`node=ID`).
+//! * The output of an attempt does not end before the attempt has begun.
+
+use std::io;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use futures_util::stream;
+use protocol::state::{HistoryEvent, TaskState, TaskView};
+use protocol::{Attempt, NodeId};
+
+use super::problem::Answer;
+use super::query::Query;
+use super::streams::Place;
+use super::tasks::{WAIT_MAX, about, task_id};
+use super::{HttpState, stale};
+use crate::client::Client;
+use crate::diagnostic::{Code, Diagnostic};
+use crate::task_logs::Part;
+
+pub(super) async fn show(
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    Path(id): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let id = task_id(&id)?;
+    let query = Query::parse(query.as_deref(), &["attempt", "offset", "follow", "wait", "node"])?;
+    let (offset, wait) = (query.position("offset")?.unwrap_or_default(), query.duration("wait")?);
+    // This read also checks that the request may see the task.
+    let client = state.client(&headers);
+    let task = state.answer(client.wait(id, Duration::ZERO)).await.map_err(|error| about(id, error))?;
+    let attempt = attempt_of(&task, query.number("attempt")?)?;
+    let own = state.node.identity().node;
+    if let Some(node) = query.text("node").filter(|node| **node != own.to_string()) {
+        return Err(Diagnostic::new(Code::NotFound, format!("this is the node {own}, and not {node}")));
+    }
+    let node = if query.text("node").is_some() { own } else { node_of(&task, attempt)? };
+    let source = Source { state, client, attempt, node, is_stale: stale::is_asked(&headers) };
+    if let Some(wait) = wait {
+        let part = source.part(offset, wait.min(WAIT_MAX)).await?;
+        let is_last = part.is_last;
+        let mut response = (about_output(attempt, part.offset), part.bytes).into_response();
+        if is_last {
+            response.headers_mut().insert(LAST, HeaderValue::from_static("true"));
+        }
+        return Ok(response);
+    }
+    let place = source.state.streams.take()?;
+    let first = source.part(offset, Duration::ZERO).await?;
+    let head = about_output(attempt, first.offset);
+    let sending = Sending { source, part: first, is_followed: query.flag("follow"), _place: place };
+    Ok((head, Body::from_stream(stream::try_unfold(sending, Sending::step))).into_response())
+}
+
+/// Returns the attempt with this number, or the last one.
+fn attempt_of(task: &TaskView, number: Option<u32>) -> Result<Attempt, Diagnostic> {
+    let (id, last) = (task.id, task.attempts);
+    match number.unwrap_or(last) {
+        _ if last == 0 => Err(Diagnostic::new(Code::NotFound, format!("{id} has not run yet"))
+            .hint(format!("`tenure explain {id}` says why it waits"))),
+        number if number == 0 || number > last => {
+            Err(Diagnostic::new(Code::NotFound, format!("{id} has no attempt {number}; the last one is {last}")))
+        }
+        number => Ok(Attempt { task: id, number }),
+    }
+}
+
+/// Returns the node that ran the attempt.
+fn node_of(task: &TaskView, attempt: Attempt) -> Result<NodeId, Diagnostic> {
+    if let TaskState::Assigned { number, node, .. } = task.state
+        && number == attempt.number
+    {
+        return Ok(node);
+    }
+    let assigned = task.history.iter().rev().filter(|line| line.attempt == attempt.number);
+    let mut nodes = assigned.filter_map(|line| match line.what {
+        HistoryEvent::Assigned(node) => Some(node),
+        _ => None,
+    });
+    nodes.next().ok_or_else(|| {
+        Diagnostic::new(Code::NotFound, format!("the history of the task does not show any more where {attempt} ran"))
+    })
+}
+
+/// Returns the headers for output that begins at this position.
+fn about_output(attempt: Attempt, offset: u64) -> [(&'static str, String); 4] {
+    [
+        ("content-type", "text/plain; charset=utf-8".to_owned()),
+        // Output that looks like a web page must not run in a user's browser.
+        ("x-content-type-options", "nosniff".to_owned()),
+        (ATTEMPT, attempt.to_string()),
+        (OFFSET, offset.to_string()),
+    ]
+}
+
+/// The output of one attempt.
+struct Source {
+    state: HttpState,
+    client: Client,
+    attempt: Attempt,
+    /// The node that ran the attempt.
+    node: NodeId,
+    is_stale: bool,
+}
+
+impl Source {
+    /// Returns the next part from this position on, as soon as there is any, or the attempt has ended, or the wait has
+    /// expired.
+    async fn part(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
+        let Self { state, attempt, node, is_stale, .. } = self;
+        // A read that does not wait is completed, because an empty answer would look like the end of the output so far.
+        let stopping = async {
+            if wait.is_zero() {
+                std::future::pending::<()>().await;
+            }
+            state.stopping.cancelled().await;
+        };
+        if *node == state.node.identity().node {
+            let part = tokio::select! {
+                part = state.node.task_logs().read(*attempt, offset, wait) => part,
+                () = stopping => return Ok(Part { offset, ..Part::default() }),
+            };
+            let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
+            if has_none && self.is_granted().await? {
+                // The node has not begun the attempt, or its end is not recorded yet.
+                tokio::time::sleep(LOOK.min(wait)).await;
+                return Ok(Part::default());
+            }
+            return Ok(part);
+        }
+        let Attempt { task, number } = attempt;
+        let stale = if *is_stale { "&stale" } else { "" };
+        let wait_ms = wait.as_millis();
+        let path =
+            format!("/v1/tasks/{task}/logs?attempt={number}&offset={offset}&wait={wait_ms}ms&node={node}{stale}");
+        let reply = tokio::select! {
+            reply = state.ask_node(*node, &path, wait) => reply,
+            () = stopping => return Ok(Part { offset, ..Part::default() }),
+        };
+        let reply = reply.map_err(|error| {
+            let message = format!("the output of {attempt} cannot be read: {}", error.message);
+            Diagnostic { message, ..error }
+        })?;
+        let offset = reply.header(OFFSET).and_then(|offset| offset.parse().ok()).unwrap_or(offset);
+        let is_last = reply.header(LAST).is_some();
+        Ok(Part { offset, bytes: reply.body, is_last })
+    }
+
+    /// Returns true if the grant of the attempt is live.
+    async fn is_granted(&self) -> Result<bool, Diagnostic> {
+        let Attempt { task, number } = self.attempt;
+        let task = self.state.answer(self.client.wait(task, Duration::ZERO)).await?;
+        Ok(matches!(task.state, TaskState::Assigned { number: live, .. } if live == number))
+    }
+}
+
+/// Output that is being sent.
+struct Sending {
+    source: Source,
+    /// The part to send next.
+    part: Part,
+    is_followed: bool,
+    /// The permit for a long answer.
+    _place: Place,
+}
+
+impl Sending {
+    /// Returns the next output, and the rest of the answer. `None` at the end.
+    async fn step(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        loop {
+            let Part { offset, bytes, is_last } = std::mem::take(&mut self.part);
+            if !bytes.is_empty() {
+                self.part = Part { offset: offset + bytes.len() as u64, bytes: Bytes::new(), is_last };
+                return Ok(Some((bytes, self)));
+            }
+            if is_last {
+                return Ok(None);
+            }
+            let wait = if self.is_followed { TURN } else { Duration::ZERO };
+            // An error breaks the connection. The client has all output before it.
+            self.part = self.source.part(offset, wait).await.map_err(|error| io::Error::other(error.message))?;
+            if self.source.state.stopping.is_cancelled() {
+                return Err(io::Error::other("this node is stopping"));
+            }
+            if self.part.bytes.is_empty() && !self.is_followed {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+/// The attempt, such as `t42#1`.
+const ATTEMPT: &str = "x-attempt";
+
+/// The position of the first byte of the answer in the output of the attempt.
+const OFFSET: &str = "x-offset";
+
+/// Present if the attempt has ended and nothing follows.
+const LAST: &str = "x-last";
+
+/// Time of one wait for further output.
+const TURN: Duration = Duration::from_secs(20);
+
+/// Pause before the next look at an attempt that has not begun.
+const LOOK: Duration = Duration::from_millis(200);

@@ -1,0 +1,231 @@
+//! Tests of tokens: the clients that need one, and the requests that it allows.
+
+use protocol::access::{Access, ClientRole};
+
+use super::*;
+use crate::http::client::Credentials;
+use crate::secrets::tests::keyring;
+
+/// Returns a server whose clients need tokens.
+fn guarded() -> Fixture {
+    let fixture = protected(None, |settings| settings.needs_token = true);
+    fixture.toy.upgrade();
+    fixture
+}
+
+impl Fixture {
+    /// Returns a client of the library in the node itself.
+    fn own(&self) -> Client {
+        Client::new(self.toy.clone(), protocol::Profile::WAN)
+    }
+
+    /// Creates a token, and returns a client that sends it.
+    async fn holder(&self, name: &str, role: ClientRole, prefix: &str) -> Cluster {
+        let access = Access { role, prefix: prefix.to_owned() };
+        let token = self.own().create_token(name, access, None).await.unwrap();
+        self.cluster.clone().with(Credentials::default().token(token))
+    }
+}
+
+fn put(key: &str) -> Request {
+    Request::new(Method::PUT, format!("/v1/kv/{key}")).bytes("v")
+}
+
+fn submit(kind: &str) -> Request {
+    Request::post("/v1/tasks").json(&json!({ "kind": kind, "queue": true }))
+}
+
+/// Sends a request that is refused, and returns the reason.
+async fn refused(client: &Cluster, request: Request) -> String {
+    let error = client.send(request).await.unwrap_err();
+    assert_eq!(error.code, Code::Forbidden, "{error:?}");
+    error.message
+}
+
+#[tokio::test]
+async fn without_a_token_there_are_only_health_checks() {
+    let fixture = guarded();
+    assert_eq!(fixture.once(Request::get("/livez")).await.unwrap().status, 200);
+    for path in ["/v1/status", "/v1/kv", "/metrics", "/", "/nowhere", "/livez/"] {
+        let error = fixture.once(Request::get(path)).await.unwrap_err();
+        assert_eq!(error.code, Code::Unauthorized, "{path}");
+        assert!(error.hint.unwrap().contains("--token-file"), "{path}");
+    }
+    let request =
+        "GET /v1/status HTTP/1.1\r\nhost: a\r\nconnection: close\r\nauthorization: Bearer tenure-token-x\r\n\r\n";
+    let answer = fixture.raw(request).await;
+    assert!(answer.starts_with("HTTP/1.1 401") && answer.contains("www-authenticate: Bearer"), "{answer}");
+    assert!(!answer.contains("tenure-token-x"), "{answer}");
+}
+
+#[tokio::test]
+async fn an_answer_without_a_token_closes_the_connection() {
+    let fixture = guarded();
+    for (path, status) in [("/livez", "200"), ("/v1/status", "401")] {
+        // This reads until the server closes the connection.
+        let answer = fixture.raw(format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n")).await;
+        let head = answer.to_ascii_lowercase();
+        assert!(head.starts_with(&format!("http/1.1 {status}")) && head.contains("connection: close"), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_role_that_is_needed() {
+    let fixture = guarded();
+    let observer = fixture.holder("observer", ClientRole::Observer, "").await;
+    let own: types::OwnAccess = observer.get("/v1/access").await.unwrap();
+    assert_eq!((own.token.as_deref(), own.role.as_str()), (Some("observer"), "observer"));
+    observer.get::<Value>("/v1/status").await.unwrap();
+    observer.get::<Value>("/v1/tasks").await.unwrap();
+    assert!(refused(&observer, put("a")).await.contains("the role submitter"));
+
+    let submitter = fixture.holder("submitter", ClientRole::Submitter, "").await;
+    submitter.send(put("a")).await.unwrap();
+    submitter.send(submit("report")).await.unwrap();
+    assert!(refused(&submitter, submit("exec")).await.contains("the role operator"));
+    let batch = json!({ "tasks": [{ "kind": "report", "queue": true }, { "kind": "exec", "queue": true }] });
+    assert!(refused(&submitter, Request::post("/v1/tasks:batch").json(&batch)).await.contains("the role operator"));
+
+    let operator = fixture.holder("operator", ClientRole::Operator, "").await;
+    operator.send(submit("exec")).await.unwrap();
+    let new = Request::post("/v1/tokens").json(&json!({ "name": "new", "role": "observer" }));
+    let found = Request::post("/v1/found").json(&json!({ "without": [] }));
+    for request in [new.clone(), Request::get("/v1/backup"), found] {
+        assert!(refused(&operator, request).await.contains("the role admin"));
+    }
+
+    let admin = fixture.holder("admin", ClientRole::Admin, "").await;
+    let created: types::CreatedToken = admin.send(new).await.unwrap().json().unwrap();
+    let token = created.token.parse().unwrap();
+    fixture.cluster.clone().with(Credentials::default().token(token)).get::<Value>("/v1/status").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_server_that_others_reach_without_encryption_creates_no_token() {
+    let (toy, stopping) = (Toy::new(), CancellationToken::new());
+    toy.upgrade();
+    let state = HttpState {
+        node: toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default()))),
+        kinds: Arc::default(),
+        payloads: Arc::default(),
+        streams: streams::Streams::new(STREAMS, stopping.clone()),
+        stopping: stopping.clone(),
+        right_readers: right_watch::Readers::default(),
+        masters: Arc::default(),
+        is_private: false,
+        keyring: None,
+    };
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (app, bounds) = (router(state, Admission::Open, false), listening::Bounds::of_this_process());
+    tokio::spawn(listening::serve(listener, None, app, bounds, stopping));
+    let cluster = Cluster::new([address.clone()]);
+    let worker = json!({ "role": "worker", "ttl_ms": 600_000 });
+    for (path, body) in [("/v1/tokens", json!({ "name": "a", "role": "observer" })), ("/v1/join-tokens", worker)] {
+        let error = cluster.send_to(&address, Request::post(path).json(&body)).await.unwrap_err();
+        assert_eq!(error.code, Code::Foreign, "{path}: {error:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_audit_log_has_refused_clients_and_changes_of_tokens() {
+    let lines = security::audit::follow();
+    let fixture = guarded();
+    let admin = fixture.holder("chief", ClientRole::Admin, "").await;
+    let new = json!({ "name": "audited", "role": "observer" });
+    admin.send(Request::post("/v1/tokens").json(&new)).await.unwrap();
+    fixture.own().revoke_token("audited").await.unwrap();
+    fixture.once(Request::get("/v1/status")).await.unwrap_err();
+    // Other tests record events, too.
+    let lines: Vec<String> = lines.try_iter().collect();
+    let tokens: Vec<&String> = lines.iter().filter(|line| line.contains(r#""name":"audited""#)).collect();
+    let [created, revoked] = tokens[..] else { panic!("{lines:?}") };
+    assert!(created.ends_with(r#""by":"chief"}"#), "{created}");
+    assert!(revoked.ends_with(r#""event":"client-token-revoked","name":"audited"}"#), "through the library: {revoked}");
+    let refused = [r#""event":"client-refused","address":"127.0.0.1:"#, "the request has no token"];
+    assert!(lines.iter().any(|line| refused.iter().all(|part| line.contains(part))), "{lines:?}");
+}
+
+#[tokio::test]
+async fn a_prefix_limits_keys_tasks_and_sessions() {
+    let fixture = guarded();
+    let admin = fixture.holder("admin", ClientRole::Admin, "").await;
+    let photos = fixture.holder("photos", ClientRole::Submitter, "photos/").await;
+    photos.send(put("photos%2Fa")).await.unwrap();
+    photos.get::<Value>("/v1/kv?prefix=photos/").await.unwrap();
+    for request in [put("videos%2Fa"), Request::get("/v1/kv"), Request::get("/v1/tasks"), submit("videos/cut")] {
+        refused(&photos, request).await;
+    }
+
+    let task = |reply: crate::http::client::Reply| reply.json::<Value>().unwrap()["id"].as_str().unwrap().to_owned();
+    let own = task(photos.send(submit("photos/resize")).await.unwrap());
+    let other = task(admin.send(submit("videos/cut")).await.unwrap());
+    photos.get::<Value>(format!("/v1/tasks/{own}")).await.unwrap();
+    assert!(refused(&photos, Request::get(format!("/v1/tasks/{other}"))).await.contains("`photos/`"));
+    assert_eq!(photos.get::<Value>("/v1/tasks/t999").await.unwrap_err().code, Code::NotFound);
+
+    let open = |client: Cluster| async move {
+        let request = Request::post("/v1/sessions").json(&json!({ "ttl_ms": 60_000 }));
+        client.send(request).await.unwrap().json::<types::OpenedSession>().unwrap().session
+    };
+    let (own, other) = (open(photos.clone()).await, open(admin).await);
+    let renewed: types::Session =
+        photos.send(Request::new(Method::PUT, format!("/v1/sessions/{own}"))).await.unwrap().json().unwrap();
+    assert_eq!(renewed.label, "photos/http");
+    refused(&photos, Request::new(Method::DELETE, format!("/v1/sessions/{other}"))).await;
+}
+
+#[tokio::test]
+async fn a_revoked_token_is_refused_at_once() {
+    let fixture = guarded();
+    let observer = fixture.holder("observer", ClientRole::Observer, "").await;
+    observer.get::<Value>("/v1/status").await.unwrap();
+    fixture.own().revoke_token("observer").await.unwrap();
+    assert_eq!(observer.get::<Value>("/v1/status").await.unwrap_err().code, Code::Unauthorized);
+
+    let access = Access { role: ClientRole::Observer, prefix: String::new() };
+    let token = fixture.own().create_token("short", access, Some(Duration::from_secs(60))).await.unwrap();
+    let short = fixture.cluster.clone().with(Credentials::default().token(token));
+    short.get::<Value>("/v1/status").await.unwrap();
+    fixture.toy.pass(Duration::from_secs(61));
+    assert_eq!(short.get::<Value>("/v1/status").await.unwrap_err().code, Code::Unauthorized);
+}
+
+#[tokio::test]
+async fn a_refused_token_is_refused_again_without_the_cluster() {
+    let fixture = guarded();
+    let stranger = fixture.cluster.clone().with(Credentials::default().token(security::Token::generate()));
+    assert_eq!(stranger.get::<Value>("/v1/status").await.unwrap_err().code, Code::Unauthorized);
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    assert_eq!(stranger.get::<Value>("/v1/status").await.unwrap_err().code, Code::Unauthorized);
+}
+
+#[tokio::test]
+async fn a_node_without_a_quorum_accepts_the_tokens_that_it_has_seen() {
+    let fixture = guarded();
+    let seen = fixture.holder("seen", ClientRole::Observer, "").await;
+    let unseen = fixture.holder("unseen", ClientRole::Observer, "").await.timeout(Duration::from_millis(100));
+    seen.get::<Value>("/v1/status").await.unwrap();
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    seen.get::<Value>("/v1/kv?stale").await.unwrap();
+    assert_eq!(unseen.get::<Value>("/v1/kv?stale").await.unwrap_err().code, Code::NoQuorum);
+}
+
+#[tokio::test]
+async fn a_client_with_the_secret_needs_no_token() {
+    let photos = keyring("photos");
+    let fixture = protected(Some(photos.clone()), |settings| {
+        (settings.is_https, settings.needs_token) = (true, true);
+    });
+    fixture.toy.upgrade();
+    let address = format!("https://{}", fixture.server.address());
+    let client = |credentials| Cluster::new([address.clone()]).with(credentials);
+    let with_secret = client(Credentials::default().secret(photos).unwrap());
+    assert!(with_secret.get::<types::Tokens>("/v1/tokens").await.unwrap().tokens.is_empty());
+    let stranger = client(Credentials::default().secret(keyring("photos")).unwrap());
+    let error = stranger.get::<Value>("/livez").await.unwrap_err();
+    assert!(error.causes[0].contains("an authority that this client does not know"), "{error:?}");
+    let plain = fixture.once(Request::get("/livez")).await.unwrap_err();
+    assert!(plain.message.contains("only HTTPS"), "{plain:?}");
+}

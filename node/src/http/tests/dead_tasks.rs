@@ -1,0 +1,102 @@
+//! Tests of the routes for dead tasks, and of explanations.
+
+use super::*;
+
+/// Records a task that fails for good, and returns its id.
+async fn failed(fixture: &Fixture, worker: SessionId, kind: &str) -> String {
+    let task = json!({ "kind": kind, "payload_text": "in", "retries": 0, "queue": true });
+    let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();
+    let outcome = Outcome::Failed { message: "no space".into(), output: "".into(), retry: true };
+    fixture.toy.finish(worker, crate::parse::task(&id).unwrap(), outcome);
+    id
+}
+
+/// Returns the ids in a list of tasks.
+fn ids(list: &Value) -> Vec<&str> {
+    list["tasks"].as_array().unwrap().iter().map(|task| task["id"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn dead_tasks_are_listed_replayed_once_and_dropped() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    let early = fixture.cluster.get::<Value>("/v1/tasks?dead").await.unwrap_err();
+    assert!(early.message.contains("this needs cluster version 3"), "{}", early.message);
+    fixture.toy.upgrade();
+
+    let (first, second) = (failed(&fixture, worker, "render").await, failed(&fixture, worker, "other").await);
+    let waiting = fixture.echo().await;
+    let replay = |body: Value| fixture.post("/v1/tasks:replay", body);
+    assert_eq!(ids(&fixture.get("/v1/tasks?dead").await), [&first, &second]);
+    assert_eq!(ids(&fixture.get("/v1/tasks?dead&newest&kind=render&state=failed").await), [&first]);
+    let wrong = fixture.cluster.get::<Value>("/v1/tasks?dead&state=done").await.unwrap_err();
+    assert_eq!(wrong.code, Code::Usage);
+
+    // Nothing is replayed if one of the tasks cannot be.
+    for other in [&*waiting, "t99"] {
+        let refused = replay(json!({ "tasks": [first, other] })).await.unwrap_err();
+        assert!(refused.code == Code::Invalid && refused.message.contains(other), "{}", refused.message);
+    }
+    assert_eq!(replay(json!({})).await.unwrap_err().code, Code::Usage);
+    assert_eq!(replay(json!({ "tasks": [first], "all": true })).await.unwrap_err().code, Code::Usage);
+    let replayed = replay(json!({ "kind": "render" })).await.unwrap();
+    let task = replayed["tasks"][0]["replay"].as_str().unwrap().to_owned();
+    assert_eq!(replayed["tasks"], json!([{ "id": first, "replay": task, "fresh": true }]));
+    let again = replay(json!({ "tasks": [first] })).await.unwrap();
+    assert_eq!(again["tasks"], json!([{ "id": first, "replay": task, "fresh": false }]));
+    assert_eq!(fixture.toy.payloads().last().unwrap(), "in");
+    assert_eq!(fixture.get(&format!("/v1/tasks/{task}")).await["replay_of"], json!(first));
+    let old = fixture.get(&format!("/v1/tasks/{first}")).await;
+    assert_eq!((&old["replay"], &old["budget"]["failures"]), (&json!(task), &json!(1)));
+    assert_eq!(ids(&fixture.get("/v1/tasks?dead").await), [&second]);
+
+    // The replay fails, too. With it, the task that it replays goes.
+    let outcome = Outcome::Failed { message: "no space".into(), output: "".into(), retry: false };
+    fixture.toy.finish(worker, crate::parse::task(&task).unwrap(), outcome);
+    let dropped = fixture.post("/v1/tasks:drop", json!({ "kind": "render" })).await.unwrap();
+    assert_eq!((&dropped["dropped"], &dropped["next"]), (&json!(2), &Value::Null));
+    let dropped = fixture.post("/v1/tasks:drop", json!({ "tasks": [second, waiting] })).await.unwrap();
+    assert_eq!(dropped["dropped"], 1);
+    assert_eq!(ids(&fixture.get("/v1/tasks").await), [&waiting]);
+}
+
+#[tokio::test]
+async fn the_library_replays_many_dead_tasks_in_their_order() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    let mut dead = Vec::new();
+    for _ in 0..5 {
+        dead.push(crate::parse::task(&failed(&fixture, worker, "render").await).unwrap());
+    }
+    let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let wanted = crate::DeadTasks { after: Some(dead[0]), before: Some(dead[4]), ..crate::DeadTasks::default() };
+    let found = library.dead_tasks(&wanted, 2).await.unwrap();
+    assert_eq!(found.iter().map(|task| task.id).collect::<Vec<_>>(), dead[1..3]);
+    let replays = library.replay_tasks(&dead).await.unwrap();
+    assert!(replays.iter().all(|replay| replay.fresh) && replays.is_sorted_by_key(|replay| replay.task));
+    assert_eq!(library.dead_tasks(&crate::DeadTasks::default(), 10).await, Ok(Vec::new()));
+    assert_eq!(library.drop_tasks(&dead).await, Ok(5));
+}
+
+#[tokio::test]
+async fn an_explanation_names_the_reason_with_and_without_a_master() {
+    let fixture = fixture();
+    fixture.toy.add_worker("tenure.echo");
+    fixture.toy.upgrade();
+    let task = json!({ "kind": "tenure.echo", "needs": { "gpu": "1" } });
+    let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();
+    let path = format!("/v1/tasks/{id}/explain");
+    let explained = fixture.get(&path).await;
+    let reason = json!({ "code": "no-label", "text": "no live node that runs `tenure.echo` has the label gpu=1" });
+    assert_eq!((&explained["id"], &explained["reasons"]), (&json!(id), &json!([reason])));
+    assert_eq!((&explained["schema"], &explained["budget"]["retries"]), (&json!("tenure/v1"), &json!(3)));
+
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    let explained = fixture.get(&path).await;
+    assert_eq!((&explained["reasons"][0]["code"], &explained["reasons"][1]), (&json!("no-master"), &reason));
+    let text = explained["reasons"][0]["text"].as_str().unwrap();
+    assert!(text.starts_with("the cluster has no master: no quorum: 1 of 3 voters answer"), "{text}");
+    let unknown = fixture.cluster.get::<Value>("/v1/tasks/t99/explain").await.unwrap_err();
+    assert_eq!((unknown.code, &*unknown.message), (Code::NotFound, "no task t99"));
+}

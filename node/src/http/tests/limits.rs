@@ -1,0 +1,57 @@
+//! Tests of the routes for limits, and of tasks that name them.
+
+use super::*;
+
+#[tokio::test]
+async fn a_limit_is_set_holds_tasks_back_and_is_removed() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("tenure.echo");
+    let put = async |limit: Value| {
+        let request = Request::new(Method::PUT, "/v1/limits/ceph").json(&limit);
+        fixture.once(request).await.map(|reply| reply.json::<Value>().unwrap())
+    };
+    let early = put(json!({ "at_once": 1 })).await.unwrap_err();
+    assert!(early.message.contains("version 3"), "{}", early.message);
+    fixture.toy.upgrade();
+    let limit = put(json!({ "at_once": 1, "starts": 100 })).await.unwrap();
+    assert_eq!((&limit["at_once"], &limit["starts"], &limit["per_ms"]), (&json!(1), &json!(100), &json!(60_000)));
+
+    let task = json!({ "kind": "tenure.echo", "limits": ["ceph"], "one_per": "customer-17" });
+    for _ in 0..2 {
+        fixture.post("/v1/tasks", task.clone()).await.unwrap();
+    }
+    let shown = fixture.get("/v1/limits/ceph").await;
+    assert_eq!((&shown["running"], &shown["waiting"]), (&json!(1), &json!(1)));
+    let explained = fixture.get("/v1/tasks/t2/explain").await;
+    let reasons: Vec<&str> =
+        explained["reasons"].as_array().unwrap().iter().map(|reason| reason["text"].as_str().unwrap()).collect();
+    assert!(reasons.contains(&"limit `ceph`: 1 of 1 run"), "{reasons:?}");
+    fixture.toy.finish(worker, TaskId(1), Outcome::done("1"));
+    fixture.toy.finish(worker, TaskId(2), Outcome::done("2"));
+    assert_eq!(fixture.get("/v1/tasks/t2").await["output"], "2");
+
+    for wrong in [json!({}), json!({ "at_once": 0 }), json!({ "at_once": 1, "per_ms": 1_000 }), json!({ "often": 1 })] {
+        assert_eq!(put(wrong.clone()).await.unwrap_err().code, Code::Invalid, "{wrong}");
+    }
+    assert_eq!(fixture.get("/v1/limits").await["limits"][0]["name"], "ceph");
+    let remove = || fixture.once(Request::new(Method::DELETE, "/v1/limits/ceph"));
+    remove().await.unwrap();
+    let gone = remove().await.unwrap_err();
+    assert!(gone.code == Code::NotFound && gone.message.contains("`ceph`"), "{}", gone.message);
+}
+
+#[tokio::test]
+async fn a_schedule_and_a_replay_keep_the_limits_of_their_tasks() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("tenure.echo");
+    fixture.toy.upgrade();
+    let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let running = async || fixture.get("/v1/limits/ceph").await["running"].clone();
+    let schedule = json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "limits": ["ceph"] } });
+    fixture.once(Request::new(Method::PUT, "/v1/schedules/copy").json(&schedule)).await.unwrap();
+    fixture.post("/v1/schedules/copy/run", json!({})).await.unwrap();
+    assert_eq!(running().await, 1);
+    fixture.toy.finish(worker, TaskId(1), Outcome::Failed { message: "no".into(), retry: false, output: "".into() });
+    let replayed = library.replay_tasks(&[TaskId(1)]).await.unwrap();
+    assert_eq!((replayed[0].task, running().await), (TaskId(2), json!(1)));
+}

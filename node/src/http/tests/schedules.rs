@@ -1,0 +1,79 @@
+//! Tests of tasks that wait for a time or for others, and of the routes for schedules.
+
+use super::*;
+
+#[tokio::test]
+async fn a_task_can_start_later_after_others_and_until_a_deadline() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("tenure.echo");
+    let submit = |mut task: Value| {
+        task["kind"] = "tenure.echo".into();
+        fixture.post("/v1/tasks", task)
+    };
+    let early = submit(json!({ "start_in_ms": 1_000 })).await.unwrap_err();
+    assert!(early.message.contains("version 3"), "{}", early.message);
+    fixture.toy.upgrade();
+    submit(json!({ "deadline_in_ms": 60_000 })).await.unwrap();
+    submit(json!({ "after": ["t1"], "start_in_ms": 1_000 })).await.unwrap();
+    assert!(fixture.get("/v1/tasks/t1").await["deadline_ms"].is_u64());
+    assert_eq!(fixture.get("/v1/tasks/t2").await["after"], json!(["t1"]));
+    let explained = fixture.get("/v1/tasks/t2/explain").await;
+    assert!(explained["reasons"].as_array().unwrap().iter().any(|reason| reason["code"] == "after"), "{explained}");
+    fixture.toy.finish(worker, TaskId(1), Outcome::done("1"));
+    fixture.toy.pass(Duration::from_secs(2));
+    fixture.toy.finish(worker, TaskId(2), Outcome::done("2"));
+    assert_eq!(fixture.get("/v1/tasks/t2").await["output"], "2");
+
+    for (wrong, part) in [
+        (json!({ "start_in_ms": 1, "start_at": "2026-12-24T02:00:00Z" }), "only one of"),
+        (json!({ "deadline_at": "2026-12-24 02:00" }), "offset"),
+        (json!({ "after": ["t99"] }), "t99 does not exist"),
+    ] {
+        let refused = submit(wrong.clone()).await.unwrap_err();
+        assert!(refused.code == Code::Invalid && refused.message.contains(part), "{wrong}: {}", refused.message);
+    }
+    let batch = json!({ "tasks": [{ "kind": "tenure.echo" }, { "kind": "tenure.echo", "after": ["t1"] }] });
+    let recorded = fixture.post("/v1/tasks:batch", batch).await.unwrap();
+    let second = recorded["tasks"][1]["id"].as_str().unwrap();
+    assert_eq!(fixture.get(&format!("/v1/tasks/{second}")).await["after"], json!(["t1"]));
+}
+
+#[tokio::test]
+async fn a_schedule_is_added_shown_run_paused_and_removed() {
+    let fixture = fixture();
+    fixture.toy.add_worker("tenure.echo");
+    fixture.toy.upgrade();
+    let put = async |schedule: Value| {
+        let request = Request::new(Method::PUT, "/v1/schedules/nightly").json(&schedule);
+        fixture.once(request).await.map(|reply| reply.json::<Value>().unwrap())
+    };
+    let task = json!({ "kind": "tenure.echo", "payload": 1 });
+    let added = put(json!({ "cron": "0 2 * * *", "zone": "Europe/Berlin", "task": task })).await.unwrap();
+    assert_eq!((&added["overlap"], &added["missed"]), (&json!("skip"), &json!("once")));
+    let shown = fixture.get("/v1/schedules/nightly?next=3").await;
+    let next = shown["next"].as_array().unwrap();
+    assert!(next.len() == 3 && next.iter().all(|date| date.as_str().unwrap().contains("T02:00:00+0")), "{shown}");
+    let started = fixture.post("/v1/schedules/nightly/run", json!({})).await.unwrap();
+    assert_eq!(fixture.get("/v1/tasks/t1").await["id"], started["id"]);
+    let paused = fixture.post("/v1/schedules/nightly/pause", json!({})).await.unwrap();
+    assert_eq!((&paused["is_paused"], &paused["next"]), (&json!(true), &json!([])));
+    assert_eq!(fixture.post("/v1/schedules/nightly/resume", json!({})).await.unwrap()["is_paused"], false);
+    let list = fixture.get("/v1/schedules").await;
+    assert_eq!((&list["schedules"][0]["last_task"], &list["next"]), (&json!("t1"), &json!("nightly")));
+    assert_eq!(fixture.get("/v1/schedules?after=nightly").await["schedules"], json!([]));
+
+    for (wrong, part) in [
+        (json!({ "cron": "0 2 * *", "task": task }), "`0 2 * *`"),
+        (json!({ "cron": "0 2 * * *", "zone": "Mars", "task": task }), "`Mars`"),
+        (json!({ "every_ms": 10, "task": task }), "1 s"),
+        (json!({ "task": task }), "`every_ms`"),
+        (json!({ "every_ms": 60_000, "overlap": "both", "task": task }), "`both`"),
+        (json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "after": ["t1"] } }), "of its own"),
+    ] {
+        let refused = put(wrong.clone()).await.unwrap_err();
+        assert!(refused.code == Code::Invalid && refused.message.contains(part), "{wrong}: {}", refused.message);
+    }
+    fixture.once(Request::new(Method::DELETE, "/v1/schedules/nightly")).await.unwrap();
+    let gone = fixture.post("/v1/schedules/nightly/run", json!({})).await.unwrap_err();
+    assert!(gone.code == Code::NotFound && gone.message.contains("nightly"), "{}", gone.message);
+}

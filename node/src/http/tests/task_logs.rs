@@ -1,0 +1,71 @@
+//! Tests of the output of tasks.
+
+use super::*;
+
+impl Fixture {
+    /// Submits a task, and assigns it to this node, without running it. Returns the attempt.
+    async fn assigned(&self) -> Attempt {
+        let session = self.toy.add_worker_at(NodeId(1), "tenure.echo");
+        let attempt = Attempt { task: crate::parse::task(&self.echo().await).unwrap(), number: 1 };
+        self.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
+        attempt
+    }
+
+    async fn part(&self, task: TaskId, parameters: &str) -> crate::http::client::Reply {
+        let wait = Duration::from_secs(20);
+        let request = Request::get(format!("/v1/tasks/{task}/logs?wait=20s{parameters}"));
+        self.cluster.waiting(wait).send(request.waits(wait)).await.unwrap()
+    }
+}
+
+#[tokio::test]
+async fn the_output_of_a_task_comes_while_it_runs() {
+    let fixture = fixture();
+    let attempt = fixture.assigned().await;
+    let log = fixture.task_logs.begin(attempt);
+    log.write_now(b"one\n");
+    let first = fixture.part(attempt.task, "").await;
+    assert_eq!((&first.body[..], first.header("x-last")), (&b"one\n"[..], None));
+    assert_eq!((first.header("x-attempt"), first.header("x-offset")), (Some(&*attempt.to_string()), Some("0")));
+    let (next, ()) = tokio::join!(fixture.part(attempt.task, "&offset=4"), async { log.write_now(b"two\n") });
+    assert_eq!(&next.body[..], b"two\n");
+    log.close();
+    let end = fixture.part(attempt.task, "&offset=8").await;
+    assert_eq!((&end.body[..], end.header("x-last")), (&b""[..], Some("true")));
+    for parameters in ["", "?follow", "?attempt=1"] {
+        let all = fixture.once(Request::get(format!("/v1/tasks/{}/logs{parameters}", attempt.task))).await.unwrap();
+        assert_eq!(&all.body[..], b"one\ntwo\n", "{parameters}");
+    }
+}
+
+#[tokio::test]
+async fn the_output_does_not_end_before_the_attempt_has_begun() {
+    let fixture = fixture();
+    let attempt = fixture.assigned().await;
+    assert_eq!(fixture.part(attempt.task, "").await.header("x-last"), None);
+    let outcome = Outcome::Done { output: bytes::Bytes::new(), effects: Vec::new() };
+    let fence = fixture.toy.fence(attempt.task);
+    fixture.toy.apply(&Command::Master(MasterCommand::Finish { task: attempt.task, fence, outcome }));
+    assert_eq!(fixture.part(attempt.task, "").await.header("x-last"), Some("true"));
+}
+
+#[tokio::test]
+async fn a_missing_output_is_explained() {
+    let fixture = fixture();
+    let refused = async |path: String| fixture.once(Request::get(path)).await.unwrap_err();
+    assert!(refused("/v1/tasks/t99/logs".into()).await.message.contains("no task t99"));
+    let waiting = fixture.echo().await;
+    let error = refused(format!("/v1/tasks/{waiting}/logs")).await;
+    assert_eq!((error.code, error.message), (Code::NotFound, format!("{waiting} has not run yet")));
+    let attempt = fixture.assigned().await;
+    let error = refused(format!("/v1/tasks/{}/logs?attempt=2", attempt.task)).await;
+    assert!(error.message.contains("the last one is 1"), "{}", error.message);
+    let error = refused(format!("/v1/tasks/{}/logs?node={}", attempt.task, NodeId(7))).await;
+    assert!(error.message.contains("this is the node"), "{}", error.message);
+    // The third node does not answer.
+    let session = fixture.toy.add_worker_at(NodeId(3), "tenure.echo");
+    let lost = Attempt { task: crate::parse::task(&fixture.echo().await).unwrap(), number: 1 };
+    fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt: lost, session }));
+    let error = refused(format!("/v1/tasks/{}/logs", lost.task)).await;
+    assert_eq!(error.message, format!("the output of {lost} cannot be read: the node n3 does not answer"));
+}

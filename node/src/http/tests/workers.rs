@@ -1,0 +1,178 @@
+//! Tests of the routes for programs that run tasks.
+
+use protocol::master::Grant;
+use protocol::state::Delivery;
+use protocol::worker::Run;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::reports::Reports;
+use crate::task::TaskCx;
+
+impl Fixture {
+    /// Registers a worker and returns the path of its requests.
+    async fn register(&self) -> String {
+        // Later, the cluster would refuse the session of this node, which announces no build.
+        self.toy.add_worker("resize");
+        self.toy.upgrade();
+        let worker = self.post("/v1/workers", json!({ "kinds": ["resize"], "ttl_ms": 60_000 })).await.unwrap();
+        format!("/v1/workers/{}", worker["worker"].as_str().unwrap())
+    }
+
+    /// Submits a task, grants it to the node and starts its handler, as the node does. The log gets the result.
+    async fn start(&self) -> (TaskId, Fence) {
+        let new = json!({ "kind": "resize", "payload": [1, 2], "queue": true });
+        let answer = self.post("/v1/tasks", new).await.unwrap();
+        let task = crate::parse::task(answer["id"].as_str().unwrap()).unwrap();
+        let attempt = Attempt { task, number: 1 };
+        let fence = self.toy.assign(attempt);
+        let session = self.toy.session();
+        let grant = Grant {
+            attempt,
+            fence,
+            session,
+            kind: "resize".into(),
+            payload: "[1,2]".into(),
+            delivery: Delivery::AtLeastOnce,
+            timeout: Duration::ZERO,
+            once_key: None,
+        };
+        let (handler, toy) = (self.http_workers.handler(&grant), self.toy.clone());
+        let reports = Reports::new(self.task_logs.begin(attempt));
+        let client = Client::new(toy.clone(), protocol::Profile::WAN);
+        let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "toy", CancellationToken::new(), client);
+        let cx = cx.reporting_to(reports);
+        tokio::spawn(async move {
+            let outcome = match handler.run(&cx, "[1,2]".into()).await {
+                Ok(output) => Outcome::Done { output, effects: cx.take_effects() },
+                Err(error) => {
+                    Outcome::Failed { message: error.message().into(), retry: error.is_retryable(), output: "".into() }
+                }
+            };
+            toy.apply(&Command::Master(MasterCommand::Finish { task, fence, outcome }));
+        });
+        (task, fence)
+    }
+}
+
+impl Toy {
+    /// Returns the session of the only node.
+    fn session(&self) -> SessionId {
+        let Answer::Nodes(nodes) = self.state.lock().unwrap().0.query(&Query::Nodes) else { panic!("no nodes") };
+        nodes[0].session
+    }
+
+    /// Grants an attempt to the only node.
+    fn assign(&self, attempt: Attempt) -> Fence {
+        self.apply(&Command::Master(MasterCommand::Assign { attempt, session: self.session() }));
+        self.fence(attempt.task)
+    }
+}
+
+#[tokio::test]
+async fn a_worker_gets_a_task_and_its_result_is_recorded_with_its_effects() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    let polled = fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    let given = &polled["tasks"][0];
+    assert_eq!((&given["payload"], &given["fence"]), (&json!("[1,2]"), &json!(fence.0)));
+    let alive = fixture.post(&format!("{worker}/heartbeat"), json!({ "held": [fence.0] })).await.unwrap();
+    assert_eq!(alive["stop"], json!([]));
+    let result = json!({
+        "attempt": given["attempt"], "fence": fence.0, "output": "thumb", "effects": [{ "add": "resized", "by": 2 }],
+    });
+    for _ in 0..2 {
+        let recorded = fixture.post(&format!("{worker}/complete"), result.clone()).await.unwrap();
+        assert_eq!(recorded["state"], "done", "a repeated result gets the same answer");
+    }
+    assert_eq!(fixture.get(&format!("/v1/tasks/{task}")).await["output"], "thumb");
+    assert_eq!(fixture.get("/v1/counters/resized").await["value"], 2);
+}
+
+#[tokio::test]
+async fn a_late_result_gets_409_and_the_reason() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    let cause = protocol::state::ReleaseCause::NotHeld;
+    fixture.toy.apply(&Command::Master(MasterCommand::Release { task, fence, cause }));
+    let again = fixture.toy.assign(Attempt { task, number: 2 });
+    fixture.toy.apply(&Command::Master(MasterCommand::Finish { task, fence: again, outcome: Outcome::done("2") }));
+    let result = json!({ "attempt": format!("{task}#1"), "fence": fence.0 });
+    let refused = fixture.post(&format!("{worker}/complete"), result).await.unwrap_err();
+    assert_eq!((refused.code, refused.status()), (Code::Fenced, 409));
+    assert!(refused.message.contains("the worker no longer holds it"), "{}", refused.message);
+}
+
+#[tokio::test]
+async fn an_undo_task_runs_after_a_failure_and_the_task_waits_for_it() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    let undo = json!({ "fence": fence.0, "kind": "restore", "payload": "cat.png" });
+    for _ in 0..2 {
+        fixture.post(&format!("{worker}/undo"), undo.clone()).await.unwrap();
+    }
+    let failure = json!({ "attempt": format!("{task}#1"), "fence": fence.0, "message": "no space" });
+    assert_eq!(fixture.post(&format!("{worker}/fail"), failure).await.unwrap()["state"], "pending");
+    let waiting = fixture.get(&format!("/v1/tasks/{task}")).await;
+    let by = waiting["after"][0].as_str().unwrap();
+    assert_eq!((&waiting["after"], &waiting["not_before_ms"]), (&json!([by]), &json!(null)));
+    let restoring = fixture.get(&format!("/v1/tasks/{by}")).await;
+    assert_eq!((&restoring["kind"], &restoring["state"]), (&json!("restore"), &json!("pending")));
+    assert_eq!(fixture.post(&format!("{worker}/undo"), undo).await.unwrap_err().code, Code::Fenced);
+}
+
+#[tokio::test]
+async fn a_failure_is_recorded_and_a_worker_that_left_is_unknown() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    let failure = json!({ "attempt": format!("{task}#1"), "fence": fence.0, "message": "no space", "retry": false });
+    assert_eq!(fixture.post(&format!("{worker}/fail"), failure).await.unwrap()["state"], "failed");
+    assert_eq!(fixture.get(&format!("/v1/tasks/{task}")).await["message"], "no space");
+    fixture.cluster.send(Request::new(Method::DELETE, worker.clone())).await.unwrap();
+    let unknown = fixture.post(&format!("{worker}/poll"), json!({})).await.unwrap_err();
+    assert_eq!(unknown.code, Code::NotFound);
+}
+
+#[tokio::test]
+async fn the_progress_of_a_worker_is_shown_with_its_task() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    let progress = json!([{ "fence": fence.0, "fraction": 0.25, "text": "row 16" }]);
+    fixture.post(&format!("{worker}/heartbeat"), json!({ "held": [fence.0], "progress": progress })).await.unwrap();
+    let expected = json!({ "fraction": 0.25, "text": "row 16" });
+    while fixture.get(&format!("/v1/tasks/{task}")).await["progress"] != expected {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(fixture.get("/v1/tasks").await["tasks"][0]["progress"], expected);
+}
+
+#[tokio::test]
+async fn the_output_of_a_worker_is_stored_once() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    let attempt = Attempt { task, number: 1 };
+    for (offset, output) in [(0, "one "), (0, "one two "), (4, "two "), (8, "three")] {
+        let new = json!({ "fence": fence.0, "offset": offset, "output": output });
+        fixture.post(&format!("{worker}/log"), new).await.unwrap();
+    }
+    let (mut position, mut text) = (0, String::new());
+    while text.len() < 13 {
+        let part = fixture.task_logs.read(attempt, position, Duration::from_secs(20)).await;
+        position += part.bytes.len() as u64;
+        text.push_str(std::str::from_utf8(&part.bytes).unwrap());
+    }
+    assert_eq!(text, "one two three");
+    let refused = fixture.post(&format!("{worker}/log"), json!({ "fence": 99, "output": "a" })).await.unwrap_err();
+    assert_eq!(refused.code, Code::Fenced);
+}

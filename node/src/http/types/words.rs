@@ -1,0 +1,80 @@
+//! Fields that have one word of a fixed set as their value.
+
+/// Defines an enum whose variants are words in JSON. A word of another release is kept in the variant `Other`.
+macro_rules! words {
+    ($(#[$about:meta])* $name:ident { $($(#[$meaning:meta])* $variant:ident = $word:literal,)+ }) => {
+        $(#[$about])*
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum $name {
+            $($(#[$meaning])* $variant,)+
+            /// A word that this release does not know.
+            Other(String),
+        }
+
+        impl $name {
+            /// All words of this release.
+            pub const WORDS: &'static [&'static str] = &[$($word),+];
+
+            /// Returns the word.
+            #[must_use]
+            pub fn as_str(&self) -> &str {
+                match self {
+                    $(Self::$variant => $word,)+
+                    Self::Other(word) => word,
+                }
+            }
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self::Other(String::new())
+            }
+        }
+
+        impl From<&str> for $name {
+            fn from(word: &str) -> Self {
+                match word {
+                    $($word => Self::$variant,)+
+                    other => Self::Other(other.to_owned()),
+                }
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
+
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(self.as_str())
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+                String::deserialize(source).map(|word| Self::from(word.as_str()))
+            }
+        }
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    words! {
+        /// A colour.
+        Colour {
+            /// Red.
+            Red = "red",
+        }
+    }
+
+    #[test]
+    fn a_word_of_a_later_release_is_kept() {
+        let colours: Vec<Colour> = serde_json::from_str(r#"["red","blue"]"#).expect("it is JSON");
+        assert_eq!(colours, [Colour::Red, Colour::Other("blue".into())]);
+        assert_eq!(serde_json::to_string(&colours).expect("it has a text"), r#"["red","blue"]"#);
+        assert_eq!(Colour::WORDS, ["red"]);
+    }
+}

@@ -1,0 +1,603 @@
+//! HTTP workers: programs outside of the node, in any language, that run attempts for it.
+//!
+//! 1. A program registers for kinds of task at any node (`http::workers`). The node then offers these kinds to the
+//!    master, with the slots of the program.
+//! 2. The node gets attempts as for its own handlers. [`Relay`] is their handler: it waits until a program has fetched
+//!    the attempt and has sent its result.
+//! 3. If the program leaves or is silent for too long, the node hands its attempts back. This does not count as a failure
+//!    of the task, which then runs again under a new fence. But from attempt [`FREE_LOSSES`] on it does, because the task
+//!    may be the cause.
+//!
+//! # Invariants
+//!
+//! * An attempt belongs to one worker at a time. After the worker has lost it, its result is refused.
+//! * The numbers of workers, slots and kinds are limited. The worker's session limits the number of attempts.
+//! * Nothing here waits while it holds the lock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, select_all};
+use protocol::Fence;
+use protocol::master::Grant;
+use protocol::state::limits::MAX_LABELS;
+use protocol::state::{Offer, TokenHash};
+use protocol::worker::{Input, Share};
+use tokio::sync::{Notify, oneshot};
+
+use crate::diagnostic::{Code, Diagnostic};
+use crate::task::{RawHandler, TaskCx, TaskError};
+
+/// The HTTP workers of a node, and the attempts that they run or will fetch.
+pub(crate) struct HttpWorkers {
+    table: Mutex<Table>,
+    /// Wakes the workers that wait for attempts.
+    news: Notify,
+    /// Passes inputs to the state machine of the node's worker. It is set when the node is running.
+    feed: OnceLock<Feed>,
+    /// The kinds that the node runs itself.
+    own_kinds: BTreeSet<String>,
+    /// The number of kinds for which the offer of the node has room.
+    kinds_max: usize,
+}
+
+type Feed = Box<dyn Fn(Input) + Send + Sync>;
+
+#[derive(Default)]
+struct Table {
+    workers: BTreeMap<String, Worker>,
+    attempts: BTreeMap<Fence, Relayed>,
+}
+
+/// A program that has registered.
+struct Worker {
+    kinds: BTreeSet<String>,
+    /// The number of attempts that it runs at the same time. Zero if it takes no more.
+    slots: u32,
+    /// Time for which it may be silent.
+    ttl: Duration,
+    seen: Instant,
+    /// The token with which it has registered.
+    token: Option<TokenHash>,
+}
+
+/// An attempt for an HTTP worker.
+struct Relayed {
+    attempt: Outside,
+    /// The worker that has fetched it.
+    holder: Option<String>,
+    /// Takes the result. `None` after it has come.
+    reply: Option<oneshot::Sender<Result<Bytes, TaskError>>>,
+}
+
+/// An attempt as its worker gets it.
+#[derive(Clone)]
+pub(crate) struct Outside {
+    pub(crate) cx: TaskCx,
+    pub(crate) kind: String,
+    pub(crate) payload: Bytes,
+    /// Time limit of the attempt. Zero means no limit.
+    pub(crate) timeout: Duration,
+    /// The number of bytes of output that the worker has sent.
+    pub(crate) output: Arc<Mutex<u64>>,
+}
+
+/// A program that wants to register.
+pub(crate) struct Registration {
+    pub(crate) kinds: BTreeSet<String>,
+    pub(crate) slots: u32,
+    pub(crate) ttl: Duration,
+    pub(crate) token: Option<TokenHash>,
+}
+
+impl HttpWorkers {
+    /// Creates the table for a node with this offer.
+    pub(crate) fn new(own: &Offer) -> Self {
+        // The offer also has the labels of the build and of a failing kind.
+        let kinds_max = KINDS_MAX.min(MAX_LABELS.saturating_sub(own.labels.len() + 2));
+        Self {
+            table: Mutex::default(),
+            news: Notify::new(),
+            feed: OnceLock::new(),
+            own_kinds: own.kinds.clone(),
+            kinds_max,
+        }
+    }
+
+    /// Sets the function that passes inputs to the state machine of the node's worker.
+    pub(crate) fn connect(&self, feed: impl Fn(Input) + Send + Sync + 'static) {
+        assert!(self.feed.set(Box::new(feed)).is_ok(), "a node starts once");
+    }
+
+    /// Returns the handler of an attempt whose kind the node does not run itself.
+    pub(crate) fn handler(self: &Arc<Self>, grant: &Grant) -> Arc<dyn RawHandler> {
+        Arc::new(Relay { workers: Arc::clone(self), kind: grant.kind.clone(), timeout: grant.timeout })
+    }
+
+    /// Registers a worker and returns its id.
+    pub(crate) fn register(self: &Arc<Self>, new: Registration) -> Result<String, Diagnostic> {
+        let Registration { kinds, slots, ttl, token } = new;
+        let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));
+        if kinds.is_empty() || slots == 0 || slots > SLOTS_MAX {
+            return wrong(format!("a worker has at least one kind of task and 1 to {SLOTS_MAX} slots"));
+        }
+        if let Some(kind) = kinds.iter().find(|kind| kind.is_empty() || kind.len() > KIND_MAX) {
+            return wrong(format!("the kind `{}` must have 1 to {KIND_MAX} bytes", kind.escape_debug()));
+        }
+        if let Some(kind) = kinds.intersection(&self.own_kinds).next() {
+            return wrong(format!("this node runs the kind `{kind}` itself"));
+        }
+        let mut table = self.lock();
+        let known = table.workers.values().flat_map(|worker| &worker.kinds).chain(&kinds);
+        if known.collect::<BTreeSet<_>>().len() > self.kinds_max {
+            return Err(Diagnostic::new(Code::Quota, format!("a node has HTTP workers for {} kinds", self.kinds_max))
+                .hint("register at another node"));
+        }
+        let used: u32 = table.workers.values().map(|worker| worker.slots).sum();
+        if table.workers.len() >= WORKERS_MAX || used + slots > SLOTS_MAX {
+            let why = format!("a node has at most {WORKERS_MAX} HTTP workers with {SLOTS_MAX} slots together");
+            return Err(Diagnostic::new(Code::Quota, why).hint("register at another node"));
+        }
+        let id = format!("{:032x}", rand::random::<u128>());
+        let ttl = ttl.clamp(TTL_MIN, TTL_MAX);
+        table.workers.insert(id.clone(), Worker { kinds, slots, ttl, seen: Instant::now(), token });
+        self.update(&mut table);
+        drop(table);
+        tokio::spawn(Arc::clone(self).watch(id.clone()));
+        Ok(id)
+    }
+
+    /// Notes that a worker lives. Returns its time to live.
+    pub(crate) fn touch(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
+        let mut table = self.lock();
+        let worker = table.workers.get_mut(id).filter(|worker| worker.token == token).ok_or_else(|| unknown(id))?;
+        worker.seen = Instant::now();
+        Ok(worker.ttl)
+    }
+
+    /// Returns attempts for a worker, at most `max`, as soon as there are any or the wait has expired.
+    ///
+    /// `held` names the attempts that the worker has. Others that it has fetched before are returned again, because the
+    /// answer to that request was lost.
+    pub(crate) async fn fetch(
+        &self,
+        id: &str,
+        held: Option<&[Fence]>,
+        max: usize,
+        wait: Duration,
+    ) -> Result<Vec<Outside>, Diagnostic> {
+        let mut end = pin!(tokio::time::sleep(wait));
+        loop {
+            let mut news = pin!(self.news.notified());
+            // Nothing that happens after the look at the table may be missed.
+            news.as_mut().enable();
+            let fetched = self.take(id, held, max)?;
+            if !fetched.is_empty() {
+                return Ok(fetched);
+            }
+            tokio::select! {
+                () = &mut news => {}
+                () = &mut end => return Ok(Vec::new()),
+            }
+        }
+    }
+
+    fn take(&self, id: &str, held: Option<&[Fence]>, max: usize) -> Result<Vec<Outside>, Diagnostic> {
+        let mut table = self.lock();
+        let Table { workers, attempts } = &mut *table;
+        let worker = workers.get(id).ok_or_else(|| unknown(id))?;
+        let is_own = |relayed: &Relayed| relayed.holder.as_deref() == Some(id);
+        let is_lost = |fence: &Fence| held.is_some_and(|held| !held.contains(fence));
+        let runs = |relayed: &Relayed| is_own(relayed) && relayed.reply.is_some();
+        let running = attempts.iter().filter(|(fence, relayed)| runs(relayed) && !is_lost(fence)).count();
+        let room = max.min((worker.slots as usize).saturating_sub(running));
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        for (fence, relayed) in attempts.iter_mut().filter(|(_, relayed)| relayed.reply.is_some()) {
+            let is_free = relayed.holder.is_none() && worker.kinds.contains(&relayed.attempt.kind);
+            if !(is_free || is_own(relayed) && is_lost(fence)) || relayed.attempt.cx.is_cancelled() {
+                continue;
+            }
+            bytes += relayed.attempt.payload.len();
+            if taken.len() == room || !taken.is_empty() && bytes > FETCHED_MAX {
+                break;
+            }
+            relayed.holder = Some(id.to_owned());
+            taken.push(relayed.attempt.clone());
+        }
+        Ok(taken)
+    }
+
+    /// Returns those of a worker's attempts that must stop, as soon as there are any or the wait has expired.
+    pub(crate) async fn stopped(&self, id: &str, held: &[Fence], wait: Duration) -> Vec<Fence> {
+        let own: Vec<_> = held.iter().map(|&fence| (fence, self.held(id, fence))).collect();
+        let ended = |own: &[(Fence, Option<Outside>)]| -> Vec<Fence> {
+            let has_ended = |held: &Option<Outside>| held.as_ref().is_none_or(|held| held.cx.is_cancelled());
+            own.iter().filter(|(_, held)| has_ended(held)).map(|&(fence, _)| fence).collect()
+        };
+        let known: Vec<_> = own.iter().filter_map(|(_, held)| Some(Box::pin(held.as_ref()?.cx.cancelled()))).collect();
+        if ended(&own).is_empty() {
+            let any =
+                async { if known.is_empty() { std::future::pending().await } else { drop(select_all(known).await) } };
+            let _ = tokio::time::timeout(wait, any).await;
+        }
+        ended(&own)
+    }
+
+    /// Returns true if an attempt waits for a worker or for its result.
+    pub(crate) fn runs(&self, fence: Fence) -> bool {
+        self.lock().attempts.get(&fence).is_some_and(|relayed| relayed.reply.is_some())
+    }
+
+    /// Returns an attempt if this worker has it.
+    pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<Outside> {
+        let table = self.lock();
+        let relayed = table.attempts.get(&fence).filter(|relayed| relayed.reply.is_some())?;
+        (relayed.holder.as_deref() == Some(id)).then(|| relayed.attempt.clone())
+    }
+
+    /// Takes the result of an attempt. Returns false if the worker does not have the attempt any more.
+    pub(crate) fn finish(&self, id: &str, fence: Fence, result: Result<Bytes, TaskError>) -> bool {
+        let mut table = self.lock();
+        let own = table.attempts.get_mut(&fence).filter(|relayed| relayed.holder.as_deref() == Some(id));
+        own.and_then(|relayed| relayed.reply.take()).is_some_and(|reply| reply.send(result).is_ok())
+    }
+
+    /// Gives a worker no more attempts. It keeps those that it has.
+    pub(crate) fn drain(&self, id: &str) {
+        let mut table = self.lock();
+        if let Some(worker) = table.workers.get_mut(id) {
+            worker.slots = 0;
+            self.update(&mut table);
+        }
+    }
+
+    /// Removes a worker. Its attempts are handed back.
+    pub(crate) fn remove(&self, id: &str) {
+        let mut table = self.lock();
+        table.workers.remove(id);
+        self.update(&mut table);
+    }
+
+    /// Removes a worker when it was silent for too long.
+    async fn watch(self: Arc<Self>, id: String) {
+        let left = || {
+            let table = self.lock();
+            table.workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()))
+        };
+        while let Some(left) = left() {
+            if left.is_zero() {
+                tracing::info!(worker = id, "an HTTP worker is silent and was removed");
+                return self.remove(&id);
+            }
+            tokio::time::sleep(left).await;
+        }
+    }
+
+    /// Adds an attempt until the returned value is dropped.
+    fn add(&self, attempt: Outside, reply: oneshot::Sender<Result<Bytes, TaskError>>) -> Entry<'_> {
+        let fence = attempt.cx.fence();
+        let mut table = self.lock();
+        table.attempts.insert(fence, Relayed { attempt, holder: None, reply: Some(reply) });
+        // The last worker for this kind may have left since the attempt was granted.
+        self.call_off(&mut table);
+        drop(table);
+        self.news.notify_waiters();
+        Entry { workers: self, fence }
+    }
+
+    /// Hands back the attempts that no worker runs, and offers what the workers can run now.
+    fn update(&self, table: &mut Table) {
+        self.call_off(table);
+        self.tell(Input::Shares(shares(table.workers.values())));
+        self.news.notify_waiters();
+    }
+
+    fn call_off(&self, table: &mut Table) {
+        let Table { workers, attempts } = table;
+        attempts.retain(|&fence, relayed| {
+            let is_served = match &relayed.holder {
+                Some(holder) => workers.contains_key(holder),
+                None => workers.values().any(|worker| worker.slots > 0 && worker.kinds.contains(&relayed.attempt.kind)),
+            };
+            let may_be_cause = relayed.holder.is_some() && relayed.attempt.cx.attempt().number >= FREE_LOSSES;
+            if !is_served && relayed.reply.is_some() && !may_be_cause {
+                // This comes before the end of the handler, which would otherwise count as a failure.
+                self.tell(Input::Lost { fence, may_have_started: relayed.holder.is_some() });
+            }
+            is_served || relayed.reply.is_none()
+        });
+    }
+
+    fn tell(&self, input: Input) {
+        if let Some(feed) = self.feed.get() {
+            feed(input);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        // No code can panic while it holds this lock. Even then, the table would be consistent.
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Removes an attempt from the table when it is dropped.
+struct Entry<'a> {
+    workers: &'a HttpWorkers,
+    fence: Fence,
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        self.workers.lock().attempts.remove(&self.fence);
+    }
+}
+
+impl Outside {
+    /// Adds output of the worker to the log of the attempt. `offset` is the number of bytes that the worker had written
+    /// before.
+    pub(crate) fn log(&self, offset: Option<u64>, bytes: &[u8]) {
+        // No code can panic while it holds this lock.
+        let mut known = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        let offset = offset.unwrap_or(*known);
+        let log = self.cx.reports().log();
+        if offset > *known {
+            log.skip(offset - *known);
+        }
+        let repeated = usize::try_from(known.saturating_sub(offset)).unwrap_or(usize::MAX);
+        log.write_now(bytes.get(repeated..).unwrap_or_default());
+        *known = (*known).max(offset.saturating_add(bytes.len() as u64));
+    }
+}
+
+/// The handler of one attempt that an HTTP worker runs.
+struct Relay {
+    workers: Arc<HttpWorkers>,
+    kind: String,
+    timeout: Duration,
+}
+
+impl RawHandler for Relay {
+    fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+        async move {
+            cx.need_time();
+            let (reply, result) = oneshot::channel();
+            let (kind, timeout) = (self.kind.clone(), self.timeout);
+            let attempt = Outside { cx: cx.clone(), kind, payload, timeout, output: Arc::default() };
+            let _entry = self.workers.add(attempt, reply);
+            result.await.unwrap_or_else(|_| Err(TaskError::retry("the HTTP worker was lost")))
+        }
+        .boxed()
+    }
+}
+
+/// Returns the slots of these workers. Workers with a kind in common share their slots.
+fn shares<'a>(workers: impl Iterator<Item = &'a Worker>) -> Vec<Share> {
+    let mut shares: Vec<Share> = Vec::new();
+    for worker in workers.filter(|worker| worker.slots > 0) {
+        let mut share = Share { kinds: worker.kinds.clone(), slots: worker.slots };
+        let (same, others): (Vec<Share>, Vec<Share>) =
+            shares.into_iter().partition(|other| !other.kinds.is_disjoint(&share.kinds));
+        for other in same {
+            share.kinds.extend(other.kinds);
+            share.slots += other.slots;
+        }
+        shares = others;
+        shares.push(share);
+    }
+    shares.sort_by(|left, right| left.kinds.cmp(&right.kinds));
+    shares
+}
+
+fn unknown(id: &str) -> Diagnostic {
+    Diagnostic::new(Code::NotFound, format!("this node has no worker `{}`", id.escape_debug()))
+        .hint("it was silent for too long, or the node has restarted; register again with POST /v1/workers")
+}
+
+/// The number of the attempt from which on the loss of its worker counts as a failure.
+const FREE_LOSSES: u32 = 10;
+
+/// Maximum number of HTTP workers of a node.
+const WORKERS_MAX: usize = 1024;
+
+/// Maximum number of slots of all HTTP workers of a node together.
+const SLOTS_MAX: u32 = 4096;
+
+/// Maximum number of kinds of all HTTP workers of a node together. Each needs a label in the offer of the node.
+const KINDS_MAX: usize = 48;
+
+/// Maximum length of a kind, in bytes. The name of its label must fit into the offer, too.
+const KIND_MAX: usize = 128;
+
+/// Size of the payloads in one answer, in bytes, above which no further attempt is added.
+const FETCHED_MAX: usize = 4 * 1024 * 1024;
+
+/// The shortest and the longest time for which a worker may be silent.
+const TTL_MIN: Duration = Duration::from_millis(500);
+const TTL_MAX: Duration = Duration::from_secs(300);
+
+#[cfg(test)]
+mod tests {
+    use protocol::state::Delivery;
+    use protocol::worker::Run;
+    use protocol::{Attempt, Epoch, SessionId, TaskId};
+    use tokio::task::JoinHandle;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::client::Client;
+
+    struct Fixture {
+        workers: Arc<HttpWorkers>,
+        told: Arc<Mutex<Vec<Input>>>,
+    }
+
+    impl Fixture {
+        fn new() -> Self {
+            let own = Offer { slots: 1, kinds: ["exec".to_owned()].into(), ..Offer::default() };
+            let (workers, told) = (Arc::new(HttpWorkers::new(&own)), Arc::new(Mutex::new(Vec::new())));
+            let heard = told.clone();
+            workers.connect(move |input| heard.lock().unwrap().push(input));
+            Self { workers, told }
+        }
+
+        fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
+            let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
+            self.workers.register(Registration { kinds, slots, ttl, token: None })
+        }
+
+        /// Starts an attempt of this kind.
+        fn start(&self, fence: u64, cancel: CancellationToken) -> JoinHandle<Result<Bytes, TaskError>> {
+            self.start_again(fence, 1, cancel)
+        }
+
+        fn start_again(
+            &self,
+            fence: u64,
+            number: u32,
+            cancel: CancellationToken,
+        ) -> JoinHandle<Result<Bytes, TaskError>> {
+            let grant = Grant {
+                attempt: Attempt { task: TaskId(fence), number },
+                fence: Fence(fence),
+                session: SessionId(3),
+                kind: "resize".into(),
+                payload: Bytes::from_static(b"in"),
+                delivery: Delivery::AtLeastOnce,
+                timeout: Duration::ZERO,
+                once_key: None,
+            };
+            let handler = self.workers.handler(&grant);
+            let payload = grant.payload.clone();
+            let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "test", cancel, Client::nowhere());
+            tokio::spawn(async move { handler.run(&cx, payload).await })
+        }
+
+        async fn fetch(&self, id: &str, held: &[Fence]) -> Vec<Fence> {
+            let fetched = self.workers.fetch(id, Some(held), 9, LONG).await.unwrap();
+            fetched.iter().map(|attempt| attempt.cx.fence()).collect()
+        }
+
+        fn lost(&self) -> Vec<Input> {
+            let told = self.told.lock().unwrap();
+            told.iter().filter(|input| matches!(input, Input::Lost { .. })).cloned().collect()
+        }
+    }
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    async fn a_worker_fetches_an_attempt_and_its_result_counts_once() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 2, LONG).unwrap();
+        let share = Share { kinds: ["resize".to_owned()].into(), slots: 2 };
+        assert_eq!(*fixture.told.lock().unwrap(), [Input::Shares(vec![share])]);
+        let attempt = fixture.start(1, CancellationToken::new());
+        assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
+        assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)], "the first answer was lost");
+        assert!(!fixture.workers.finish("another", Fence(1), Ok(Bytes::new())));
+        assert!(fixture.workers.finish(&id, Fence(1), Ok("out".into())));
+        assert!(!fixture.workers.finish(&id, Fence(1), Ok("again".into())));
+        assert_eq!(attempt.await.unwrap(), Ok("out".into()));
+    }
+
+    #[tokio::test]
+    async fn a_worker_gets_no_more_than_its_slots() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 1, LONG).unwrap();
+        let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
+        let first = fixture.fetch(&id, &[]).await;
+        assert_eq!(first.len(), 1);
+        assert!(fixture.workers.fetch(&id, Some(&first), 9, Duration::ZERO).await.unwrap().is_empty());
+        assert!(fixture.workers.finish(&id, first[0], Ok(Bytes::new())));
+        let second = fixture.fetch(&id, &[]).await;
+        assert!(second.len() == 1 && second != first);
+        attempts.iter().for_each(JoinHandle::abort);
+    }
+
+    #[tokio::test]
+    async fn the_attempts_of_a_silent_worker_are_handed_back_and_its_result_is_refused() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 1, Duration::ZERO).unwrap();
+        let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
+        let fetched = fixture.fetch(&id, &[]).await[0];
+        for attempt in attempts {
+            assert!(attempt.await.unwrap().is_err());
+        }
+        assert_eq!(
+            fixture.lost(),
+            [1, 2].map(|fence| {
+                let fence = Fence(fence);
+                Input::Lost { fence, may_have_started: fence == fetched }
+            })
+        );
+        assert_eq!(fixture.told.lock().unwrap().last(), Some(&Input::Shares(Vec::new())));
+        assert!(!fixture.workers.finish(&id, fetched, Ok(Bytes::new())));
+        assert_eq!(fixture.workers.touch(&id, None).unwrap_err().code, Code::NotFound);
+    }
+
+    #[tokio::test]
+    async fn a_task_that_lost_many_workers_fails() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 1, LONG).unwrap();
+        let attempt = fixture.start_again(1, FREE_LOSSES, CancellationToken::new());
+        fixture.fetch(&id, &[]).await;
+        fixture.workers.remove(&id);
+        assert!(attempt.await.unwrap().unwrap_err().is_retryable());
+        assert_eq!(fixture.lost(), [], "the failure is reported instead");
+    }
+
+    #[tokio::test]
+    async fn a_worker_learns_that_an_attempt_must_stop() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 1, LONG).unwrap();
+        let cancel = CancellationToken::new();
+        let attempt = fixture.start(1, cancel.clone());
+        let held = fixture.fetch(&id, &[]).await;
+        assert_eq!(fixture.workers.stopped(&id, &held, Duration::ZERO).await, []);
+        cancel.cancel();
+        assert_eq!(fixture.workers.stopped(&id, &held, LONG).await, held);
+        assert_eq!(fixture.workers.stopped(&id, &[Fence(9)], LONG).await, [Fence(9)], "it never had this one");
+        attempt.abort();
+    }
+
+    #[tokio::test]
+    async fn a_worker_that_drains_keeps_what_it_has_and_the_rest_is_handed_back() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 1, LONG).unwrap();
+        let first = fixture.start(1, CancellationToken::new());
+        assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
+        fixture.workers.drain(&id);
+        assert!(fixture.start(2, CancellationToken::new()).await.unwrap().is_err());
+        assert_eq!(fixture.lost(), [Input::Lost { fence: Fence(2), may_have_started: false }]);
+        assert!(fixture.workers.finish(&id, Fence(1), Ok(Bytes::new())));
+        assert!(first.await.unwrap().is_ok());
+    }
+
+    #[tokio::test]
+    async fn what_the_node_runs_itself_or_has_no_room_for_is_refused() {
+        let fixture = Fixture::new();
+        let refusal = |kinds: &[&str], slots| fixture.register(kinds, slots, LONG).unwrap_err();
+        assert!(refusal(&["exec"], 1).message.contains("runs the kind `exec` itself"));
+        for (kinds, slots) in [(&[][..], 1), (&["a"][..], 0), (&["a"][..], SLOTS_MAX + 1), (&[""][..], 1)] {
+            assert_eq!(refusal(kinds, slots).code, Code::Invalid, "{kinds:?} {slots}");
+        }
+        let many: Vec<String> = (0..=KINDS_MAX).map(|kind| kind.to_string()).collect();
+        let many: Vec<&str> = many.iter().map(String::as_str).collect();
+        assert_eq!(refusal(&many, 1).code, Code::Quota);
+    }
+
+    #[tokio::test]
+    async fn workers_with_a_kind_in_common_share_their_slots() {
+        let fixture = Fixture::new();
+        for (kinds, slots) in [(&["a", "b"][..], 1), (&["c"][..], 2), (&["b"][..], 4)] {
+            fixture.register(kinds, slots, LONG).unwrap();
+        }
+        let share = |kinds: &[&str], slots| Share { kinds: kinds.iter().map(|&kind| kind.to_owned()).collect(), slots };
+        let last = fixture.told.lock().unwrap().last().cloned();
+        assert_eq!(last, Some(Input::Shares(vec![share(&["a", "b"], 5), share(&["c"], 2)])));
+    }
+}

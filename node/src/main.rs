@@ -1,7 +1,0 @@
-//! The binary `tenure`.
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    tenure::cli::main()
-}

@@ -1,0 +1,219 @@
+//! Search for tasks by conditions, and the removal of waiting tasks.
+//!
+//! # Invariants
+//!
+//! * A replica searches by itself only if the whole cluster understands [`Query::FindTasks`]. Otherwise, and for
+//!   conditions that only the caller can check, the client reads all tasks page by page.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use protocol::state::limits::MAX_KIND;
+use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskView};
+use protocol::version::Version;
+use protocol::{ClusterTime, TaskId};
+
+use crate::client::{Client, unexpected};
+use crate::error::Error;
+
+/// The conditions of a search page by page.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    /// The start and the direction.
+    pub(crate) range: TaskRange,
+    /// The maximum number of tasks to find.
+    pub(crate) limit: u32,
+    /// Only tasks that were submitted at this time or later.
+    pub(crate) since: Option<ClusterTime>,
+    /// True if probably few tasks match, so that large pages are worthwhile.
+    pub(crate) is_rare: bool,
+}
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// The tasks, in the order of the search.
+    pub(crate) tasks: Vec<TaskView>,
+    /// The tenants of those that have one. Empty while a node of an earlier release is in the cluster.
+    pub(crate) tenants: BTreeMap<TaskId, String>,
+    /// The last task that was checked, if there may be more tasks after it.
+    pub(crate) next: Option<TaskId>,
+}
+
+/// The waiting tasks that [`Client::purge_tasks`] removes. All conditions must hold. Without any, all waiting tasks are
+/// removed.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// use tenure::Purge;
+///
+/// let old = Purge { kind: Some("report".into()), before: Some(TaskId(42)), ..Purge::default() };
+/// println!("{} reports will not be made", client.purge_tasks(old).await?);
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Purge {
+    /// Only tasks of this kind.
+    pub kind: Option<String>,
+    /// Only tasks that were submitted within this time.
+    pub since: Option<Duration>,
+    /// Only tasks that were submitted after this one.
+    pub after: Option<TaskId>,
+    /// Only tasks that were submitted before this one.
+    pub before: Option<TaskId>,
+    /// The reason, which clients that wait for the tasks see.
+    pub reason: String,
+}
+
+/// The result of a removal.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Purged {
+    /// The number of removed tasks.
+    pub(crate) count: u64,
+    /// The last task that was checked, if there may be more tasks after it.
+    pub(crate) next: Option<TaskId>,
+}
+
+/// Returns the first tasks of a range that meet the conditions, at most `limit`. Stops early when `patience` has
+/// expired.
+pub(crate) async fn find(
+    client: &Client,
+    filter: TaskFilter,
+    range: TaskRange,
+    limit: u32,
+    patience: Duration,
+) -> Result<Found, Error> {
+    if filter.kind.as_ref().is_some_and(|kind| kind.len() > MAX_KIND) {
+        // The cluster accepts no task of such a kind.
+        return Ok(Found::default());
+    }
+    if client.has_reached(Version::LARGE_BACKLOG).await {
+        return find_in_replica(client, filter, range, limit, patience).await;
+    }
+    // Without a condition, every task matches, so pages of the requested size are enough.
+    let wanted = Wanted { range, limit, since: filter.since, is_rare: filter != TaskFilter::default() };
+    let is_meant = |task: &TaskView| {
+        (filter.stages.is_empty() || filter.stages.contains(&task.state.stage()))
+            && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
+    };
+    search(client, wanted, patience, is_meant).await
+}
+
+/// Lets a replica check the tasks. One answer covers many thousands of them.
+async fn find_in_replica(
+    client: &Client,
+    filter: TaskFilter,
+    mut range: TaskRange,
+    limit: u32,
+    patience: Duration,
+) -> Result<Found, Error> {
+    let begin = Instant::now();
+    let mut found = Found::default();
+    loop {
+        let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
+        let query = Query::FindTasks { filter: filter.clone(), range, limit: left };
+        let (tasks, tenants, next) = match client.read(query).await? {
+            Answer::Found { tasks, tenants, next } => (tasks, tenants, next),
+            other => return Err(unexpected(&other)),
+        };
+        found.tasks.extend(tasks);
+        found.tenants.extend(tenants);
+        found.next = next;
+        let is_over = found.tasks.len() >= limit as usize || begin.elapsed() >= patience;
+        let Some(last) = next.filter(|_| !is_over) else { return Ok(found) };
+        range = beyond(range, last);
+    }
+}
+
+/// Checks one task after the other until `limit` tasks are found, there are no more tasks, or `patience` has expired.
+pub(crate) async fn search(
+    client: &Client,
+    wanted: Wanted,
+    patience: Duration,
+    is_meant: impl Fn(&TaskView) -> bool,
+) -> Result<Found, Error> {
+    let Wanted { mut range, limit, since, is_rare } = wanted;
+    let begin = Instant::now();
+    let mut found = Found::default();
+    loop {
+        let asked = if is_rare { PAGE } else { limit };
+        let page = match range {
+            TaskRange::After(after) => client.tasks(after, asked).await?,
+            TaskRange::Before(before) => client.newest_tasks(before, asked).await?,
+        };
+        // A page may be shorter than requested if results are large. Only an empty page is the end.
+        let Some(last) = page.last().map(|task| task.id) else {
+            found.next = None;
+            return Ok(found);
+        };
+        for task in page {
+            found.next = Some(task.id);
+            let is_recent = since.is_none_or(|since| task.submitted >= since);
+            if !is_recent && matches!(range, TaskRange::Before(_)) {
+                // All remaining tasks are older.
+                found.next = None;
+                return Ok(found);
+            }
+            if is_recent && is_meant(&task) {
+                found.tasks.push(task);
+            }
+            if found.tasks.len() >= limit as usize {
+                return Ok(found);
+            }
+        }
+        range = beyond(range, last);
+        if begin.elapsed() >= patience {
+            return Ok(found);
+        }
+    }
+}
+
+/// Removes waiting tasks. Stops early when `patience` has expired. Tasks that are submitted after the call may stay.
+pub(crate) async fn purge(client: &Client, purge: &Purge, patience: Duration) -> Result<Purged, Error> {
+    client.require(Version::LARGE_BACKLOG).await?;
+    let begin = Instant::now();
+    let since = begin_of(client, purge.since).await?;
+    let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
+    // Without an end, clients that go on submitting could keep this busy for ever.
+    let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
+    let before = purge.before.map_or(newest.next(), |before| before.min(newest.next()));
+    let mut after = purge.after.unwrap_or_default();
+    let mut purged = Purged::default();
+    while before.0 > after.0.saturating_add(1) {
+        let part = state::Purge { filter: filter.clone(), after, before: Some(before), reason: purge.reason.clone() };
+        match client.write(Operation::Purge(part)).await {
+            Ok(Answer::Purged { count, next }) => {
+                purged.count += count;
+                purged.next = next;
+            }
+            Ok(other) => return Err(unexpected(&other)),
+            // The caller learns how many tasks are removed, and can continue.
+            Err(_) if purged.next.is_some() => return Ok(purged),
+            Err(error) => return Err(error),
+        }
+        match purged.next {
+            Some(next) if begin.elapsed() < patience => after = next,
+            _ => return Ok(purged),
+        }
+    }
+    Ok(Purged { next: None, ..purged })
+}
+
+/// Returns the cluster time at which the last `span` began, or `None` without a span.
+pub(crate) async fn begin_of(client: &Client, span: Option<Duration>) -> Result<Option<ClusterTime>, Error> {
+    let Some(span) = span else { return Ok(None) };
+    let now = client.status().await?.time.0;
+    Ok(Some(ClusterTime(now.saturating_sub(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))))
+}
+
+/// Returns the rest of a range after this task was checked.
+fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
+    match range {
+        TaskRange::After(_) => TaskRange::After(last),
+        TaskRange::Before(_) => TaskRange::Before(Some(last)),
+    }
+}
+
+/// The largest page that a node returns.
+const PAGE: u32 = 1_000;

@@ -1,0 +1,106 @@
+//! The secrets of a node: their files, and the members that know them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use membership::{MemberState, View};
+use protocol::ClusterId;
+use security::{FileError, Files, Keyring, Keys, TlsFiles};
+use tokio::sync::watch;
+
+use crate::diagnostic::{Code, Diagnostic};
+use crate::gossip;
+use crate::http::types::Secret;
+
+/// Reads the files with the secrets and certificates of a node. Returns `None` if it has no secret.
+pub(crate) fn open(
+    cluster: &str,
+    secret: Option<PathBuf>,
+    tls: Option<TlsFiles>,
+) -> Result<Option<Arc<Keyring>>, Diagnostic> {
+    match (secret, tls) {
+        (Some(secret), tls) => Keyring::open(cluster, Files { secret, tls }).map(Some).map_err(|error| explain(&error)),
+        (None, Some(_)) => Err(Diagnostic::new(Code::Config, "certificates alone do not protect a node")
+            .cause("its gossip is encrypted with a secret")
+            .hint("add --secret")),
+        (None, None) => Ok(None),
+    }
+}
+
+/// Converts the error of a file, with its remedy.
+pub(crate) fn explain(error: &FileError) -> Diagnostic {
+    let diagnostic = Diagnostic::new(Code::Config, error.to_string());
+    match error.remedy() {
+        Some(remedy) => diagnostic.hint(remedy),
+        None => diagnostic,
+    }
+}
+
+/// Returns the secrets of this node, each with the members that do not know it.
+pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<Secret> {
+    let others = view
+        .members
+        .values()
+        .filter(|member| member.state != MemberState::Left && gossip::foreign_cluster(member, cluster).is_none());
+    let others: Vec<&membership::Member> = others.collect();
+    let ids = keyring.keys().ids().into_iter().enumerate();
+    let secret = |(place, id): (usize, String)| {
+        let knows = |member: &membership::Member| {
+            member.tags.get(TAG).is_some_and(|known| known.split(',').any(|known| known == id))
+        };
+        let unknown_to: Vec<String> =
+            others.iter().filter(|member| !knows(member)).map(|member| gossip::row(member).name).collect();
+        Secret { is_sending: place == 0, known_by: others.len() + 1 - unknown_to.len(), unknown_to, id }
+    };
+    ids.map(secret).collect()
+}
+
+/// Returns the value of the tag that names the secrets of this node, if it has some.
+pub(crate) fn tag(keys: Option<&mut watch::Receiver<Arc<Keys>>>) -> Option<String> {
+    keys.map(|keys| keys.borrow_and_update().ids().join(","))
+}
+
+/// Waits until the secrets of this node have changed.
+pub(crate) async fn changed(keys: Option<&mut watch::Receiver<Arc<Keys>>>) {
+    let is_over = match keys {
+        Some(keys) => keys.changed().await.is_err(),
+        None => true,
+    };
+    if is_over {
+        std::future::pending().await
+    }
+}
+
+/// The tag with which nodes tell each other the public names of their secrets.
+pub(crate) const TAG: &str = "secrets";
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    /// Returns the keys of a new secret.
+    pub(crate) fn keyring(cluster: &str) -> Arc<Keyring> {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("secret");
+        std::fs::write(&path, &**security::Secret::generate().to_text()).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
+        open(cluster, Some(path), None).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_node_names_the_file_and_the_remedy() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("photos.secret");
+        let error = open("photos", Some(path.clone()), None).unwrap_err();
+        assert!(error.hint.unwrap().contains(&format!("tenure secret new > {}", path.display())));
+        std::fs::write(&path, &**security::Secret::generate().to_text()).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
+        let error = open("photos", Some(path.clone()), None).unwrap_err();
+        assert_eq!(error.hint.unwrap(), format!("run `chmod 600 {}`", path.display()));
+        let given = TlsFiles { certificate: path.clone(), key: path.clone(), authority: path };
+        assert!(open("photos", None, Some(given)).unwrap_err().hint.unwrap().contains("--secret"));
+        assert!(open("photos", None, None).unwrap().is_none());
+    }
+}

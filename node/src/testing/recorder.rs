@@ -1,0 +1,216 @@
+//! The recorder of a test cluster. It records every call of a client, every start of an attempt, and every report about
+//! the master.
+//!
+//! # Invariants
+//!
+//! * A call is recorded once, when it has ended, even if its caller did not wait for the end.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use actors::{Done, Executor, KeptSession, Mastership};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::client::{Consistency, Work};
+use protocol::state::{Answer, OpenSession, Operation, Outcome, Query};
+use protocol::version::Version;
+use protocol::worker::{AbortCause, Run};
+use protocol::{Attempt, Fence, SessionId};
+use tokio::sync::watch;
+
+use crate::client::Backend;
+use crate::error::Error;
+use crate::executor::Handlers;
+
+/// The records of all nodes and clients of a cluster.
+pub(super) struct Recorder {
+    begin: Instant,
+    seen: Mutex<Seen>,
+}
+
+/// All records, in the order in which they were made. Times are in nanoseconds since the start of the cluster.
+#[derive(Clone, Default)]
+pub(super) struct Seen {
+    pub(super) calls: Vec<Call>,
+    pub(super) starts: Vec<Start>,
+    pub(super) finishes: Vec<Finish>,
+    pub(super) views: Vec<View>,
+}
+
+/// A call about keys or tasks that can be checked.
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    /// The number of the node that executed the call.
+    pub(super) place: usize,
+    pub(super) begin: u64,
+    pub(super) end: u64,
+    pub(super) work: Work,
+    /// The answer. It is `None` if the call may have been executed, or may still be executed.
+    pub(super) answer: Option<Answer>,
+}
+
+/// The start of an attempt.
+#[derive(Clone, Debug)]
+pub(super) struct Start {
+    pub(super) place: usize,
+    pub(super) at: u64,
+    pub(super) run: Run,
+}
+
+/// The end of an attempt that ended by itself. The log decides if its outcome counts.
+#[derive(Clone, Debug)]
+pub(super) struct Finish {
+    pub(super) place: usize,
+    pub(super) at: u64,
+    pub(super) attempt: Attempt,
+    pub(super) outcome: Outcome,
+}
+
+/// The report of a node about the current master.
+#[derive(Clone, Debug)]
+pub(super) struct View {
+    pub(super) place: usize,
+    pub(super) at: u64,
+    pub(super) mastership: Mastership,
+}
+
+impl Default for Recorder {
+    fn default() -> Self {
+        Self { begin: Instant::now(), seen: Mutex::default() }
+    }
+}
+
+impl Recorder {
+    /// Returns all records so far.
+    pub(super) fn so_far(&self) -> Seen {
+        self.lock().clone()
+    }
+
+    /// Returns the current time, in nanoseconds since the start of the cluster.
+    pub(super) fn now(&self) -> u64 {
+        u64::try_from(self.begin.elapsed().as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    /// Records the reports of a node about the master until the node has stopped.
+    pub(super) async fn follow(self: Arc<Self>, place: usize, mut masterships: watch::Receiver<Mastership>) {
+        loop {
+            let mastership = *masterships.borrow_and_update();
+            self.lock().views.push(View { place, at: self.now(), mastership });
+            if masterships.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A wrapper around a node's client backend or executor that records its calls.
+pub(super) struct Recorded<T> {
+    inner: T,
+    place: usize,
+    recorder: Arc<Recorder>,
+}
+
+impl<T> Recorded<T> {
+    pub(super) fn new(inner: T, place: usize, recorder: &Arc<Recorder>) -> Self {
+        Self { inner, place, recorder: recorder.clone() }
+    }
+}
+
+impl<B: Backend> Backend for Recorded<B> {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        async move {
+            let begin = self.recorder.now();
+            let call =
+                tells(&work).then(|| Call { place: self.place, begin, end: begin, work: work.clone(), answer: None });
+            let mut pending = Pending { recorder: &self.recorder, call };
+            let result = self.inner.call(work, timeout).await;
+            pending.end(&result);
+            result
+        }
+        .boxed()
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        self.inner.keep(opening, timeout)
+    }
+
+    fn end(&self, session: SessionId) {
+        self.inner.end(session);
+    }
+
+    fn host(&self) -> Option<protocol::state::Host> {
+        self.inner.host()
+    }
+
+    fn calls(&self) -> usize {
+        self.inner.calls()
+    }
+
+    fn version(&self) -> BoxFuture<'_, Option<Version>> {
+        self.inner.version()
+    }
+}
+
+impl Executor for Recorded<Handlers> {
+    fn start(&self, run: Run, done: Done) {
+        let (place, attempt, recorder) = (self.place, run.grant.attempt, self.recorder.clone());
+        recorder.lock().starts.push(Start { place, at: recorder.now(), run: run.clone() });
+        Handlers::start(&self.inner, run, move |outcome| {
+            let finish = Finish { place, at: recorder.now(), attempt, outcome: outcome.clone() };
+            recorder.lock().finishes.push(finish);
+            done.finish(outcome);
+        });
+    }
+
+    fn abort(&self, fence: Fence, why: AbortCause) {
+        Executor::abort(&self.inner, fence, why);
+    }
+}
+
+/// A call in progress. If it is dropped before it has ended, its outcome is unknown.
+struct Pending<'a> {
+    recorder: &'a Recorder,
+    call: Option<Call>,
+}
+
+impl Pending<'_> {
+    fn end(&mut self, result: &Result<Answer, Error>) {
+        match (&mut self.call, result) {
+            (Some(call), Ok(answer)) => call.answer = Some(answer.clone()),
+            (_, Err(error)) if error.maybe_applied() => {}
+            // The call was certainly not executed.
+            _ => self.call = None,
+        }
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if let Some(call) = self.call.take() {
+            let end = self.recorder.now();
+            self.recorder.lock().calls.push(Call { end, ..call });
+        }
+    }
+}
+
+/// Returns true if the checks can use this call.
+fn tells(work: &Work) -> bool {
+    match work {
+        Work::Write(operation) => matches!(
+            operation,
+            Operation::Put(_)
+                | Operation::Delete(_)
+                | Operation::Transact(_)
+                | Operation::Submit(_)
+                | Operation::Cancel { .. }
+        ),
+        Work::Read(query, Consistency::Linearizable) => {
+            matches!(query, Query::Get(_) | Query::Task(_) | Query::Await(_))
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,90 @@
+# Tests of the alerts: promtool test rules tenure-alerts-test.yml
+rule_files:
+  - tenure-alerts.yml
+
+evaluation_interval: 1m
+
+tests:
+  - name: a healthy cluster raises no alert
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: "1x60"
+      - series: 'tenure_has_master{cluster="photos", instance="a"}'
+        values: "1x60"
+      - series: 'tenure_invariant_violations_total{cluster="photos", instance="a", rule="one-master"}'
+        values: "0x60"
+      - series: 'tenure_elections_won_total{cluster="photos", instance="a"}'
+        values: "0 1x59"
+      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="0.01"}'
+        values: "0+100x60"
+      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="a", le="+Inf"}'
+        values: "0+100x60"
+      - series: 'tenure_backlog_bytes{cluster="photos", instance="a"}'
+        values: "10x60"
+      - series: 'tenure_backlog_limit_bytes{cluster="photos", instance="a"}'
+        values: "100x60"
+      - series: 'tenure_data_bytes{cluster="photos", instance="a"}'
+        values: "10x60"
+      - series: 'tenure_quota_bytes{cluster="photos", instance="a"}'
+        values: "100x60"
+      - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="done"}'
+        values: "0+10x60"
+      - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="failed"}'
+        values: "0+1x60"
+    promql_expr_test:
+      - expr: count(ALERTS) or vector(0)
+        eval_time: 50m
+        exp_samples:
+          - labels: "{}"
+            value: 0
+
+  - name: every problem raises its alert
+    interval: 1m
+    input_series:
+      - series: 'up{job="tenure", cluster="photos", instance="a"}'
+        values: "0x60"
+      - series: 'tenure_has_master{cluster="photos", instance="b"}'
+        values: "0x60"
+      - series: 'tenure_invariant_violations_total{cluster="photos", instance="b", rule="one-master"}'
+        values: "0 1x59"
+      - series: 'tenure_elections_won_total{cluster="photos", instance="b"}'
+        values: "0+1x60"
+      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="0.1"}'
+        values: "0+50x60"
+      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="0.25"}'
+        values: "0+100x60"
+      - series: 'tenure_store_sync_seconds_bucket{cluster="photos", instance="b", le="+Inf"}'
+        values: "0+100x60"
+      - series: 'tenure_backlog_bytes{cluster="photos", instance="b"}'
+        values: "90x60"
+      - series: 'tenure_backlog_limit_bytes{cluster="photos", instance="b"}'
+        values: "100x60"
+      - series: 'tenure_data_bytes{cluster="photos", instance="b"}'
+        values: "95x60"
+      - series: 'tenure_quota_bytes{cluster="photos", instance="b"}'
+        values: "100x60"
+      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="done"}'
+        values: "0+1x60"
+      - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="lost"}'
+        values: "0+9x60"
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - labels: '{alertname="TenureInvariantBroken"}'
+            value: 1
+          - labels: '{alertname="TenureNoMaster"}'
+            value: 1
+          - labels: '{alertname="TenureNodeDown"}'
+            value: 1
+          - labels: '{alertname="TenureElections"}'
+            value: 1
+          - labels: '{alertname="TenureSlowDisk"}'
+            value: 1
+          - labels: '{alertname="TenureBacklogFull"}'
+            value: 1
+          - labels: '{alertname="TenureQuotaFull"}'
+            value: 1
+          - labels: '{alertname="TenureTasksFail"}'
+            value: 1

@@ -1,0 +1,75 @@
+# Alerts for Tenure. They expect the job `tenure` and the label `cluster`, as in prometheus.yml.
+groups:
+  - name: tenure
+    rules:
+      - alert: TenureInvariantBroken
+        expr: max by (cluster, instance, rule) (tenure_invariant_violations_total) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has seen a broken promise: {{ $labels.rule }}"
+          description: "Save the folder `violations` in the data folder of the node, and report it. The alert ends when the node restarts."
+
+      - alert: TenureNoMaster
+        expr: max by (cluster) (tenure_has_master) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "the cluster {{ $labels.cluster }} has no master, so nothing can be written"
+          description: "`tenure status` and `tenure members` show which voters do not answer."
+
+      - alert: TenureNodeDown
+        expr: up{job="tenure"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "Three voters survive the loss of one, and five that of two."
+
+      - alert: TenureElections
+        expr: sum by (cluster) (increase(tenure_elections_won_total[15m])) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: "the cluster {{ $labels.cluster }} changes its master again and again"
+          description: "Look for slow disks, slow links and nodes that restart. `tenure doctor` checks all of them."
+
+      - alert: TenureSlowDisk
+        expr: histogram_quantile(0.99, sum by (cluster, instance, le) (rate(tenure_store_sync_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "one of a hundred fsyncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer"
+          description: "Writes wait for the disks of a majority. Give the data folder a disk of its own."
+
+      - alert: TenureBacklogFull
+        expr: max by (cluster) (tenure_backlog_bytes / tenure_backlog_limit_bytes) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the backlog of {{ $labels.cluster }} is {{ $value | humanizePercentage }} full"
+          description: "When it is full, new tasks are refused. Add workers, purge tasks, or set a higher quota."
+
+      - alert: TenureQuotaFull
+        expr: max by (cluster) (tenure_data_bytes / tenure_quota_bytes) > 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the data of {{ $labels.cluster }} takes {{ $value | humanizePercentage }} of the quota"
+          description: "When it is full, writes that need room are refused. Keep less, or set a higher quota."
+
+      - alert: TenureTasksFail
+        expr: |
+          sum by (cluster) (rate(tenure_task_ends_total{state=~"failed|lost"}[15m]))
+            / sum by (cluster) (rate(tenure_task_ends_total[15m])) > 0.5
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the tasks of {{ $labels.cluster }} fail"
+          description: "`tenure task dead` lists them with their errors."

@@ -1,0 +1,458 @@
+//! Authorization: the requests that a client may make.
+//!
+//! [`judge`] decides for all of them, whether they arrive over HTTP or over a link. A client has a role, and its names
+//! may be limited to a prefix. Both come from its token. Clients that need no token have [`Access::all`].
+//!
+//! # Invariants
+//!
+//! * Every request type is matched without a wildcard. So a new request does not compile before it has a role.
+//! * Batches and transactions are judged item by item.
+//! * With a prefix, a client neither changes nor reads the tasks, keys, rights and counters of other names. It sees the
+//!   nodes, the client sessions and the counts of the whole cluster.
+//! * With a prefix, a client attaches tasks, keys and claims only to sessions whose labels begin with it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::client::{RequestBody, Work};
+use crate::state::{
+    Add, ClientEnd, Condition, CounterOperation, KeyOperation, OpenSession, Operation, PauseOperation, Put, Query,
+    RightOperation, RosterChange, ScheduleOperation, TaskLimits, TaskSpec, TokenOperation, Transaction,
+};
+use crate::types::{SessionId, TaskId};
+
+/// The role of a client. Each role may also do everything that the roles before it may do.
+///
+/// ```
+/// use protocol::access::ClientRole;
+///
+/// assert!(ClientRole::Operator > ClientRole::Submitter);
+/// assert_eq!("admin".parse(), Ok(ClientRole::Admin));
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum ClientRole {
+    /// Reads tasks, keys, rights and counters, and sees the state of the cluster.
+    Observer,
+    /// Submits and cancels tasks, and changes keys, sessions, rights and counters.
+    Submitter,
+    /// Runs commands on the nodes (tasks of kind `exec`), and changes the voters, the master and the quota.
+    Operator,
+    /// Creates and revokes tokens, and makes backups, which contain all data.
+    Admin,
+}
+
+/// The permissions of a client.
+///
+/// ```
+/// use protocol::access::{Access, ClientRole};
+///
+/// let photos = Access { role: ClientRole::Submitter, prefix: "photos/".into() };
+/// assert_ne!(photos, Access::all());
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Access {
+    /// The role.
+    pub role: ClientRole,
+    /// The beginning of all names that the client may use: of keys, kinds of task, once keys, limits, rights and
+    /// counters. If it is empty, the client may use all names.
+    pub prefix: String,
+}
+
+/// A request, in the form in which it is judged.
+#[derive(Clone, Copy, Debug)]
+pub enum Request<'a> {
+    /// Changes the replicated state.
+    Write(&'a Operation),
+    /// Reads the replicated state.
+    Read(&'a Query),
+    /// Transfers the leadership.
+    HandOver,
+    /// Opens a session for the requests of the client.
+    Register,
+    /// Opens a session that can own keys and rights.
+    Open(&'a OpenSession),
+    /// Renews sessions.
+    Renew(&'a [SessionId]),
+    /// Concerns only the node that receives it.
+    Node(NodeRequest),
+}
+
+/// A request that concerns only the node that receives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeRequest {
+    /// Reads the status, the members or the metrics.
+    Status,
+    /// Creates the cluster without some addresses of the join list.
+    Found,
+}
+
+/// An object that a request names only by its id, so that its name is not known here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unnamed {
+    /// The kind of this task must begin with the prefix.
+    Task(TaskId),
+    /// The label of this session must begin with the prefix.
+    Session(SessionId),
+}
+
+/// The reason why a client may not make a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Forbidden {
+    /// The role is too low.
+    #[error("this needs the role {needed}, and the token has the role {found}")]
+    Role {
+        /// The lowest role that may do it.
+        needed: ClientRole,
+        /// The role of the client.
+        found: ClientRole,
+    },
+    /// The name does not begin with the prefix.
+    #[error("the token is only for names that begin with `{}`, and `{}` does not", prefix.escape_debug(), name.escape_debug())]
+    Name {
+        /// The name.
+        name: String,
+        /// The prefix of the client.
+        prefix: String,
+    },
+    /// The request concerns the whole cluster or all names.
+    #[error("this needs a token without a prefix, and this token is only for names that begin with `{}`", prefix.escape_debug())]
+    Everything {
+        /// The prefix of the client.
+        prefix: String,
+    },
+}
+
+/// Decides if a client may make a request.
+///
+/// Returns the objects whose names the caller must still check with [`Access::covers`]. There are none for a client
+/// without a prefix.
+///
+/// # Errors
+///
+/// [`Forbidden`] if the client may not make the request.
+pub fn judge(access: &Access, request: Request<'_>) -> Result<Vec<Unnamed>, Forbidden> {
+    let mut judge = Judge { access, unnamed: Vec::new() };
+    let judged = match request {
+        Request::Write(operation) => judge.operation(operation),
+        Request::Read(query) => judge.query(query),
+        Request::HandOver => judge.need(ClientRole::Operator, Scope::Everything),
+        Request::Register => judge.need(ClientRole::Submitter, Scope::Common),
+        Request::Open(opening) => judge.need(ClientRole::Submitter, Scope::Name(&opening.about.label)),
+        Request::Renew(sessions) => sessions.iter().try_for_each(|session| judge.session(*session)),
+        Request::Node(NodeRequest::Status) => judge.need(ClientRole::Observer, Scope::Common),
+        Request::Node(NodeRequest::Found) => judge.need(ClientRole::Admin, Scope::Everything),
+    };
+    judged.map(|()| judge.unnamed)
+}
+
+struct Judge<'a> {
+    access: &'a Access,
+    unnamed: Vec<Unnamed>,
+}
+
+/// The objects that a part of a request concerns.
+enum Scope<'a> {
+    /// Nothing that belongs to a name, such as the list of nodes.
+    Common,
+    /// The objects with this name or prefix.
+    Name(&'a str),
+    /// The whole cluster, or the objects of all names.
+    Everything,
+}
+
+impl Judge<'_> {
+    fn need(&self, needed: ClientRole, scope: Scope<'_>) -> Result<(), Forbidden> {
+        let Access { role, prefix } = self.access;
+        if *role < needed {
+            return Err(Forbidden::Role { needed, found: *role });
+        }
+        match scope {
+            Scope::Name(name) if !self.access.covers(name) => {
+                Err(Forbidden::Name { name: name.to_owned(), prefix: prefix.clone() })
+            }
+            Scope::Everything if !prefix.is_empty() => Err(Forbidden::Everything { prefix: prefix.clone() }),
+            Scope::Common | Scope::Name(_) | Scope::Everything => Ok(()),
+        }
+    }
+
+    fn operation(&mut self, operation: &Operation) -> Result<(), Forbidden> {
+        use ClientRole::{Admin, Observer, Operator, Submitter};
+        match operation {
+            Operation::Submit(tasks) => {
+                self.need(Submitter, Scope::Common)?;
+                tasks.iter().try_for_each(|task| self.task_spec(task))
+            }
+            Operation::SubmitPlanned { tasks, plans } => {
+                self.need(Submitter, Scope::Common)?;
+                tasks.iter().try_for_each(|task| self.task_spec(task))?;
+                plans.values().try_for_each(|plan| self.task_limits(&plan.limits))?;
+                // The end of a task shows if it was successful.
+                plans.values().flat_map(|plan| &plan.after).try_for_each(|task| self.task(Observer, *task))
+            }
+            Operation::Cancel { task, .. } => self.task(Submitter, *task),
+            Operation::Undo { task, by, .. } => {
+                self.task(Submitter, *task)?;
+                self.task_spec(by)
+            }
+            Operation::Put(put) => self.put(put),
+            Operation::Delete(delete) => self.need(Submitter, Scope::Name(&delete.key)),
+            Operation::Transact(transaction) => self.transaction(transaction),
+            Operation::Close => self.need(Submitter, Scope::Common),
+            Operation::OpenSession(opening) => self.need(Submitter, Scope::Name(&opening.about.label)),
+            Operation::EndSession { session, cause: ClientEnd::Closed | ClientEnd::Killed } => self.session(*session),
+            // Only nodes know that a process is dead, or that time has passed.
+            Operation::EndSession { cause: ClientEnd::Expired | ClientEnd::Proven | ClientEnd::Evidence, .. } => {
+                self.need(Admin, Scope::Everything)
+            }
+            Operation::Right(
+                operation @ (RightOperation::Claim(_)
+                | RightOperation::Release { .. }
+                | RightOperation::SetValue { .. }
+                | RightOperation::Settle { .. }
+                | RightOperation::Push { .. }
+                | RightOperation::Forget(_)),
+            ) => {
+                self.need(Submitter, Scope::Name(&operation.right().name))?;
+                // The other operations need a claim that the session has already.
+                if let RightOperation::Claim(claim) = operation { self.session(claim.session) } else { Ok(()) }
+            }
+            Operation::Counter(CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) => {
+                self.need(Submitter, Scope::Name(counter))
+            }
+            Operation::Roster(RosterChange::Promote(_) | RosterChange::Demote(_) | RosterChange::Remove(_)) => {
+                self.need(Operator, Scope::Everything)
+            }
+            Operation::Purge(purge) => {
+                self.need(Operator, purge.filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
+            }
+            Operation::SetQuota(_)
+            | Operation::Pause(PauseOperation::DrainWorker(_) | PauseOperation::ResumeWorker(_)) => {
+                self.need(Operator, Scope::Everything)
+            }
+            Operation::Pause(
+                PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
+            ) => self.need(Operator, Scope::Name(kind)),
+            Operation::ForgetTasks(tasks) => self.tasks(Operator, tasks),
+            // Only nodes know the date.
+            Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, Scope::Everything),
+            Operation::Schedule(operation) => {
+                self.need(Operator, Scope::Name(operation.name()))?;
+                match operation {
+                    ScheduleOperation::Set { schedule, .. } => {
+                        self.task_spec(&schedule.task)?;
+                        self.task_limits(&schedule.limits)
+                    }
+                    ScheduleOperation::Remove(_)
+                    | ScheduleOperation::Pause(_)
+                    | ScheduleOperation::Resume { .. }
+                    | ScheduleOperation::Run(_)
+                    | ScheduleOperation::Tick { .. } => Ok(()),
+                }
+            }
+            Operation::Limit(operation) => self.need(Operator, Scope::Name(operation.name())),
+            // Only nodes with the secret of the cluster admit workers, or report the date.
+            Operation::CreateJoinToken(_)
+            | Operation::SetDate(_)
+            | Operation::Join(_)
+            | Operation::Token(TokenOperation::Create(_) | TokenOperation::Revoke(_)) => {
+                self.need(Admin, Scope::Everything)
+            }
+        }
+    }
+
+    fn query(&mut self, query: &Query) -> Result<(), Forbidden> {
+        use ClientRole::{Admin, Observer};
+        match query {
+            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) => {
+                self.task(Observer, *task)
+            }
+            Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
+            Query::FindTasks { filter, .. } => {
+                self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
+            }
+            // The inputs are for clients that may submit such tasks again.
+            Query::Describe { tasks, with_input } => {
+                self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
+            }
+            Query::Get(key) => self.need(Observer, Scope::Name(key)),
+            Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
+            Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
+                self.need(Observer, Scope::Everything)
+            }
+            Query::List(list) => self.need(Observer, Scope::Name(&list.prefix)),
+            Query::Watch(watch) => self.need(Observer, Scope::Name(&watch.prefix)),
+            Query::Events(events) => self.need(Observer, Scope::Name(&events.prefix)),
+            Query::Right { right, .. }
+            | Query::AwaitRight { right, .. }
+            | Query::Claim { right, .. }
+            | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),
+            Query::Rights { .. } => self.need(Observer, Scope::Everything),
+            Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
+            Query::Nodes
+            | Query::AwaitNodes { .. }
+            | Query::Sessions { .. }
+            | Query::AwaitEnd { .. }
+            | Query::Summary
+            | Query::Cancelled
+            | Query::Roster
+            | Query::Workers
+            | Query::Pauses
+            | Query::Room
+            // The hash proves that its sender knows the token.
+            | Query::Tokens { with: Some(_) } => self.need(Observer, Scope::Common),
+            Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::Tokens { with: None } => {
+                self.need(Admin, Scope::Everything)
+            }
+        }
+    }
+
+    fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {
+        let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
+        self.need(role, Scope::Name(&task.kind))?;
+        let Some(key) = &task.once_key else { return Ok(()) };
+        match attached_to(key) {
+            Some(session) => self.session(session),
+            None => self.need(role, Scope::Name(key)),
+        }
+    }
+
+    fn task_limits(&self, TaskLimits { names, one_per }: &TaskLimits) -> Result<(), Forbidden> {
+        names.iter().chain(one_per).try_for_each(|name| self.need(ClientRole::Submitter, Scope::Name(name)))
+    }
+
+    fn put(&mut self, put: &Put) -> Result<(), Forbidden> {
+        self.need(ClientRole::Submitter, Scope::Name(&put.key))?;
+        put.owner.map_or(Ok(()), |owner| self.session(owner))
+    }
+
+    fn transaction(&mut self, transaction: &Transaction) -> Result<(), Forbidden> {
+        // A transaction takes room in the log, even if it only reads.
+        self.need(ClientRole::Submitter, Scope::Common)?;
+        for condition in &transaction.when {
+            let scope = match condition {
+                Condition::Key { key, .. } | Condition::Value { key, .. } => Scope::Name(key),
+                Condition::Lives(_) => Scope::Common,
+                Condition::Held { right, .. } => Scope::Name(&right.name),
+            };
+            self.need(ClientRole::Observer, scope)?;
+        }
+        for step in transaction.then.iter().chain(&transaction.or_else) {
+            match step {
+                KeyOperation::Get(key) => self.need(ClientRole::Observer, Scope::Name(key))?,
+                KeyOperation::Put(put) => self.put(put)?,
+                KeyOperation::Delete(delete) => self.need(ClientRole::Submitter, Scope::Name(&delete.key))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn task(&mut self, role: ClientRole, task: TaskId) -> Result<(), Forbidden> {
+        self.unnamed(role, Unnamed::Task(task))
+    }
+
+    fn tasks(&mut self, role: ClientRole, tasks: &[TaskId]) -> Result<(), Forbidden> {
+        self.need(role, Scope::Common)?;
+        tasks.iter().try_for_each(|task| self.task(role, *task))
+    }
+
+    fn session(&mut self, session: SessionId) -> Result<(), Forbidden> {
+        self.unnamed(ClientRole::Submitter, Unnamed::Session(session))
+    }
+
+    fn unnamed(&mut self, role: ClientRole, object: Unnamed) -> Result<(), Forbidden> {
+        self.need(role, Scope::Common)?;
+        // The items of a batch often belong to the same session.
+        if !self.access.prefix.is_empty() && self.unnamed.last() != Some(&object) {
+            self.unnamed.push(object);
+        }
+        Ok(())
+    }
+}
+
+impl Access {
+    /// Returns the permissions of a client that may do everything.
+    #[must_use]
+    pub fn all() -> Self {
+        Self { role: ClientRole::Admin, prefix: String::new() }
+    }
+
+    /// Returns true if the client may use this name.
+    #[must_use]
+    pub fn covers(&self, name: &str) -> bool {
+        name.starts_with(&self.prefix)
+    }
+}
+
+impl ClientRole {
+    /// All roles, the lowest first.
+    pub const ALL: [Self; 4] = [Self::Observer, Self::Submitter, Self::Operator, Self::Admin];
+
+    /// Returns the role as one word.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Observer => "observer",
+            Self::Submitter => "submitter",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+impl std::fmt::Display for ClientRole {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl std::str::FromStr for ClientRole {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|role| role.as_str() == text).ok_or_else(|| {
+            let known = Self::ALL.map(Self::as_str).join(", ");
+            format!("`{}` is not a role; use one of: {known}", text.escape_debug())
+        })
+    }
+}
+
+impl<'a> From<&'a Work> for Request<'a> {
+    fn from(work: &'a Work) -> Self {
+        match work {
+            Work::Write(operation) => Self::Write(operation),
+            Work::Read(query, _) => Self::Read(query),
+            Work::HandOver { .. } => Self::HandOver,
+            Work::Keep(opening) => Self::Open(opening),
+            Work::Renew(session) => Self::Renew(std::slice::from_ref(session)),
+        }
+    }
+}
+
+impl<'a> From<&'a RequestBody> for Request<'a> {
+    fn from(request: &'a RequestBody) -> Self {
+        match request {
+            RequestBody::Register { .. } => Self::Register,
+            RequestBody::Renew { sessions, .. } => Self::Renew(sessions),
+            RequestBody::Write { operation, .. } => Self::Write(operation),
+            RequestBody::Read { query, .. } => Self::Read(query),
+            RequestBody::HandOver { .. } => Self::HandOver,
+        }
+    }
+}
+
+/// The kind of tasks that run any command with the rights of the node.
+pub const EXEC: &str = "exec";
+
+/// Returns the session that a task with this once key is attached to, if there is one. Such a key is [`ATTACHED`], the
+/// session, and a random number of 32 hexadecimal digits. So different clients never use the same one.
+#[must_use]
+pub fn attached_to(once_key: &str) -> Option<SessionId> {
+    let (session, rest) = once_key.strip_prefix(ATTACHED)?.strip_prefix('s')?.split_once('-')?;
+    let is_ours = rest.len() >= 32 && rest.bytes().take(32).all(|byte| byte.is_ascii_hexdigit());
+    session.parse().ok().filter(|_| is_ours).map(SessionId)
+}
+
+/// The beginning of the once keys of tasks that end with the session of their client.
+pub const ATTACHED: &str = "while-";
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,276 @@
+//! Tests of the decisions: a table of all requests and roles, and the limits of a prefix.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::forms::samples;
+use crate::state::{
+    About, Claim, Delete, Expect, List, Mode, Put, RightId, RightKind, TaskFilter, TaskPlan, TaskRange,
+};
+use crate::types::{ClaimId, Revision};
+
+/// The effect of a prefix on a request that names nothing with this prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Prefixed {
+    /// The request is allowed.
+    Allowed,
+    /// The request is refused.
+    Refused,
+    /// The name of the object must be looked up.
+    LookedUp,
+}
+
+use ClientRole::{Admin, Observer, Operator, Submitter};
+use Prefixed::{Allowed, LookedUp, Refused};
+
+/// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
+const REQUESTS: [(&str, ClientRole, Prefixed); 69] = [
+    ("RequestBody::Register", Submitter, Allowed),
+    ("RequestBody::Renew", Submitter, LookedUp),
+    ("RequestBody::HandOver", Operator, Refused),
+    ("RequestBody::Write::Submit", Submitter, Refused),
+    ("RequestBody::Write::Cancel", Submitter, LookedUp),
+    ("RequestBody::Write::Put", Submitter, Refused),
+    ("RequestBody::Write::Delete", Submitter, Refused),
+    ("RequestBody::Write::Transact", Submitter, Refused),
+    ("RequestBody::Write::Close", Submitter, Allowed),
+    ("RequestBody::Write::OpenSession", Submitter, Refused),
+    ("RequestBody::Write::EndSession", Submitter, LookedUp),
+    ("RequestBody::Write::EndSession::Expired", Admin, Refused),
+    ("RequestBody::Write::EndSession::Proven", Admin, Refused),
+    ("RequestBody::Write::EndSession::Evidence", Admin, Refused),
+    ("RequestBody::Write::Right", Submitter, Refused),
+    ("RequestBody::Write::Counter", Submitter, Refused),
+    ("RequestBody::Write::Roster", Operator, Refused),
+    ("RequestBody::Write::Purge", Operator, Refused),
+    ("RequestBody::Write::SetQuota", Operator, Refused),
+    ("RequestBody::Write::CreateJoinToken", Admin, Refused),
+    ("RequestBody::Write::Join", Admin, Refused),
+    ("RequestBody::Write::Token", Admin, Refused),
+    ("RequestBody::Write::ForgetTasks", Operator, LookedUp),
+    ("RequestBody::Write::SubmitPlanned", Submitter, Refused),
+    ("RequestBody::Write::SetDate", Admin, Refused),
+    ("RequestBody::Write::Undo", Submitter, Refused),
+    ("RequestBody::Write::Schedule", Operator, Refused),
+    ("RequestBody::Write::Schedule::Tick", Admin, Refused),
+    ("RequestBody::Write::Limit", Operator, Refused),
+    ("RequestBody::Write::Pause", Operator, Refused),
+    ("RequestBody::Read::Task", Observer, LookedUp),
+    ("RequestBody::Read::Await", Observer, LookedUp),
+    ("RequestBody::Read::Plan", Observer, LookedUp),
+    ("RequestBody::Read::Schedules", Observer, Refused),
+    ("RequestBody::Read::Schedule", Observer, Refused),
+    ("RequestBody::Read::Agenda", Observer, Refused),
+    ("RequestBody::Read::Limits", Observer, Refused),
+    ("RequestBody::Read::Limit", Observer, Refused),
+    ("RequestBody::Read::LimitWait", Observer, LookedUp),
+    ("RequestBody::Read::Kinds", Observer, Refused),
+    ("RequestBody::Read::Pauses", Observer, Allowed),
+    ("RequestBody::Read::Tasks", Observer, Refused),
+    ("RequestBody::Read::NewestTasks", Observer, Refused),
+    ("RequestBody::Read::FindTasks", Observer, Refused),
+    ("RequestBody::Read::Get", Observer, Refused),
+    ("RequestBody::Read::List", Observer, Refused),
+    ("RequestBody::Read::Watch", Observer, Refused),
+    ("RequestBody::Read::Events", Observer, Refused),
+    ("RequestBody::Read::Nodes", Observer, Allowed),
+    ("RequestBody::Read::AwaitNodes", Observer, Allowed),
+    ("RequestBody::Read::Sessions", Observer, Allowed),
+    ("RequestBody::Read::Summary", Observer, Allowed),
+    ("RequestBody::Read::Cancelled", Observer, Allowed),
+    ("RequestBody::Read::Room", Observer, Allowed),
+    ("RequestBody::Read::Roster", Observer, Allowed),
+    ("RequestBody::Read::Right", Observer, Refused),
+    ("RequestBody::Read::AwaitRight", Observer, Refused),
+    ("RequestBody::Read::Claim", Observer, Refused),
+    ("RequestBody::Read::AwaitClaim", Observer, Refused),
+    ("RequestBody::Read::AwaitEnd", Observer, Allowed),
+    ("RequestBody::Read::Rights", Observer, Refused),
+    ("RequestBody::Read::Counter", Observer, Refused),
+    ("RequestBody::Read::Freeze", Admin, Refused),
+    ("RequestBody::Read::FrozenChunk", Admin, Refused),
+    ("RequestBody::Read::Workers", Observer, Allowed),
+    // Only the token with this hash. All tokens need an admin.
+    ("RequestBody::Read::Tokens", Observer, Allowed),
+    // With the inputs of the tasks.
+    ("RequestBody::Read::Describe", Submitter, LookedUp),
+    // The consistency of a read makes no difference. These read a task.
+    ("RequestBody::Read::Linearizable", Observer, LookedUp),
+    ("RequestBody::Read::Stale", Observer, LookedUp),
+];
+
+/// The requests that carry an operation or a query. Each of these has a row of its own.
+const CARRIERS: [&str; 2] = ["RequestBody::Write", "RequestBody::Read"];
+
+fn access(role: ClientRole, prefix: &str) -> Access {
+    Access { role, prefix: prefix.into() }
+}
+
+#[test]
+fn every_request_needs_the_role_in_the_table() {
+    let mut used = BTreeSet::new();
+    for (name, request) in samples::<RequestBody>("RequestBody") {
+        if CARRIERS.contains(&name.as_str()) {
+            continue;
+        }
+        let is_meant = |row: &&(&str, ClientRole, Prefixed)| {
+            name.strip_prefix(row.0).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+        };
+        let row = REQUESTS.iter().filter(is_meant).max_by_key(|row| row.0.len());
+        let Some((row, needed, prefixed)) = row else { panic!("{name} has no role in the table") };
+        used.insert(*row);
+        for role in ClientRole::ALL {
+            let judged = judge(&access(role, ""), (&request).into());
+            let expected =
+                if role >= *needed { Ok(Vec::new()) } else { Err(Forbidden::Role { needed: *needed, found: role }) };
+            assert_eq!(judged, expected, "{name} as {role}");
+            let judged = judge(&access(role, "photos/"), (&request).into());
+            let effect = match &judged {
+                Ok(unnamed) if unnamed.is_empty() => Allowed,
+                Ok(_) => LookedUp,
+                Err(_) => Refused,
+            };
+            assert_eq!(effect, if role >= *needed { *prefixed } else { Refused }, "{name} as {role}: {judged:?}");
+        }
+    }
+    let unused: Vec<&str> = REQUESTS.iter().map(|row| row.0).filter(|row| !used.contains(row)).collect();
+    assert_eq!(unused, [""; 0], "there are no such requests");
+}
+
+#[test]
+fn a_node_is_asked_by_observers_and_creates_a_cluster_only_for_admins() {
+    for role in ClientRole::ALL {
+        assert!(judge(&access(role, "photos/"), Request::Node(NodeRequest::Status)).is_ok());
+        assert_eq!(judge(&access(role, ""), Request::Node(NodeRequest::Found)).is_ok(), role == Admin);
+    }
+}
+
+#[test]
+fn the_library_and_the_links_are_judged_alike() {
+    let opening = OpenSession { ttl: Duration::from_secs(1), about: About::default() };
+    let (to, epoch, consistency) = (None, crate::types::Epoch(1), crate::client::Consistency::Stale);
+    for (work, needed) in [
+        (Work::Write(Operation::Close), Submitter),
+        (Work::Read(Query::Nodes, consistency), Observer),
+        (Work::HandOver { to, epoch }, Operator),
+        (Work::Keep(opening), Submitter),
+        (Work::Renew(SessionId(1)), Submitter),
+    ] {
+        for role in ClientRole::ALL {
+            assert_eq!(judge(&access(role, ""), (&work).into()).is_ok(), role >= needed, "{work:?} as {role}");
+        }
+    }
+}
+
+#[test]
+fn commands_need_an_operator_also_within_a_batch() {
+    let batch = Operation::Submit(vec![TaskSpec::new("resize", ""), TaskSpec::new(EXEC, "")]);
+    let judged = |role| judge(&access(role, ""), Request::Write(&batch));
+    assert_eq!(judged(Submitter), Err(Forbidden::Role { needed: Operator, found: Submitter }));
+    assert_eq!(judged(Operator), Ok(Vec::new()));
+}
+
+#[test]
+fn a_prefix_holds_for_every_name_of_a_request() {
+    let access = access(Admin, "photos/");
+    let writes = |operation: Operation| judge(&access, Request::Write(&operation)).is_ok();
+    let reads = |query: Query| judge(&access, Request::Read(&query)).is_ok();
+    let right = |name: &str| RightId::new(RightKind::Lock, name);
+    let task = |kind: &str, key: &str| TaskSpec { once_key: Some(key.into()), ..TaskSpec::new(kind, "") };
+    for (name, is_covered) in [("photos/a", true), ("photos/", true), ("photos", false), ("videos/photos/", false)] {
+        let (condition, put) = (Condition::Key { key: name.into(), expect: Expect::Any }, Put::new(name, "v"));
+        let delete = Delete { key: name.into(), expect: Expect::Any };
+        let inside = || vec![KeyOperation::Get("photos/b".into())];
+        let claim = Claim {
+            right: right(name),
+            session: SessionId(1),
+            mode: Mode::Exclusive,
+            value: Bytes::new(),
+            wait: false,
+        };
+        let allowed = [
+            writes(Operation::Submit(vec![task("photos/a", "photos/a"), task(name, "photos/a")])),
+            writes(Operation::Submit(vec![task("photos/a", name)])),
+            writes(Operation::Put(put.clone())),
+            writes(Operation::Delete(delete.clone())),
+            writes(Operation::Transact(Transaction { when: vec![condition], then: inside(), or_else: inside() })),
+            writes(Operation::Transact(Transaction { then: vec![KeyOperation::Put(put)], ..Transaction::default() })),
+            writes(Operation::Transact(Transaction {
+                then: inside(),
+                or_else: vec![KeyOperation::Delete(delete)],
+                ..Transaction::default()
+            })),
+            writes(Operation::Right(RightOperation::Claim(claim))),
+            writes(Operation::Counter(CounterOperation::Remove(name.into()))),
+            reads(Query::Get(name.into())),
+            reads(Query::List(List { prefix: name.into(), ..List::default() })),
+            reads(Query::AwaitRight { right: right(name), after: Revision(0) }),
+            reads(Query::Claim { right: right(name), claim: ClaimId(1) }),
+            reads(Query::FindTasks {
+                filter: TaskFilter { kind: Some(name.into()), ..TaskFilter::default() },
+                range: TaskRange::Before(None),
+                limit: 1,
+            }),
+        ];
+        assert_eq!(allowed, [is_covered; 14], "{name}");
+    }
+    assert!(!reads(Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(None), limit: 1 }));
+}
+
+#[test]
+fn a_prefix_also_holds_for_limits() {
+    let judged = |names: &[&str], one_per: Option<&str>| {
+        let names = names.iter().copied().map(str::to_owned).collect();
+        let limits = TaskLimits { names, one_per: one_per.map(str::to_owned) };
+        let plans = [(0, TaskPlan { limits, ..TaskPlan::default() })].into();
+        let operation = Operation::SubmitPlanned { tasks: vec![TaskSpec::new("photos/a", "")], plans };
+        judge(&access(Submitter, "photos/"), Request::Write(&operation)).is_ok()
+    };
+    assert!(judged(&["photos/gpu"], Some("photos/7")));
+    assert!(!judged(&["photos/gpu", "ceph"], None));
+    assert!(!judged(&[], Some("customer-7")));
+}
+
+#[test]
+fn a_prefix_also_holds_for_the_sessions_to_which_a_client_attaches_something() {
+    let access = access(Submitter, "photos/");
+    let judged = |operation: Operation| judge(&access, Request::Write(&operation));
+    let task = |key: String| TaskSpec { once_key: Some(key), ..TaskSpec::new("photos/a", "") };
+    let key = |number: u32| format!("while-s42-{number:032x}");
+    let (session, put) = (SessionId(42), Put { owner: Some(SessionId(42)), ..Put::new("photos/a", "v") });
+    let right = RightId::new(RightKind::Lock, "photos/a");
+    let claim = Claim { right, session, mode: Mode::Exclusive, value: Bytes::new(), wait: false };
+    for operation in [
+        Operation::Submit(vec![task(key(1)), task(key(2))]),
+        Operation::Put(put.clone()),
+        Operation::Transact(Transaction { then: vec![KeyOperation::Put(put)], ..Transaction::default() }),
+        Operation::Right(RightOperation::Claim(claim)),
+    ] {
+        assert_eq!(judged(operation.clone()), Ok(vec![Unnamed::Session(session)]), "{operation:?}");
+    }
+    for key in ["while-", "while-videos", "while-s42-0123"] {
+        let judged = judged(Operation::Submit(vec![task(key.into())]));
+        assert!(matches!(judged, Err(Forbidden::Name { .. })), "{key} names no session: {judged:?}");
+    }
+}
+
+#[test]
+fn a_refusal_names_the_role_or_the_prefix() {
+    let why = |access: Access, query: Query| judge(&access, Request::Read(&query)).unwrap_err().to_string();
+    let role = why(access(Observer, ""), Query::Tokens { with: None });
+    assert_eq!(role, "this needs the role admin, and the token has the role observer");
+    let name = why(access(Admin, "photos/"), Query::Get("a\n".into()));
+    assert_eq!(name, "the token is only for names that begin with `photos/`, and `a\\n` does not");
+    assert!(why(access(Admin, "photos/"), Query::Rights { after: None, limit: 1 }).contains("without a prefix"));
+}
+
+#[test]
+fn roles_come_back_from_their_names() {
+    for role in ClientRole::ALL {
+        assert_eq!(role.to_string().parse(), Ok(role));
+    }
+    assert!("root".parse::<ClientRole>().unwrap_err().contains("observer, submitter, operator, admin"));
+}

@@ -1,0 +1,85 @@
+//! The number of writes that a client keeps in flight.
+//!
+//! The window of a session limits how much the cluster must store for one client. A slow cluster, for example an
+//! unoptimised build on a busy machine, needs a lower limit. Writes in flight delay the leader's heartbeats, and a
+//! leader that works on them for an election timeout loses its role. So the limit follows the time that answers take,
+//! as in TCP Vegas: it doubles with every round of quick answers and halves with every round of slow ones.
+//!
+//! # Invariants
+//!
+//! * The limit is between [`LEAST`] and [`WINDOW`], so that a client always makes progress.
+
+use std::time::Duration;
+
+use crate::state::limits::WINDOW;
+
+/// The limit, and the answer time on which it depends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Pace {
+    /// An answer that takes no longer is quick. One that takes more than twice as long is slow.
+    quick: Duration,
+    /// Twice the limit, because a slow answer lowers the limit by one half.
+    halves: u64,
+}
+
+impl Pace {
+    /// Creates the limit of a new client. `patience` is the time after which a silent node counts as lost: two election
+    /// timeouts.
+    pub(super) fn new(patience: Duration) -> Self {
+        Self { quick: patience / 8, halves: 2 * FIRST }
+    }
+
+    /// Returns the number of writes that may be in flight.
+    pub(super) fn limit(&self) -> usize {
+        usize::try_from(self.halves / 2).expect("it is at most the window")
+    }
+
+    /// Records that a write was answered after this time.
+    pub(super) fn on_answer(&mut self, took: Duration) {
+        if took <= self.quick {
+            self.halves = (self.halves + 2).min(2 * WINDOW);
+        } else if took > 2 * self.quick {
+            self.halves = (self.halves - 1).max(2 * LEAST);
+        }
+    }
+
+    /// Records that a write was not answered in time.
+    pub(super) fn on_silence(&mut self) {
+        self.halves = 2 * LEAST;
+    }
+}
+
+/// The limit of a client that knows nothing of the cluster yet.
+const FIRST: u64 = 32;
+
+/// The smallest limit.
+const LEAST: u64 = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_round_of_quick_answers_doubles_the_limit_and_a_round_of_slow_ones_halves_it() {
+        let mut pace = Pace::new(PATIENCE);
+        let round = |pace: &mut Pace, took| (0..pace.limit()).for_each(|_| pace.on_answer(took));
+        round(&mut pace, PATIENCE / 100);
+        assert_eq!(pace.limit(), 2 * FIRST as usize);
+        round(&mut pace, PATIENCE / 5);
+        assert_eq!(pace.limit(), 2 * FIRST as usize, "neither quick nor slow");
+        round(&mut pace, PATIENCE);
+        assert_eq!(pace.limit(), FIRST as usize);
+    }
+
+    #[test]
+    fn the_limit_stays_within_its_bounds() {
+        let mut pace = Pace::new(PATIENCE);
+        (0..10_000).for_each(|_| pace.on_answer(Duration::ZERO));
+        assert_eq!(pace.limit() as u64, WINDOW);
+        pace.on_silence();
+        (0..10_000).for_each(|_| pace.on_answer(PATIENCE));
+        assert_eq!(pace.limit() as u64, LEAST);
+    }
+}

@@ -1,0 +1,213 @@
+//! Linearizable reads on followers and learners.
+//!
+//! 1. The node asks the leader how far the log is committed.
+//! 2. It waits until it has applied that much itself, and answers the read from its own state.
+//!
+//! So every node that holds the log can answer reads, and the leader sends only a number.
+//!
+//! An index is valid only for reads that came before the leader was asked. Reads that come while a question is pending
+//! wait for the next question. There is at most one pending question, for any number of reads.
+//!
+//! # Invariants
+//!
+//! * A read is answered only with an index that was asked for after the read came, and only when that index is applied
+//!   on this node.
+//! * The leader confirms a question in the same way as its own reads (F24).
+//! * The number of waiting reads is bounded. A question is given up after one election timeout, or when the leader
+//!   changes. A confirmed read is given up one election timeout later, if the log entries have not arrived. Such a read
+//!   is certainly not done.
+
+use std::collections::VecDeque;
+
+use crate::effects::Role;
+use crate::types::{Epoch, Index, Nanos, NodeId};
+
+use super::lease::{Asker, READS_MAX};
+use super::mutants::{Bug, is_on};
+use super::{Consensus, Drop, Effect, Message, ReadMode};
+
+/// The pending reads of a node that does not lead.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct FollowerReads {
+    /// Reads that wait for the next question.
+    waiting: Vec<(u64, ReadMode)>,
+    /// The pending question.
+    asked: Option<Question>,
+    /// Confirmed reads that wait until their index is applied on this node.
+    confirmed: VecDeque<Confirmed>,
+    count: usize,
+}
+
+/// One question to the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Question {
+    number: u64,
+    leader: NodeId,
+    reads: Vec<u64>,
+    may_lease: bool,
+    first_sent: Nanos,
+    last_sent: Nanos,
+}
+
+/// Reads that the leader has confirmed with one answer.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Confirmed {
+    index: Index,
+    reads: Vec<u64>,
+    /// The time at which they are given up.
+    until: Nanos,
+}
+
+impl FollowerReads {
+    /// Returns the next time at which the question must be repeated or a confirmed read given up.
+    pub(super) fn due(&self, heartbeat: std::time::Duration) -> Nanos {
+        let again = self.asked.as_ref().map_or(Nanos::NEVER, |question| question.last_sent + heartbeat);
+        again.min(self.confirmed.front().map_or(Nanos::NEVER, |oldest| oldest.until))
+    }
+
+    /// Returns true if the pending question may have been lost.
+    fn is_late(&self, now: Nanos, heartbeat: std::time::Duration) -> bool {
+        self.asked.as_ref().is_some_and(|question| now >= question.last_sent + heartbeat)
+    }
+
+    /// Removes and returns the reads that are not confirmed.
+    fn take_unconfirmed(&mut self) -> Vec<u64> {
+        let asked = self.asked.take().map(|question| question.reads).unwrap_or_default();
+        let waiting = self.waiting.drain(..).map(|(context, _)| context);
+        let all: Vec<u64> = asked.into_iter().chain(waiting).collect();
+        self.count -= all.len();
+        all
+    }
+}
+
+impl Consensus {
+    /// Handles a read on a node that does not lead.
+    pub(super) fn on_read_elsewhere(&mut self, context: u64, mode: ReadMode, effects: &mut Vec<Effect>) {
+        let follows = self.role == Role::Follower && self.leader.is_some() && self.is_member();
+        let why = match follows {
+            false => Drop::NotLeader,
+            true if self.follower_reads.count >= READS_MAX => Drop::Busy,
+            true => {
+                self.follower_reads.count += 1;
+                self.follower_reads.waiting.push((context, mode));
+                return self.ask_leader(effects);
+            }
+        };
+        effects.push(Effect::Dropped { context, why });
+    }
+
+    /// Sends the next question to the leader, if none is pending.
+    fn ask_leader(&mut self, effects: &mut Vec<Effect>) {
+        let Some(leader) =
+            self.leader.filter(|_| self.follower_reads.asked.is_none() && !self.follower_reads.waiting.is_empty())
+        else {
+            return;
+        };
+        // Random, so that no earlier process of this node has used the same number.
+        let number = self.draw(u64::MAX);
+        let may_lease = self.follower_reads.waiting.iter().all(|(_, mode)| *mode == ReadMode::Lease);
+        let reads = self.follower_reads.waiting.drain(..).map(|(context, _)| context).collect();
+        let (first_sent, last_sent) = (self.now, self.now);
+        self.follower_reads.asked = Some(Question { number, leader, reads, may_lease, first_sent, last_sent });
+        self.send_question(effects);
+    }
+
+    fn send_question(&mut self, effects: &mut Vec<Effect>) {
+        let now = self.now;
+        let Some(question) = &mut self.follower_reads.asked else { return };
+        question.last_sent = now;
+        let message =
+            Message::ReadIndex { epoch: self.hard.epoch, number: question.number, may_lease: question.may_lease };
+        let to = question.leader;
+        effects.push(Effect::Send { to, message, after: self.hard_pending() });
+    }
+
+    /// Repeats a lost question, gives up reads that cannot succeed, and answers the ones that can be answered. Called
+    /// at the end of every step.
+    pub(super) fn tend_follower_reads(&mut self, effects: &mut Vec<Effect>) {
+        if self.follower_reads.count == 0 {
+            return;
+        }
+        let (heartbeat, patience) = (self.profile.heartbeat, self.profile.election_timeout);
+        let is_hopeless = match &self.follower_reads.asked {
+            Some(asked) => self.leader != Some(asked.leader) || self.now >= asked.first_sent + patience,
+            None => self.leader.is_none(),
+        };
+        if is_hopeless || self.role != Role::Follower {
+            for context in self.follower_reads.take_unconfirmed() {
+                effects.push(Effect::Dropped { context, why: Drop::NotLeader });
+            }
+        } else if self.follower_reads.is_late(self.now, heartbeat) {
+            self.send_question(effects);
+        }
+        self.answer_confirmed(effects);
+    }
+
+    /// Answers confirmed reads whose index is applied, and gives up those that have waited too long.
+    fn answer_confirmed(&mut self, effects: &mut Vec<Effect>) {
+        let (applied, now) = (self.applied, self.now);
+        let is_over = |oldest: &mut Confirmed| oldest.index <= applied || oldest.until <= now;
+        while let Some(Confirmed { index, reads, .. }) = self.follower_reads.confirmed.pop_front_if(is_over) {
+            self.follower_reads.count -= reads.len();
+            effects.extend(reads.into_iter().map(|context| match index <= applied {
+                true => Effect::ReadReady { context, index },
+                false => Effect::Dropped { context, why: Drop::Behind },
+            }));
+        }
+    }
+
+    /// Handles a question of another node about the commit index. A node that does not lead answers without an index.
+    pub(super) fn on_read_index(
+        &mut self,
+        from: NodeId,
+        epoch: Epoch,
+        number: u64,
+        may_lease: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if epoch > self.hard.epoch {
+            self.follow(epoch, None, effects);
+        }
+        let mode = if may_lease { ReadMode::Lease } else { ReadMode::Quorum };
+        match self.role {
+            Role::Leader => self.queue_read(Asker::Node(from, number), mode, effects),
+            _ => self.answer_question(from, number, None, effects),
+        }
+    }
+
+    /// Answers the question of another node. `index` is `None` if this node does not lead.
+    pub(super) fn answer_question(&self, to: NodeId, number: u64, index: Option<Index>, effects: &mut Vec<Effect>) {
+        let message = Message::ReadIndexReply { epoch: self.hard.epoch, number, index };
+        effects.push(Effect::Send { to, message, after: self.hard_pending() });
+    }
+
+    /// Handles the answer to a question of this node. It has no index if the node that answered is not the leader.
+    pub(super) fn on_read_index_reply(
+        &mut self,
+        epoch: Epoch,
+        number: u64,
+        index: Option<Index>,
+        effects: &mut Vec<Effect>,
+    ) {
+        if epoch > self.hard.epoch {
+            return self.follow(epoch, None, effects);
+        }
+        let is_any = is_on(Bug::ReadsByOldAnswers);
+        let Some(question) = self.follower_reads.asked.take_if(|question| is_any || question.number == number) else {
+            return;
+        };
+        match index {
+            Some(index) => {
+                let until = self.now + self.profile.election_timeout;
+                self.follower_reads.confirmed.push_back(Confirmed { index, reads: question.reads, until });
+            }
+            None => {
+                self.follower_reads.count -= question.reads.len();
+                for context in question.reads {
+                    effects.push(Effect::Dropped { context, why: Drop::NotLeader });
+                }
+            }
+        }
+        self.ask_leader(effects);
+    }
+}

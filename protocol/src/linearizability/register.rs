@@ -1,0 +1,221 @@
+//! The sequential model of a key with conditional writes, removals and reads.
+//!
+//! # Invariants
+//!
+//! * The revision of a write is greater than that of every write before it, also if no client has learned it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Model, Timed};
+use crate::state::Expect;
+use crate::types::Revision;
+
+/// The model of a key that has no value at the beginning.
+#[derive(Clone, Debug, Default)]
+pub struct Register {
+    /// The revisions of values that only one act has written and that a read has seen. So the revision of a write with
+    /// an unknown outcome is known from the start of the search.
+    seen: BTreeMap<u64, Revision>,
+    /// All values that a read has seen.
+    read: BTreeSet<u64>,
+}
+
+/// An act on a key, with its answer. Values are represented by numbers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RegisterAct {
+    /// A write or a removal, if the key is as expected.
+    Write {
+        /// The new value. `None` removes the key.
+        value: Option<u64>,
+        /// The condition.
+        expect: Expect,
+        /// The answer.
+        answer: WriteAnswer,
+    },
+    /// A read that returned this value with its revision, or no value.
+    Read(Option<(u64, Revision)>),
+}
+
+/// The answer to a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteAnswer {
+    /// The write was done at this revision.
+    Done(Revision),
+    /// The key was not as expected. The answer may contain its revision, which is zero if the key has no value.
+    Conflict(Option<Revision>),
+    /// There was no value to remove.
+    NotFound,
+    /// The outcome is unknown.
+    Unknown,
+}
+
+/// The state of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RegisterState {
+    /// The value, if there is one.
+    pub value: Option<Held>,
+    /// The revision at which it was written or removed.
+    pub since: Since,
+}
+
+/// A value, as far as the search must distinguish it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Held {
+    /// This value.
+    Value(u64),
+    /// A value that no read has seen. All such values are treated as equal.
+    Unseen,
+}
+
+/// A revision, as far as answers have revealed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Since {
+    /// This revision.
+    At(Revision),
+    /// A revision later than this one.
+    After(Revision),
+}
+
+impl Register {
+    /// Creates the model for these acts.
+    #[must_use]
+    pub fn of(acts: &[Timed<RegisterAct>]) -> Self {
+        let mut writes: BTreeMap<u64, usize> = BTreeMap::new();
+        let mut seen = BTreeMap::new();
+        for timed in acts {
+            match timed.act {
+                RegisterAct::Write { value: Some(value), .. } => *writes.entry(value).or_default() += 1,
+                RegisterAct::Read(Some((value, revision))) => {
+                    seen.insert(value, revision);
+                }
+                _ => {}
+            }
+        }
+        let read = seen.keys().copied().collect();
+        seen.retain(|value, _| writes.get(value) == Some(&1));
+        Self { seen, read }
+    }
+
+    fn held(&self, value: u64) -> Held {
+        if self.read.contains(&value) { Held::Value(value) } else { Held::Unseen }
+    }
+
+    /// Returns the answer to a write. If the outcome was unknown, a read may have revealed it.
+    fn told(&self, value: Option<u64>, answer: WriteAnswer) -> WriteAnswer {
+        match value.and_then(|value| self.seen.get(&value)) {
+            Some(revision) if answer == WriteAnswer::Unknown => WriteAnswer::Done(*revision),
+            _ => answer,
+        }
+    }
+}
+
+impl Model for Register {
+    type State = RegisterState;
+    type Act = RegisterAct;
+
+    fn initial(&self) -> RegisterState {
+        RegisterState { value: None, since: Since::At(Revision(0)) }
+    }
+
+    fn after(&self, state: &RegisterState, act: &RegisterAct) -> Option<RegisterState> {
+        match act {
+            RegisterAct::Write { value, expect, answer } => {
+                state.write(value.map(|value| self.held(value)), *expect, self.told(*value, *answer))
+            }
+            RegisterAct::Read(None) => state.value.is_none().then_some(*state),
+            RegisterAct::Read(Some((value, revision))) => {
+                state.found(*revision).filter(|_| state.value == Some(self.held(*value)))
+            }
+        }
+    }
+
+    fn is_same(&self, one: &RegisterAct, other: &RegisterAct) -> bool {
+        match (one, other) {
+            (
+                RegisterAct::Write { value: Some(one), expect, answer },
+                RegisterAct::Write { value: Some(other), expect: other_expect, answer: other_answer },
+            ) => self.held(*one) == self.held(*other) && (expect, answer) == (other_expect, other_answer),
+            _ => one == other,
+        }
+    }
+
+    fn rank(&self, act: &RegisterAct) -> Option<u64> {
+        let revision = match act {
+            RegisterAct::Write { value, answer, .. } => match self.told(*value, *answer) {
+                WriteAnswer::Done(revision) | WriteAnswer::Conflict(Some(revision)) => revision,
+                WriteAnswer::Conflict(None) | WriteAnswer::NotFound | WriteAnswer::Unknown => return None,
+            },
+            RegisterAct::Read(found) => found.as_ref()?.1,
+        };
+        (revision != Revision(0)).then_some(revision.0)
+    }
+}
+
+impl RegisterState {
+    fn write(self, value: Option<Held>, expect: Expect, answer: WriteAnswer) -> Option<Self> {
+        match answer {
+            WriteAnswer::Done(revision) => {
+                let before = self.as_expected(expect)?;
+                let is_done = before.may_be_written(value) && before.since.may_precede(revision);
+                is_done.then_some(Self { value, since: Since::At(revision) })
+            }
+            WriteAnswer::Unknown => {
+                let before = self.as_expected(expect)?;
+                let (Since::At(last) | Since::After(last)) = before.since;
+                before.may_be_written(value).then_some(Self { value, since: Since::After(last) })
+            }
+            WriteAnswer::Conflict(None) => self.may_differ(expect).then_some(self),
+            WriteAnswer::Conflict(Some(current)) => {
+                let found = self.found(current)?;
+                found.as_expected(expect).is_none().then_some(found)
+            }
+            WriteAnswer::NotFound => {
+                let is_conflict = matches!(expect, Expect::Revision(wanted) if wanted != Revision(0));
+                (self.value.is_none() && !is_conflict).then_some(self)
+            }
+        }
+    }
+
+    /// Returns the state in which the key is as expected, if that is possible.
+    fn as_expected(self, expect: Expect) -> Option<Self> {
+        match expect {
+            Expect::Any => Some(self),
+            Expect::Absent => self.value.is_none().then_some(self),
+            Expect::Present => self.value.is_some().then_some(self),
+            Expect::Revision(wanted) => self.found(wanted),
+        }
+    }
+
+    /// Returns true if the key may differ from the expectation.
+    fn may_differ(self, expect: Expect) -> bool {
+        match (expect, self.since) {
+            (Expect::Revision(_), Since::After(_)) if self.value.is_some() => true,
+            _ => self.as_expected(expect).is_none(),
+        }
+    }
+
+    /// Returns the state in which the key has this revision, if that is possible. Revision zero means that the key has
+    /// no value.
+    fn found(self, revision: Revision) -> Option<Self> {
+        if revision == Revision(0) || self.value.is_none() {
+            return (revision == Revision(0) && self.value.is_none()).then_some(self);
+        }
+        let is_so = match self.since {
+            Since::At(known) => known == revision,
+            Since::After(last) => last < revision,
+        };
+        is_so.then_some(Self { since: Since::At(revision), ..self })
+    }
+
+    /// Returns true if this write is possible. A key without a value cannot be removed.
+    fn may_be_written(self, value: Option<Held>) -> bool {
+        value.is_some() || self.value.is_some()
+    }
+}
+
+impl Since {
+    fn may_precede(self, revision: Revision) -> bool {
+        let (Self::At(last) | Self::After(last)) = self;
+        last < revision
+    }
+}

@@ -1,0 +1,254 @@
+//! The search for a valid order of acts. It remembers every dead end.
+//!
+//! # Invariants
+//!
+//! * An act stands after all acts that had ended before it began.
+//! * An act of unknown outcome is added to the order only if it changes the effect of the next act. Otherwise the order
+//!   without it is just as good. So writes that no client has seen cost next to nothing, however many there are.
+//! * A state that was reached with fewer acts of unknown outcome is not searched again with more of them. The acts that
+//!   are left out may never have taken effect.
+
+use std::collections::BTreeMap;
+
+use super::{Model, Timed};
+
+/// The reason why a history was not found to be linearizable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// There is no valid order.
+    NoOrder {
+        /// The number of acts of known outcome in the longest order that was found.
+        placed: usize,
+        /// The position in the history of the act that cannot follow that order.
+        stuck: usize,
+    },
+    /// The result is unknown, because the search was given up after [`TRIES_MAX`] tries.
+    TooHard,
+}
+
+/// Searches for an order of `acts` that is valid for `model`.
+pub fn check<M: Model>(model: &M, acts: &[Timed<M::Act>]) -> Result<(), Fault> {
+    Search::new(model, acts).run()
+}
+
+struct Search<'a, M: Model> {
+    model: &'a M,
+    acts: &'a [Timed<M::Act>],
+    /// The positions of the acts of known outcome, sorted by their begin.
+    known: Vec<usize>,
+    /// The positions of the acts of unknown outcome, sorted by their begin.
+    doubtful: Vec<usize>,
+    /// The acts in `known` that have a rank, sorted by rank.
+    ranked: Vec<(u64, usize)>,
+    /// The acts in the current order.
+    done: Done,
+    /// The states that were searched already. The key is the set of acts of known outcome with the state that they led
+    /// to. The value lists the sets of acts of unknown outcome that were used with it.
+    seen: BTreeMap<(Bits, M::State), Vec<Bits>>,
+    path: Vec<Step<M::State>>,
+    tries: usize,
+}
+
+/// The acts in the current order, by their positions in the history.
+struct Done {
+    known: Bits,
+    doubtful: Bits,
+}
+
+/// A set of acts, with one bit per act.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Bits(Vec<u64>);
+
+/// One step of the current order: the state after an act, and the acts that may follow.
+struct Step<S> {
+    state: S,
+    /// The act of this step. `None` at the beginning.
+    via: Option<usize>,
+    /// The state before this act, if its outcome is unknown.
+    without: Option<S>,
+    /// The number of acts of known outcome in the order.
+    placed: usize,
+    /// All acts in `known` before this position are in the order.
+    first: usize,
+    /// All acts in `ranked` before this position are in the order.
+    lowest: usize,
+    /// The acts that may follow and were not tried yet. The last one is tried first.
+    next: Vec<usize>,
+    /// True if the acts of unknown outcome were added to `next`.
+    has_doubts: bool,
+}
+
+impl<'a, M: Model> Search<'a, M> {
+    fn new(model: &'a M, acts: &'a [Timed<M::Act>]) -> Self {
+        let mut places: Vec<usize> = (0..acts.len()).collect();
+        places.sort_by_key(|place| acts[*place].begin);
+        let (known, doubtful): (Vec<usize>, Vec<usize>) =
+            places.into_iter().partition(|place| acts[*place].end.is_some());
+        let rank = |place: &usize| Some((model.rank(&acts[*place].act)?, *place));
+        let mut ranked: Vec<(u64, usize)> = known.iter().filter_map(rank).collect();
+        ranked.sort_unstable();
+        let none = Bits(vec![0; acts.len().div_ceil(64)]);
+        let done = Done { known: none.clone(), doubtful: none };
+        Self { model, acts, known, doubtful, ranked, done, seen: BTreeMap::new(), path: Vec::new(), tries: 0 }
+    }
+
+    fn run(mut self) -> Result<(), Fault> {
+        let mut longest = Fault::TooHard;
+        let mut most = None;
+        self.enter(self.model.initial(), None, None);
+        while let Some(step) = self.path.last() {
+            if step.placed == self.known.len() {
+                return Ok(());
+            }
+            if most < Some(step.placed) {
+                most = Some(step.placed);
+                longest = Fault::NoOrder { placed: step.placed, stuck: self.stuck(step.first, step.lowest) };
+            }
+            match self.try_next() {
+                Some((place, state)) => {
+                    let step = self.path.last().expect("looked at above");
+                    let without = self.acts[place].end.is_none().then(|| step.state.clone());
+                    self.enter(state, Some(place), without);
+                }
+                None if self.tries > TRIES_MAX => return Err(Fault::TooHard),
+                None => self.leave(),
+            }
+        }
+        Err(longest)
+    }
+
+    /// Returns the next act that can follow the current order, and the state after it.
+    fn try_next(&mut self) -> Option<(usize, M::State)> {
+        loop {
+            if self.tries > TRIES_MAX {
+                return None;
+            }
+            let step = self.path.last_mut().expect("called within the search");
+            let Some(place) = step.next.pop() else {
+                if std::mem::replace(&mut step.has_doubts, true) {
+                    return None;
+                }
+                let first = step.first;
+                let doubts = self.doubts(first);
+                self.path.last_mut().expect("as above").next = doubts;
+                continue;
+            };
+            self.tries += 1;
+            let act = &self.acts[place].act;
+            let lowest = self.ranked.get(step.lowest).map(|(rank, _)| *rank);
+            if lowest.is_some_and(|lowest| self.model.rank(act).is_some_and(|rank| rank > lowest)) {
+                continue;
+            }
+            let Some(state) = self.model.after(&step.state, act) else { continue };
+            let makes_no_difference =
+                step.without.as_ref().is_some_and(|without| self.model.after(without, act).as_ref() == Some(&state));
+            if makes_no_difference {
+                continue;
+            }
+            self.flip(place);
+            if self.is_new(&state) {
+                return Some((place, state));
+            }
+            self.flip(place);
+        }
+    }
+
+    /// Returns true if this state was not reached before with the same or fewer acts of unknown outcome, and remembers
+    /// it.
+    fn is_new(&mut self, state: &M::State) -> bool {
+        let choices = self.seen.entry((self.done.known.clone(), state.clone())).or_default();
+        let is_new = !choices.iter().any(|fewer| fewer.are_among(&self.done.doubtful));
+        if is_new {
+            choices.push(self.done.doubtful.clone());
+        }
+        is_new
+    }
+
+    fn flip(&mut self, place: usize) {
+        let is_known = self.acts[place].end.is_some();
+        if is_known { &mut self.done.known } else { &mut self.done.doubtful }.flip(place);
+    }
+
+    fn enter(&mut self, state: M::State, via: Option<usize>, without: Option<M::State>) {
+        let (placed, mut first, mut lowest) =
+            self.path.last().map_or((0, 0, 0), |step| (step.placed, step.first, step.lowest));
+        let placed = placed + usize::from(via.is_some() && without.is_none());
+        while self.known.get(first).is_some_and(|place| self.done.known.has(*place)) {
+            first += 1;
+        }
+        while self.ranked.get(lowest).is_some_and(|(_, place)| self.done.known.has(*place)) {
+            lowest += 1;
+        }
+        let mut next = self.candidates(first);
+        // In most cases the act that ended first is the next one.
+        next.sort_by_key(|place| std::cmp::Reverse(self.acts[*place].end));
+        self.path.push(Step { state, via, without, placed, first, lowest, next, has_doubts: false });
+    }
+
+    fn leave(&mut self) {
+        if let Some(place) = self.path.pop().and_then(|step| step.via) {
+            self.flip(place);
+        }
+    }
+
+    /// Returns the acts of known outcome that may follow: they began before any other missing one had ended.
+    fn candidates(&self, first: usize) -> Vec<usize> {
+        let mut first_end = u64::MAX;
+        let mut found = Vec::new();
+        for &place in self.known[first..].iter().filter(|place| !self.done.known.has(**place)) {
+            if self.acts[place].begin > first_end {
+                break;
+            }
+            first_end = first_end.min(self.acts[place].end.unwrap_or(u64::MAX));
+            found.push(place);
+        }
+        found
+    }
+
+    /// Returns the acts of unknown outcome that may follow. Of acts with the same effect, it returns only the first.
+    fn doubts(&self, first: usize) -> Vec<usize> {
+        let first_end = self.acts[self.first_to_end(first)].end.unwrap_or(u64::MAX);
+        let mut found: Vec<usize> = Vec::new();
+        for &place in self.doubtful.iter().filter(|place| !self.done.doubtful.has(**place)) {
+            if self.acts[place].begin > first_end {
+                break;
+            }
+            if !found.iter().any(|other| self.model.is_same(&self.acts[*other].act, &self.acts[place].act)) {
+                found.push(place);
+            }
+        }
+        found.reverse();
+        found
+    }
+
+    /// Returns the act that most likely prevents a valid order. That is the act that comes next by its rank, if it
+    /// began after another missing act had ended. Otherwise it is the missing act that ends first.
+    fn stuck(&self, first: usize, lowest: usize) -> usize {
+        let candidates = self.candidates(first);
+        let late = self.ranked.get(lowest).map(|(_, place)| *place).filter(|place| !candidates.contains(place));
+        late.unwrap_or_else(|| self.first_to_end(first))
+    }
+
+    /// Returns the act that ends first among the missing acts of known outcome.
+    fn first_to_end(&self, first: usize) -> usize {
+        let candidates = self.candidates(first).into_iter();
+        candidates.min_by_key(|place| self.acts[*place].end).expect("the order lacks something")
+    }
+}
+
+impl Bits {
+    fn are_among(&self, other: &Self) -> bool {
+        self.0.iter().zip(&other.0).all(|(own, other)| own & !other == 0)
+    }
+
+    fn has(&self, place: usize) -> bool {
+        self.0[place / 64] & (1 << (place % 64)) != 0
+    }
+
+    fn flip(&mut self, place: usize) {
+        self.0[place / 64] ^= 1 << (place % 64);
+    }
+}
+
+/// The number of tries after which the search is given up. That takes about a second and at most some ten megabytes.
+pub const TRIES_MAX: usize = 200_000;

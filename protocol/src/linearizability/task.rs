@@ -1,0 +1,165 @@
+//! The sequential model of a task.
+//!
+//! The worker that starts an attempt is treated like a client of the task: the start is an act of known outcome. The
+//! model assumes that task records are kept for longer than the history lasts.
+//!
+//! # Invariants
+//!
+//! * A task ends once, and all clients that see its end see the same one.
+//! * A result belongs to an attempt that was started. An at-most-once task is started at most once.
+//! * A later attempt has a greater fence.
+
+use std::collections::BTreeMap;
+
+use super::Model;
+use crate::state::Delivery;
+use crate::types::Fence;
+
+/// The model of a task that is not submitted yet at the beginning.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Task;
+
+/// An act on a task, with its answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TaskAct {
+    /// The task was submitted.
+    Submit(Delivery),
+    /// A later submission with the same once key returned this task.
+    Name,
+    /// An attempt was started.
+    Start {
+        /// The number of the attempt.
+        number: u32,
+        /// The fence of the attempt.
+        fence: Fence,
+    },
+    /// A client tried to cancel the task.
+    Cancel(CancelAnswer),
+    /// A client saw the task in this state. `None` if the cluster does not know the task.
+    Look(Option<Standing>),
+}
+
+/// The answer to a cancellation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CancelAnswer {
+    /// The task ended because of this cancellation.
+    Done,
+    /// The task had ended before.
+    Ended,
+    /// The outcome is unknown.
+    Unknown,
+}
+
+/// The state of a task as a client saw it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    /// The task had not ended. Contains the number of attempts that were granted.
+    Live(u32),
+    /// The task had ended.
+    Ended(Ending),
+}
+
+/// The end of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Ending {
+    /// With the result of the attempt with this fence.
+    Done(Fence),
+    /// Without a result.
+    Failed,
+    /// By a cancellation.
+    Cancelled,
+    /// Its worker was lost, so the task may have run or not.
+    Lost,
+}
+
+/// The state of a task, as far as the answers have revealed it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TaskState {
+    /// The stage of the task.
+    pub stage: Stage,
+    /// True if the task may be started only once.
+    pub is_once: bool,
+    /// The fences of the attempts that were started, by number.
+    pub starts: BTreeMap<u32, Fence>,
+}
+
+/// The stage of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// Not submitted.
+    Absent,
+    /// Submitted and not ended. Contains the least number of attempts that were granted.
+    Live(u32),
+    /// Ended, but no answer has revealed in which way.
+    Over,
+    /// Ended in this way.
+    Ended(Ending),
+}
+
+impl Model for Task {
+    type State = TaskState;
+    type Act = TaskAct;
+
+    fn initial(&self) -> TaskState {
+        TaskState { stage: Stage::Absent, is_once: false, starts: BTreeMap::new() }
+    }
+
+    fn after(&self, state: &TaskState, act: &TaskAct) -> Option<TaskState> {
+        match act {
+            TaskAct::Submit(delivery) => {
+                let is_once = *delivery == Delivery::AtMostOnce;
+                (state.stage == Stage::Absent).then(|| TaskState { is_once, ..state.at(Stage::Live(0)) })
+            }
+            TaskAct::Name => (state.stage != Stage::Absent).then(|| state.clone()),
+            TaskAct::Start { number, fence } => state.start(*number, *fence),
+            TaskAct::Cancel(CancelAnswer::Done | CancelAnswer::Unknown) => {
+                matches!(state.stage, Stage::Live(_)).then(|| state.at(Stage::Ended(Ending::Cancelled)))
+            }
+            TaskAct::Cancel(CancelAnswer::Ended) => match state.stage {
+                Stage::Live(_) => Some(state.at(Stage::Over)),
+                Stage::Over | Stage::Ended(_) => Some(state.clone()),
+                Stage::Absent => None,
+            },
+            TaskAct::Look(Some(Standing::Live(attempts))) => match state.stage {
+                Stage::Live(known) if known <= *attempts => Some(state.at(Stage::Live(*attempts))),
+                _ => None,
+            },
+            TaskAct::Look(Some(Standing::Ended(ending))) => state.end(*ending),
+            TaskAct::Look(None) => (state.stage == Stage::Absent).then(|| state.clone()),
+        }
+    }
+}
+
+impl TaskState {
+    /// Starts an attempt. This is possible even after the end of the task, because a worker may not know yet that its
+    /// grant was revoked.
+    fn start(&self, number: u32, fence: Fence) -> Option<Self> {
+        let is_fresh = !self.starts.contains_key(&number) && (!self.is_once || self.starts.is_empty());
+        let is_above = self.starts.range(..number).all(|(_, earlier)| *earlier < fence);
+        let is_below = self.starts.range(number..).all(|(_, later)| fence < *later);
+        if self.stage == Stage::Absent || !is_fresh || !is_above || !is_below {
+            return None;
+        }
+        let mut next = self.clone();
+        next.starts.insert(number, fence);
+        Some(next)
+    }
+
+    fn end(&self, ending: Ending) -> Option<Self> {
+        let is_possible = match self.stage {
+            Stage::Live(_) | Stage::Over => true,
+            Stage::Ended(known) => known == ending,
+            Stage::Absent => false,
+        };
+        let is_founded = match ending {
+            Ending::Done(fence) => self.starts.values().any(|started| *started == fence),
+            Ending::Lost => self.is_once,
+            Ending::Failed | Ending::Cancelled => true,
+        };
+        (is_possible && is_founded).then(|| self.at(Stage::Ended(ending)))
+    }
+
+    fn at(&self, stage: Stage) -> Self {
+        Self { stage, ..self.clone() }
+    }
+}

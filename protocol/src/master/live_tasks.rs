@@ -1,0 +1,534 @@
+//! All tasks that have not ended, with their stages: waiting, ready, reserved for a worker, or granted to one.
+//!
+//! Most of them can be tasks that wait for their first attempt. These stay in the queues of the replicated state, of
+//! which this module has a copy. The copy is replaced after each entry, which costs nothing.
+//!
+//! A new master reads the pending tasks that have had an attempt piece by piece. So it works at once, however many
+//! there are.
+//!
+//! # Invariants
+//!
+//! * A task is in `items` when it is granted for the first time, until it ends. Before that, it is in `fresh`. If an
+//!   earlier master granted it, it may be in `unread` first.
+//! * `ready` contains exactly the ready tasks, by demand. `waiting` contains exactly the waiting tasks.
+//! * Tasks of one demand are taken by priority, then by age.
+//! * There are at most [`QUEUES_MAX`] demands that differ only in the setbacks of their tasks, so a placement never
+//!   visits all tasks.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::order::ReadyTasks;
+use crate::mutants::{Bug, is_on};
+use crate::state::limits::MAX_DEATHS;
+use crate::state::{Assigned, LiveTask, Need, Offer, Pauses, ReturnedTasks, Setbacks, WaitingTasks};
+use crate::types::{ClusterTime, NodeId, TaskId};
+use bytes::Bytes;
+
+/// All tasks that have not ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct LiveTasks {
+    items: BTreeMap<TaskId, Item>,
+    ready: BTreeMap<Demand, BTreeSet<Rank>>,
+    waiting: BTreeSet<(ClusterTime, TaskId)>,
+    /// Ready tasks that wait for a preferred worker, by the time at which that wait ends.
+    choosy: BTreeSet<(ClusterTime, TaskId)>,
+    /// All tasks for which [`is_suspect`] returns true.
+    suspects: BTreeSet<TaskId>,
+    /// Tasks without an attempt.
+    fresh: WaitingTasks,
+    /// Those of them that must not be placed now.
+    taken: BTreeMap<TaskId, Taken>,
+    /// Pending tasks that have had an attempt under an earlier master, and that this one has not read.
+    unread: ReturnedTasks,
+}
+
+/// The reason why a task without an attempt must not be placed now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Taken {
+    /// A grant to this node is in flight through the log.
+    For(NodeId),
+    /// The log has refused a grant. The next one is made at this time or later.
+    Until(ClusterTime),
+}
+
+/// A task that has had an attempt and has not ended.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Item {
+    pub(super) task: LiveTask,
+    pub(super) stage: Stage,
+}
+
+/// The stage of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Stage {
+    /// Pending, but not before this time.
+    Waiting(ClusterTime),
+    /// Pending. Any suitable worker may get the task.
+    Ready(Care),
+    /// A grant to this node is in flight through the log.
+    Reserved(NodeId),
+    /// Granted.
+    Granted(Assigned, DispatchState),
+}
+
+/// The effect of a task's setbacks on the choice of its worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Care {
+    /// No effect: there are no setbacks, or too many different ones.
+    Nothing,
+    /// Until this time, the task waits for a worker that it does not avoid.
+    Choosy(ClusterTime),
+    /// Until this time, a suspect waits for any worker on which nothing else begins.
+    Alone(ClusterTime),
+    /// The task prefers a worker that it does not avoid, but does not wait for it.
+    Hasty,
+}
+
+/// The worker's knowledge of a grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum DispatchState {
+    /// The worker certainly has not heard of it: this master made the grant and has not sent it.
+    Never,
+    /// The worker may have heard of it, from an earlier master or on an earlier link.
+    Earlier,
+    /// The grant was dispatched on the present link, or the worker reports that it holds the attempt.
+    OnThisLink,
+    /// The grant was dispatched, but one report did not name it. The two messages may have crossed.
+    Missing,
+    /// The grant was dispatched again, because the reports do not name it.
+    Again,
+    /// The worker has reported the result, and the log has judged it.
+    Judged,
+}
+
+/// The needs of a task, and the nodes that it avoids.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Demand {
+    /// True for a suspect that waits for a worker on which nothing else begins. It is the first field, so that these
+    /// demands come last.
+    pub(super) is_isolated: bool,
+    need: Need,
+    /// Nodes on which the task has failed, or which were lost while it ran there.
+    avoids: Vec<NodeId>,
+    /// True if the task waits for a worker that it does not avoid.
+    is_choosy: bool,
+}
+
+/// A demand that is only looked at.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wish<'a> {
+    pub(super) need: &'a Need,
+    pub(super) avoids: &'a [NodeId],
+    pub(super) is_choosy: bool,
+    pub(super) is_isolated: bool,
+}
+
+impl Wish<'_> {
+    /// Returns true if both have the same choice of workers. Their needs differ only in the tenant, if at all.
+    pub(super) fn has_choice_of(&self, other: Wish<'_>) -> bool {
+        (self.avoids, self.is_choosy, self.is_isolated) == (other.avoids, other.is_choosy, other.is_isolated)
+    }
+}
+
+/// The order of the ready tasks with one demand: highest priority first, then oldest first. Isolated tasks are ordered
+/// by the time in milliseconds that they ran before their worker died. A task that kills its worker mostly does so
+/// soon.
+pub(super) type Rank = (Reverse<i32>, u64, TaskId);
+
+impl LiveTasks {
+    /// Takes the tasks without an attempt from the state after the last entry. The changes by that entry follow.
+    /// Returns true if an operator has paused or resumed something.
+    pub(super) fn renew_fresh(&mut self, fresh: WaitingTasks) -> bool {
+        let has_changed = self.fresh.pauses() != fresh.pauses();
+        self.fresh = fresh;
+        has_changed
+    }
+
+    /// Returns the orders to start no attempts.
+    pub(super) fn pauses(&self) -> &Pauses {
+        self.fresh.pauses()
+    }
+
+    /// Takes over the pending tasks that have had an attempt. [`LiveTasks::read`] adds them.
+    pub(super) fn take_over(&mut self, returned: ReturnedTasks) {
+        self.unread = returned;
+    }
+
+    /// Adds up to [`READ_MAX`] of the tasks that were taken over. Returns true if there were any.
+    pub(super) fn read(&mut self, now: ClusterTime) -> bool {
+        let tasks: Vec<LiveTask> = self.unread.by_ref().take(READ_MAX).collect();
+        let has_read = !tasks.is_empty();
+        tasks.into_iter().for_each(|task| self.insert(task, now));
+        has_read
+    }
+
+    /// Returns true if [`LiveTasks::read`] has something to do.
+    pub(super) fn has_unread(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    /// Adds a task in the stage that its record shows.
+    pub(super) fn insert(&mut self, task: LiveTask, now: ClusterTime) {
+        let (id, not_before) = (task.id, task.not_before);
+        if task.setbacks.as_deref().is_some_and(is_suspect) {
+            self.suspects.insert(id);
+        }
+        if let Some(grant) = task.assigned {
+            self.items.insert(id, Item { task, stage: Stage::Granted(grant, DispatchState::Earlier) });
+        } else {
+            self.items.insert(id, Item { task, stage: Stage::Ready(Care::Nothing) });
+            self.queue(id, not_before, now);
+        }
+    }
+
+    /// Removes a task.
+    pub(super) fn remove(&mut self, id: TaskId) {
+        self.unread.forget(id);
+        self.free(id);
+        self.unqueue(id);
+        self.suspects.remove(&id);
+        self.items.remove(&id);
+    }
+
+    /// Records that a grant to this node is in flight.
+    pub(super) fn reserve(&mut self, id: TaskId, node: NodeId) {
+        if self.items.contains_key(&id) {
+            self.move_to(id, Stage::Reserved(node));
+        } else {
+            self.taken.insert(id, Taken::For(node));
+        }
+    }
+
+    /// Returns the node to which a grant of this task is in flight.
+    pub(super) fn reserved_for(&self, id: TaskId) -> Option<NodeId> {
+        match (self.items.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
+            (Some(Stage::Reserved(node)), _) | (None, Some(Taken::For(node))) => Some(node),
+            _ => None,
+        }
+    }
+
+    /// Makes a task ready again after its reservation was cancelled, but not before this time.
+    pub(super) fn put_back(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
+        if self.items.contains_key(&id) {
+            return self.queue(id, not_before, now);
+        }
+        self.free(id);
+        if not_before > now {
+            self.taken.insert(id, Taken::Until(not_before));
+            self.waiting.insert((not_before, id));
+        }
+    }
+
+    /// Records that a task was granted.
+    pub(super) fn grant(&mut self, task: LiveTask, grant: Assigned) {
+        let id = task.id;
+        self.unread.forget(id);
+        self.free(id);
+        self.unqueue(id);
+        self.items.insert(id, Item { task, stage: Stage::Granted(grant, DispatchState::Never) });
+    }
+
+    /// Removes the reason why a task without an attempt must not be placed.
+    fn free(&mut self, id: TaskId) {
+        if let Some(Taken::Until(time)) = self.taken.remove(&id) {
+            self.waiting.remove(&(time, id));
+        }
+    }
+
+    /// Records what the worker can know of a grant.
+    pub(super) fn set_dispatch(&mut self, id: TaskId, dispatch: DispatchState) {
+        if let Some(Item { stage: Stage::Granted(_, known), .. }) = self.items.get_mut(&id) {
+            *known = dispatch;
+        }
+    }
+
+    /// Makes a task pending, but not before this time.
+    pub(super) fn queue(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
+        self.unqueue(id);
+        let Some(item) = self.items.get_mut(&id) else { return };
+        item.task.not_before = not_before;
+        // The next grant brings the input again. Until then, only the record needs it.
+        if !item.task.spec.payload.is_empty() {
+            Arc::make_mut(&mut item.task.spec).payload = Bytes::new();
+        }
+        if not_before > now {
+            item.stage = Stage::Waiting(not_before);
+            self.waiting.insert((not_before, id));
+            return;
+        }
+        let mut care = Care::of(item.task.setbacks.as_deref(), not_before, now);
+        let mut demand = Demand::of(&item.task, care);
+        if care != Care::Nothing && self.ready.len() >= QUEUES_MAX && !self.ready.contains_key(&demand) {
+            care = Care::Nothing;
+            demand = Demand::of(&item.task, care);
+        }
+        if let Care::Choosy(until) | Care::Alone(until) = care {
+            self.choosy.insert((until, id));
+        }
+        item.stage = Stage::Ready(care);
+        self.ready.entry(demand).or_default().insert(rank(&item.task, care));
+    }
+
+    /// Records the setbacks of a task.
+    pub(super) fn note_setbacks(&mut self, id: TaskId, setbacks: Option<Box<Setbacks>>) {
+        if let Some(item) = self.items.get_mut(&id).filter(|item| !matches!(item.stage, Stage::Ready(_))) {
+            if setbacks.as_deref().is_some_and(is_suspect) {
+                self.suspects.insert(id);
+            }
+            item.task.setbacks = setbacks;
+        }
+    }
+
+    /// Returns all tasks that may have killed several workers.
+    pub(super) fn suspects(&self) -> &BTreeSet<TaskId> {
+        &self.suspects
+    }
+
+    /// Makes the tasks ready whose time has come, and lets tasks that have waited long enough accept more workers.
+    /// Returns true if there were any.
+    pub(super) fn wake(&mut self, now: ClusterTime) -> bool {
+        let mut has_woken = false;
+        while let Some(&(time, id)) = self.waiting.first()
+            && time <= now
+        {
+            self.put_back(id, time, now);
+            has_woken = true;
+        }
+        while let Some(&(until, id)) = self.choosy.first()
+            && until <= now
+        {
+            let since = self.items.get(&id).map_or(until, |item| item.task.not_before);
+            self.queue(id, since, now);
+            has_woken = true;
+        }
+        has_woken
+    }
+
+    /// Returns the time at which [`LiveTasks::wake`] has something to do.
+    pub(super) fn next_wake(&self) -> ClusterTime {
+        let first =
+            |times: &BTreeSet<(ClusterTime, TaskId)>| times.first().map_or(ClusterTime::NEVER, |&(time, _)| time);
+        first(&self.waiting).min(first(&self.choosy))
+    }
+
+    /// Returns a task, if it has had an attempt and has not ended.
+    pub(super) fn item(&self, id: TaskId) -> Option<&Item> {
+        self.items.get(&id)
+    }
+
+    /// Returns a task and its grant, if it has one.
+    pub(super) fn granted(&self, id: TaskId) -> Option<(&LiveTask, Assigned, DispatchState)> {
+        match self.items.get(&id)? {
+            Item { task, stage: Stage::Granted(grant, dispatch) } => Some((task, *grant, *dispatch)),
+            _ => None,
+        }
+    }
+
+    /// Returns the ready tasks by demand. Isolated ones and those of paused kinds are not included, and neither are
+    /// most of those that no worker with one of these offers can run. If there are very many tenants, some of them are
+    /// included, from `tenant` on.
+    pub(super) fn ready<'a>(
+        &'a self,
+        offers: impl Iterator<Item = &'a Offer> + Clone,
+        tenant: &str,
+    ) -> Vec<(Wish<'a>, ReadyTasks<'a>)> {
+        let fresh = self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(need, queue)| {
+            let wish = Wish { need, avoids: &[], is_choosy: false, is_isolated: false };
+            (wish, ReadyTasks::Fresh(queue, &self.taken))
+        });
+        let others = self.ready_again(offers, tenant).into_iter();
+        fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks)))).collect()
+    }
+
+    /// Returns the ready tasks that have had an attempt, like [`LiveTasks::ready`].
+    fn ready_again<'a>(
+        &'a self,
+        offers: impl Iterator<Item = &'a Offer>,
+        tenant: &str,
+    ) -> Vec<(&'a Demand, &'a BTreeSet<Rank>)> {
+        if self.ready.len() <= Need::VISITED_MAX {
+            let others = self.ready.iter().take_while(|(demand, _)| !demand.is_isolated);
+            return others.filter(|(demand, _)| !self.is_paused(demand)).collect();
+        }
+        let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
+        let demands = move |need: Need| {
+            let begin = Demand { is_isolated: false, need, avoids: Vec::new(), is_choosy: false };
+            let others = self.ready.range(begin..).take_while(|(demand, _)| !demand.is_isolated);
+            others.map(|entry| (&entry.0.need, entry))
+        };
+        beginnings.flat_map(|beginning| Need::visit(beginning, tenant, demands)).collect()
+    }
+
+    /// Returns the ready suspects that wait for a worker on which nothing else begins, by demand.
+    pub(super) fn isolated(&self) -> impl Iterator<Item = (&Demand, &BTreeSet<Rank>)> {
+        let isolated = self.ready.iter().rev().take_while(|(demand, _)| demand.is_isolated);
+        isolated.filter(move |(demand, _)| !self.is_paused(demand))
+    }
+
+    fn is_paused(&self, demand: &Demand) -> bool {
+        self.pauses().is_paused(&demand.need.kind)
+    }
+
+    /// Returns true if any task is ready and was not placed.
+    pub(super) fn has_any_ready(&self) -> bool {
+        !self.ready.is_empty() || self.fresh.len() > self.taken.len()
+    }
+
+    /// Returns true if tasks with this need are ready and were not placed. Their remaining retries do not matter.
+    pub(super) fn has_ready(&self, need: &Need) -> bool {
+        [false, true].into_iter().any(|is_last_try| {
+            let need = Need { is_last_try, ..need.clone() };
+            let fresh = self.fresh.queue(&need).map(|queue| ReadyTasks::Fresh(queue, &self.taken));
+            let is_fresh = fresh.is_some_and(|tasks| tasks.ranks().next().is_some());
+            is_fresh || self.ready.contains_key(&Demand { is_isolated: false, need, avoids: vec![], is_choosy: false })
+        })
+    }
+
+    fn move_to(&mut self, id: TaskId, stage: Stage) {
+        self.unqueue(id);
+        if let Some(item) = self.items.get_mut(&id) {
+            item.stage = stage;
+        }
+    }
+
+    fn unqueue(&mut self, id: TaskId) {
+        let Some(item) = self.items.get(&id) else { return };
+        match item.stage {
+            Stage::Waiting(time) => {
+                self.waiting.remove(&(time, id));
+            }
+            Stage::Ready(care) => {
+                if let Care::Choosy(until) | Care::Alone(until) = care {
+                    self.choosy.remove(&(until, id));
+                }
+                let demand = Demand::of(&item.task, care);
+                if let Some(ranks) = self.ready.get_mut(&demand) {
+                    ranks.remove(&rank(&item.task, care));
+                    if ranks.is_empty() {
+                        self.ready.remove(&demand);
+                    }
+                }
+            }
+            Stage::Reserved(_) | Stage::Granted(..) => {}
+        }
+    }
+}
+
+impl Care {
+    /// Returns the care for a task that has been ready since `since`.
+    fn of(setbacks: Option<&Setbacks>, since: ClusterTime, now: ClusterTime) -> Self {
+        let Some(setbacks) = setbacks else { return Self::Nothing };
+        let span = PATIENCE + trial(Some(setbacks));
+        if is_suspect(setbacks) {
+            return match since + span {
+                until if now < until => Self::Choosy(until),
+                until if now < until + span => Self::Alone(until + span),
+                _ => Self::Hasty,
+            };
+        }
+        // A single death of a worker says little, and the restarted node has room. So such a task does not wait for
+        // another worker.
+        let until = if setbacks.failed_on.is_empty() { since } else { since + PATIENCE };
+        if now < until { Self::Choosy(until) } else { Self::Hasty }
+    }
+}
+
+impl Care {
+    fn is_patient(self) -> bool {
+        matches!(self, Self::Choosy(_) | Self::Alone(_))
+    }
+}
+
+/// Returns true if so many workers have died under a task that one more could be its end. It may be the cause, or have run beside the cause.
+pub(super) fn is_suspect(setbacks: &Setbacks) -> bool {
+    setbacks.deaths + 1 >= MAX_DEATHS && !is_on(Bug::SuspectsRunTogether)
+}
+
+/// The time after which an attempt is hardly the cause if its worker dies: it has run for longer than the attempts before it.
+pub(super) fn trial(setbacks: Option<&Setbacks>) -> Duration {
+    SETTLED + setbacks.map_or(Duration::ZERO, |setbacks| 2 * setbacks.longest)
+}
+
+fn rank(task: &LiveTask, care: Care) -> Rank {
+    let isolated = task.setbacks.as_ref().filter(|setbacks| care.is_patient() && is_suspect(setbacks));
+    let ran_ms = isolated.map_or(0, |setbacks| u64::try_from(setbacks.longest.as_millis()).unwrap_or(u64::MAX));
+    (Reverse(task.spec.priority), ran_ms, task.id)
+}
+
+impl Demand {
+    fn of(task: &LiveTask, care: Care) -> Self {
+        let (setbacks, spec) = (task.setbacks.as_deref(), &task.spec);
+        let known = setbacks.filter(|_| care != Care::Nothing);
+        let mut avoids = known.map_or_else(Vec::new, |setbacks| [&setbacks.failed_on[..], &setbacks.lost_on].concat());
+        avoids.sort_unstable();
+        avoids.dedup();
+        let is_last_try = setbacks.map_or(0, |setbacks| setbacks.failures) >= spec.retries;
+        Self {
+            is_isolated: care.is_patient() && known.is_some_and(is_suspect),
+            need: Need { is_last_try, ..Need::of(spec) },
+            avoids,
+            is_choosy: matches!(care, Care::Choosy(_)),
+        }
+    }
+
+    /// Returns the same demand without a copy.
+    pub(super) fn wish(&self) -> Wish<'_> {
+        let Self { is_isolated, need, avoids, is_choosy } = self;
+        Wish { need, avoids, is_choosy: *is_choosy, is_isolated: *is_isolated }
+    }
+}
+
+/// The time that a task waits for a worker on which it has not failed, or which it has for itself, while another one
+/// has room.
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The time after which an attempt that never lost a worker is hardly the cause of its worker's death.
+pub(super) const SETTLED: Duration = Duration::from_secs(1);
+
+/// The number of tasks that a new master reads at a time. It takes a few milliseconds.
+pub(super) const READ_MAX: usize = 1_000;
+
+/// The number of demands from which on the setbacks of further tasks are ignored.
+const QUEUES_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::TaskSpec;
+
+    #[test]
+    fn among_many_tasks_to_retry_those_that_a_worker_can_run_are_found() {
+        let mut live_tasks = LiveTasks::default();
+        let mut add = |id: u64, zone: &str| {
+            let needs = [("zone".to_owned(), zone.to_owned())].into();
+            let spec = Arc::new(TaskSpec { needs, ..TaskSpec::new("a", "") });
+            let not_before = ClusterTime(1);
+            let task = LiveTask { id: TaskId(id), spec, attempts: 1, not_before, assigned: None, setbacks: None };
+            live_tasks.insert(task, not_before);
+        };
+        (1..1_000).for_each(|id| add(id, &format!("far{id}")));
+        add(1_000, "near");
+        let labels = [("zone".to_owned(), "near".to_owned())].into();
+        let offer = Offer { label: "n1".into(), slots: 1, kinds: ["a".to_owned()].into(), labels };
+        let ready = live_tasks.ready([&offer].into_iter(), "").into_iter().flat_map(|(_, tasks)| tasks.ranks());
+        assert_eq!(ready.map(|(.., task)| task).collect::<Vec<_>>(), [TaskId(1_000)]);
+    }
+
+    #[test]
+    fn tasks_with_one_need_are_all_found_wherever_they_have_failed() {
+        let (mut live_tasks, now) = (LiveTasks::default(), ClusterTime(1_000_000));
+        for id in 1..=200 {
+            let spec = Arc::new(TaskSpec::new("a", ""));
+            let setbacks = Some(Box::new(Setbacks { failures: 1, failed_on: vec![NodeId(id)], ..Setbacks::default() }));
+            let not_before = ClusterTime(1);
+            live_tasks
+                .insert(LiveTask { id: TaskId(id), spec, attempts: 1, not_before, assigned: None, setbacks }, now);
+        }
+        let offer = Offer { slots: 1, kinds: ["a".to_owned()].into(), ..Offer::default() };
+        let ready = live_tasks.ready([&offer].into_iter(), "").into_iter().flat_map(|(_, tasks)| tasks.ranks());
+        assert_eq!(ready.count(), 200);
+    }
+}

@@ -1,0 +1,231 @@
+//! The order in which one placement takes the ready tasks.
+//!
+//! # Invariants
+//!
+//! * The highest priority goes first. Among equal priorities, the tenant whose last turn is longest ago goes first,
+//!   then its oldest task.
+//! * One of [`AGED_EVERY`](super::turns::AGED_EVERY) placements is for the oldest task of all, if the tasks have
+//!   different priorities.
+//! * The oldest task is found through the first tasks of a limited number of priorities. No step visits all tasks.
+//! * No task is returned twice.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use imbl::OrdSet;
+
+use super::live_tasks::{Rank, Taken};
+use super::turns::Turns;
+use crate::mutants::{Bug, is_on};
+use crate::state::Place;
+use crate::types::TaskId;
+
+/// The ready tasks of one demand.
+#[derive(Clone, Copy)]
+pub(super) enum ReadyTasks<'a> {
+    /// Tasks without an attempt. Those that are taken must be left out.
+    Fresh(&'a OrdSet<Place>, &'a BTreeMap<TaskId, Taken>),
+    /// Tasks that have had an attempt.
+    Returned(&'a BTreeSet<Rank>),
+}
+
+/// An iterator over ready tasks in their order.
+type Ranks<'a> = Box<dyn Iterator<Item = Rank> + 'a>;
+
+/// The ready tasks of several demands, in the order in which they are placed.
+#[derive(Default)]
+pub(super) struct Order<'a> {
+    demands: Vec<Demanded<'a>>,
+    /// The next task of each demand.
+    heads: BTreeSet<(Head, usize)>,
+    /// The choices of workers that have no room left.
+    closed: BTreeSet<usize>,
+    /// True if a task has a tenant.
+    has_tenants: bool,
+    /// The oldest task of each demand and priority. Created when an old task has its turn.
+    ages: Option<Ages<'a>>,
+    /// The tasks that were returned, if there is a choice between priorities.
+    returned: BTreeSet<TaskId>,
+    /// The highest and the lowest priority.
+    priorities: Option<(i32, i32)>,
+}
+
+/// The place of the next task of a demand: its priority, the last turn of its tenant, and its age.
+type Head = (Reverse<i32>, u64, TaskId);
+
+struct Demanded<'a> {
+    tenant: &'a str,
+    tasks: ReadyTasks<'a>,
+    ranks: Ranks<'a>,
+    /// The number of the choice of workers, which several demands can share.
+    choice: usize,
+}
+
+/// The next task to place.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Next<'a> {
+    pub(super) task: TaskId,
+    pub(super) tenant: &'a str,
+    pub(super) choice: usize,
+}
+
+#[derive(Default)]
+struct Ages<'a> {
+    /// The next task of each list.
+    heads: BTreeSet<(TaskId, usize)>,
+    /// The tasks with one priority, each with the number of their demand.
+    lists: Vec<(usize, Ranks<'a>)>,
+}
+
+impl<'a> ReadyTasks<'a> {
+    /// Returns all tasks.
+    pub(super) fn ranks(self) -> Ranks<'a> {
+        match self {
+            Self::Fresh(queue, taken) => Box::new(free(queue.iter(), taken)),
+            Self::Returned(ranks) => Box::new(ranks.iter().copied()),
+        }
+    }
+
+    /// Returns the tasks with this priority.
+    fn with(self, priority: i32) -> Ranks<'a> {
+        let first = Reverse(priority);
+        let ranks: Ranks<'a> = match self {
+            Self::Fresh(queue, taken) => Box::new(free(queue.range((first, TaskId(0))..), taken)),
+            Self::Returned(ranks) => Box::new(ranks.range(begin_of(first)..).copied()),
+        };
+        Box::new(ranks.take_while(move |rank| rank.0 == first))
+    }
+
+    /// Returns the lowest priority, or the next one above `than`.
+    fn next_priority(self, than: Option<i32>) -> Option<i32> {
+        let than = than.map(Reverse);
+        let found = match (self, than) {
+            (Self::Fresh(queue, _), None) => queue.get_max().map(|place| place.0),
+            (Self::Fresh(queue, _), Some(than)) => queue.range(..(than, TaskId(0))).next_back().map(|place| place.0),
+            (Self::Returned(ranks), None) => ranks.last().map(|rank| rank.0),
+            (Self::Returned(ranks), Some(than)) => ranks.range(..begin_of(than)).next_back().map(|rank| rank.0),
+        };
+        found.map(|Reverse(priority)| priority)
+    }
+
+    /// Returns the lowest priorities, at most [`PRIORITIES_MAX`].
+    fn priorities(self) -> impl Iterator<Item = i32> {
+        let above = move |priority: &i32| self.next_priority(Some(*priority));
+        std::iter::successors(self.next_priority(None), above).take(PRIORITIES_MAX)
+    }
+}
+
+impl<'a> Order<'a> {
+    /// Adds the tasks of a demand, with their tenant and the number of their choice of workers.
+    pub(super) fn add(&mut self, tenant: &'a str, choice: usize, tasks: ReadyTasks<'a>, turns: &Turns) {
+        self.has_tenants |= !tenant.is_empty();
+        let mut ranks = tasks.ranks();
+        if let Some(head) = ranks.next() {
+            let highest = head.0.0;
+            let lowest = tasks.next_priority(None).unwrap_or(highest);
+            let (most, least) = self.priorities.unwrap_or((highest, lowest));
+            self.priorities = Some((most.max(highest), least.min(lowest)));
+            self.heads.insert(((head.0, turns.of(tenant), head.2), self.demands.len()));
+        }
+        self.demands.push(Demanded { tenant, tasks, ranks, choice });
+    }
+
+    /// Returns the next task.
+    pub(super) fn next(&mut self, turns: &Turns) -> Option<Next<'a>> {
+        let oldest = if self.has_choice() && turns.is_for_the_oldest() { self.oldest() } else { None };
+        oldest.or_else(|| self.first(turns))
+    }
+
+    /// Leaves out all further tasks with this choice of workers.
+    pub(super) fn close(&mut self, choice: usize) {
+        self.closed.insert(choice);
+    }
+
+    /// Returns true if a task has a tenant.
+    pub(super) fn has_tenants(&self) -> bool {
+        self.has_tenants
+    }
+
+    /// Returns true if the tasks have different priorities.
+    pub(super) fn has_choice(&self) -> bool {
+        self.priorities.is_some_and(|(most, least)| most > least)
+    }
+
+    /// Returns the task with the highest priority whose tenant has waited longest for a turn.
+    fn first(&mut self, turns: &Turns) -> Option<Next<'a>> {
+        while let Some(((priority, known, task), number)) = self.heads.pop_first() {
+            let demand = &mut self.demands[number];
+            let (tenant, choice) = (demand.tenant, demand.choice);
+            if self.closed.contains(&choice) {
+                continue;
+            }
+            let turn = turns.of(tenant);
+            if turn > known {
+                // The tenant has had a turn since this place was computed.
+                self.heads.insert(((priority, turn, task), number));
+                continue;
+            }
+            if let Some((priority, _, next)) = demand.ranks.next() {
+                self.heads.insert(((priority, turn, next), number));
+            }
+            if !self.has_choice() || self.returned.insert(task) {
+                return Some(Next { task, tenant, choice });
+            }
+        }
+        None
+    }
+
+    /// Returns the oldest task.
+    fn oldest(&mut self) -> Option<Next<'a>> {
+        let ages = self.ages.get_or_insert_with(|| Ages::of(&self.demands));
+        while let Some((task, list)) = ages.heads.pop_first() {
+            let (number, ranks) = &mut ages.lists[list];
+            let demand = &self.demands[*number];
+            let (tenant, choice) = (demand.tenant, demand.choice);
+            if self.closed.contains(&choice) {
+                continue;
+            }
+            if let Some((.., next)) = ranks.next() {
+                ages.heads.insert((next, list));
+            }
+            if self.returned.insert(task) {
+                return Some(Next { task, tenant, choice });
+            }
+        }
+        None
+    }
+}
+
+impl<'a> Ages<'a> {
+    fn of(demands: &[Demanded<'a>]) -> Self {
+        let mut ages = Self::default();
+        for (number, demand) in demands.iter().enumerate() {
+            for priority in demand.tasks.priorities() {
+                let mut ranks = demand.tasks.with(priority);
+                if let Some((.., first)) = ranks.next() {
+                    ages.heads.insert((first, ages.lists.len()));
+                    ages.lists.push((number, ranks));
+                }
+            }
+        }
+        ages
+    }
+}
+
+/// Returns a rank before those of all tasks with this priority.
+fn begin_of(priority: Reverse<i32>) -> Rank {
+    (priority, 0, TaskId(0))
+}
+
+/// Returns the tasks that are not taken.
+fn free<'a>(
+    places: impl Iterator<Item = &'a Place> + 'a,
+    taken: &'a BTreeMap<TaskId, Taken>,
+) -> impl Iterator<Item = Rank> + 'a {
+    let free = places.filter(move |(_, task)| !taken.contains_key(task) || is_on(Bug::PlacesTwice));
+    free.map(|&(priority, task)| (priority, 0, task))
+}
+
+/// The number of priorities of a demand among which the oldest task is looked for, from the lowest one up. The tasks
+/// above them go first anyway.
+const PRIORITIES_MAX: usize = 16;

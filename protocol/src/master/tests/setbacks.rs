@@ -1,0 +1,295 @@
+//! Tests of tasks that have failed or whose workers have died: on which workers they run next.
+
+use super::*;
+use crate::master::live_tasks::PATIENCE;
+use crate::state::{Failing, Limit, LimitOperation, Query, TaskLimits, TaskPlan};
+
+const NODES: [NodeId; 3] = [OWN, B, C];
+
+fn failed() -> Outcome {
+    Outcome::Failed { message: "no such file".into(), retry: true, output: Bytes::new() }
+}
+
+/// Returns a task whose retries follow at once.
+fn eager() -> TaskSpec {
+    TaskSpec { backoff: Duration::ZERO, ..echo() }
+}
+
+impl Bench {
+    fn finish(&mut self, task: TaskId, outcome: Outcome) -> NodeId {
+        let (node, held) = self.grant(task);
+        let message = ToMaster::Finish { task, fence: held.fence, outcome };
+        self.step(Input::Message { from: node, incarnation: self.incarnation(node), message });
+        self.settle();
+        node
+    }
+
+    /// Lets time pass while the workers of these nodes renew their sessions.
+    fn live(&mut self, nodes: &[NodeId], span: Duration) {
+        let end = self.now + span;
+        while self.now < end {
+            self.wait(LAN.renewal.min(end.since(self.now)));
+            for &node in nodes {
+                let view = self.state.master_view(self.epoch);
+                let session = view.nodes.iter().find(|session| session.node == node).expect("it is here").clone();
+                let held = self.held(node);
+                let seen = held.iter().map(|held| held.fence).max().unwrap_or(Fence(0));
+                let (epoch, sent) = (self.epoch, self.now);
+                let message = ToMaster::Renew { epoch, session: session.session, held, seen, sent };
+                self.step(Input::Message { from: node, incarnation: session.incarnation, message });
+            }
+            self.settle();
+        }
+    }
+
+    fn held(&self, node: NodeId) -> Vec<Held> {
+        let tasks = self.state.master_view(self.epoch).tasks;
+        let grants = tasks.iter().filter_map(|task| Some((task.id, task.assigned?)));
+        let own = grants.filter(|(_, grant)| grant.node == node);
+        own.map(|(task, grant)| Held { attempt: Attempt { task, number: grant.number }, fence: grant.fence }).collect()
+    }
+
+    fn tasks_on(&self, node: NodeId) -> Vec<TaskId> {
+        self.held(node).iter().map(|held| held.attempt.task).collect()
+    }
+
+    fn incarnation(&self, node: NodeId) -> Incarnation {
+        let view = self.state.master_view(self.epoch);
+        view.nodes.iter().find(|session| session.node == node).expect("it is here").incarnation
+    }
+
+    /// Kills the process of a node and starts it again with this number of slots.
+    fn kill(&mut self, node: NodeId, slots: u32) {
+        let incarnation = self.incarnation(node);
+        if node != OWN {
+            self.step(Input::LinkDown { node, incarnation });
+            self.step(Input::Evidence { node, incarnation });
+            self.settle();
+            self.step(Input::LinkUp { node, incarnation: incarnation.next() });
+        }
+        let (epoch, sent) = (self.epoch, self.now);
+        let message = ToMaster::Hello { epoch, offer: Offer { slots, ..offer() }, held: Vec::new(), sent };
+        self.step(Input::Message { from: node, incarnation: incarnation.next(), message });
+        self.settle();
+    }
+
+    fn failing(&self, node: NodeId) -> Option<Failing> {
+        let Answer::Nodes(nodes) = self.state.query(&Query::Nodes) else { panic!("no nodes") };
+        Failing::of(&nodes.iter().find(|view| view.node == node).expect("it is here").offer)
+    }
+}
+
+#[test]
+fn a_retry_waits_for_a_node_on_which_the_task_has_not_failed() {
+    let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
+    let [first, other] = bench.submit_all(vec![eager(); 2])[..] else { panic!("two tasks") };
+    bench.settle();
+    assert_eq!((bench.grant(first).0, bench.grant(other).0), (B, C));
+    bench.finish(first, failed());
+    assert!(!bench.is_granted(first), "B has room, and it has failed there");
+    bench.finish(other, done());
+    assert_eq!(bench.grant(first).0, C);
+}
+
+#[test]
+fn a_retry_does_not_wait_for_ever() {
+    let mut bench = Bench::with_workers(&[(B, 1), (C, 1)]);
+    let [first, _] = bench.submit_all(vec![eager(); 2])[..] else { panic!("two tasks") };
+    bench.settle();
+    bench.finish(first, failed());
+    bench.live(&[B, C], PATIENCE - MS);
+    assert!(!bench.is_granted(first));
+    let wait = bench.mastership.next_deadline().since(bench.now);
+    assert!(wait <= MS, "it wakes by itself, in {wait:?}");
+    bench.live(&[B, C], MS);
+    assert_eq!(bench.grant(first).0, B);
+}
+
+#[test]
+fn a_retry_goes_to_the_same_node_at_once_if_no_other_one_can_run_it() {
+    let mut bench = Bench::new();
+    let gpu = [("gpu".to_owned(), "yes".to_owned())];
+    bench.hello_offering(B, Offer { labels: gpu.clone().into(), ..offer() }, &[]);
+    bench.hello_offering(C, offer(), &[]);
+    bench.settle();
+    let task = bench.submit(TaskSpec { needs: gpu.into(), ..eager() });
+    bench.settle();
+    for _ in 0..3 {
+        assert_eq!(bench.finish(task, failed()), B);
+    }
+    bench.finish(task, done());
+    assert!(matches!(bench.state.task_state(task), Some(TaskState::Done { .. })));
+}
+
+/// Submits `count` tasks one after the other and runs them; on `sick` they fail. Returns how many attempts ran there.
+fn run_tasks(bench: &mut Bench, count: usize, spec: &TaskSpec, sick: NodeId) -> usize {
+    let mut on_sick = 0;
+    for _ in 0..count {
+        let task = bench.submit(spec.clone());
+        bench.settle();
+        while bench.is_granted(task) {
+            let is_sick = bench.grant(task).0 == sick;
+            on_sick += usize::from(is_sick);
+            bench.finish(task, if is_sick { failed() } else { done() });
+        }
+        assert!(matches!(bench.state.task_state(task), Some(TaskState::Done { .. })));
+    }
+    on_sick
+}
+
+#[test]
+fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
+    let mut bench = Bench::with_workers(&[(B, 4), (C, 4)]);
+    assert_eq!(run_tasks(&mut bench, 3, &eager(), B), 3, "on a tie B comes first");
+    bench.live(&[B, C], LAN.renewal);
+    let failing = bench.failing(B).expect("it is noted in the log");
+    assert_eq!((failing.kind.as_str(), failing.why.as_str()), ("echo", "no such file"));
+    assert_eq!(bench.failing(C), None);
+
+    bench.live(&[B, C], PATIENCE);
+    assert_eq!(run_tasks(&mut bench, 20, &eager(), B), 1, "one of them is a probe");
+    let last_try = TaskSpec { retries: 0, ..echo() };
+    bench.live(&[B, C], PATIENCE);
+    assert_eq!(run_tasks(&mut bench, 20, &last_try, B), 0, "no task is a probe that may not fail");
+
+    bench.begin(2);
+    bench.hello(B, 4, &[]);
+    bench.hello(C, 4, &[]);
+    bench.settle();
+    assert_eq!(run_tasks(&mut bench, 20, &last_try, B), 0, "a new master knows it");
+
+    bench.live(&[B, C], PATIENCE);
+    let probe = bench.submit(eager());
+    bench.settle();
+    assert_eq!(bench.finish(probe, done()), B, "it works again");
+    bench.live(&[B, C], LAN.renewal);
+    assert_eq!(bench.failing(B), None);
+    assert!(run_tasks(&mut bench, 3, &eager(), B) > 0);
+}
+
+#[test]
+fn a_kind_that_fails_everywhere_keeps_no_node_from_its_work() {
+    let mut bench = Bench::with_workers(&[(OWN, 2), (B, 2), (C, 2)]);
+    for _ in 0..10 {
+        let tasks = bench.submit_all(vec![eager(); 6]);
+        bench.settle();
+        assert!(tasks.iter().all(|&task| bench.is_granted(task)), "all slots are in use");
+        for _ in 0..4 {
+            for &task in &tasks {
+                if bench.is_granted(task) {
+                    bench.finish(task, failed());
+                }
+            }
+        }
+        assert!(tasks.iter().all(|&task| matches!(bench.state.task_state(task), Some(TaskState::Failed { .. }))));
+    }
+    bench.live(&NODES, LAN.renewal);
+    assert!(NODES.iter().all(|&node| bench.failing(node).is_none()));
+}
+
+#[test]
+fn of_the_tasks_that_ran_where_workers_died_only_the_culprit_fails() {
+    let mut bench = Bench::with_workers(&[(B, 4), (C, 4)]);
+    let tasks = bench.submit_all(vec![echo(); 8]);
+    bench.settle();
+    let culprit = tasks[5];
+    let mut deaths = 0;
+    while bench.is_granted(culprit) {
+        let (worker, _) = bench.grant(culprit);
+        bench.live(&[B, C], 100 * MS);
+        bench.kill(worker, 4);
+        deaths += 1;
+        for _ in 0..4 * PATIENCE.as_secs() {
+            if bench.is_granted(culprit) {
+                break;
+            }
+            // The other tasks run for longer than the workers live, but not longer than it takes to find the culprit.
+            bench.live(&[B, C], Duration::from_secs(1));
+        }
+    }
+    assert!(matches!(bench.state.task_state(culprit), Some(TaskState::Failed { .. })));
+    assert!((3..=6).contains(&deaths), "{deaths} workers died");
+    for _ in 0..20 {
+        bench.live(&[B, C], PATIENCE / 5);
+        for &task in &tasks {
+            if bench.is_granted(task) {
+                bench.finish(task, done());
+            }
+        }
+    }
+    for task in tasks.into_iter().filter(|&task| task != culprit) {
+        let Answer::Task(view) = bench.state.query(&Query::Task(task)) else { panic!("it is kept") };
+        assert!(matches!(view.state, TaskState::Done { .. }), "{task} is innocent: {view:?}");
+    }
+}
+
+#[test]
+fn where_a_task_begins_under_which_two_workers_died_nothing_else_does() {
+    let mut bench = Bench::with_workers(&[(B, 4), (C, 4)]);
+    let suspect = bench.submit(echo());
+    bench.settle();
+    for _ in 0..2 {
+        let (worker, _) = bench.grant(suspect);
+        bench.kill(worker, 4);
+    }
+    let (worker, _) = bench.grant(suspect);
+    let tasks = bench.submit_all(vec![echo(); 8]);
+    bench.settle();
+    assert_eq!(bench.tasks_on(worker), [suspect]);
+    assert_eq!(tasks.iter().filter(|&&task| bench.is_granted(task)).count(), 4, "the other worker goes on");
+    bench.live(&[B, C], Duration::from_secs(3));
+    assert_eq!(bench.tasks_on(worker).len(), 4, "not for ever");
+}
+
+#[test]
+fn a_suspect_that_has_waited_for_a_permit_still_begins_where_nothing_else_does() {
+    let mut bench = Bench::with_workers(&[(B, 4), (C, 4)]);
+    let limit = Limit { at_once: Some(1), rate: None };
+    bench.operate(Operation::Limit(LimitOperation::Set { name: "ceph".into(), limit }));
+    let submit = |bench: &mut Bench, priority| {
+        let limits = TaskLimits { names: ["ceph".to_owned()].into(), one_per: None };
+        let plans = [(0, TaskPlan { limits, ..TaskPlan::default() })].into();
+        let tasks = vec![TaskSpec { priority, ..echo() }];
+        match bench.operate(Operation::SubmitPlanned { tasks, plans }) {
+            Answer::Submitted(tasks) => tasks[0].task,
+            other => panic!("{other:?}"),
+        }
+    };
+    let suspect = submit(&mut bench, 0);
+    bench.settle();
+    let (worker, _) = bench.grant(suspect);
+    bench.kill(worker, 4);
+    let (worker, _) = bench.grant(suspect);
+    let urgent = submit(&mut bench, 1);
+    bench.kill(worker, 4);
+    assert!(bench.is_granted(urgent) && !bench.is_granted(suspect));
+    bench.live(&[B, C], 4 * PATIENCE);
+    bench.submit_all(vec![echo(); 6]);
+    bench.settle();
+    bench.finish(urgent, done());
+    assert!(!bench.is_granted(suspect), "other tasks have just begun on both workers");
+    bench.live(&[B, C], Duration::from_secs(5));
+    assert!(bench.is_granted(suspect));
+}
+
+#[test]
+fn a_worker_that_is_killed_again_and_again_fails_none_of_its_tasks() {
+    let mut bench = Bench::with_workers(&[(B, 4), (C, 1)]);
+    let tasks = bench.submit_all(vec![echo(); 5]);
+    for _ in 0..4 {
+        bench.settle();
+        bench.live(&[B, C], 2 * PATIENCE);
+        bench.kill(B, 4);
+    }
+    bench.live(&[B, C], 10 * PATIENCE);
+    assert!(tasks.iter().all(|&task| bench.is_granted(task)));
+}
+
+#[test]
+fn one_death_keeps_nothing_waiting() {
+    let mut bench = Bench::with_workers(&[(B, 4), (C, 4)]);
+    let tasks = bench.submit_all(vec![echo(); 8]);
+    bench.settle();
+    bench.kill(B, 4);
+    assert!(tasks.iter().all(|&task| bench.is_granted(task)));
+}

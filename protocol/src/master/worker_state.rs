@@ -1,0 +1,110 @@
+//! One worker as the master sees it: its session, its link and its attempts.
+//!
+//! # Invariants
+//!
+//! * `expected` is the number of the master's tickets that name this node.
+//! * `grants` and `reserved` contain exactly the tasks whose stage names this node.
+//! * Nothing is dispatched to a worker before it was welcomed on the present link. By then, it knows its session.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::state::{NodeSession, Offer};
+use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
+use crate::worker::Held;
+
+/// One worker as the master sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct WorkerState {
+    /// Its session, if it has one.
+    pub(super) session: Option<NodeSession>,
+    /// True if messages can reach it.
+    pub(super) is_linked: bool,
+    /// The incarnation that sent `Hello` on the present link, in this epoch.
+    pub(super) greeted: Option<Incarnation>,
+    /// True if it was told on this link, since its `Hello`, that its session is valid.
+    pub(super) is_welcome: bool,
+    /// True if there is evidence that the process of its session is dead, and no `Hello` has come since.
+    pub(super) is_dead: bool,
+    /// True if it has handed back an attempt since its last report, because it had no room.
+    pub(super) is_full: bool,
+    /// The attempts that are granted to it.
+    pub(super) grants: BTreeMap<Fence, TaskId>,
+    /// Grants whose dispatch found no room on the present link.
+    pub(super) unsent: BTreeSet<Fence>,
+    /// Tasks for which a grant to it is in flight, with their kinds.
+    pub(super) reserved: BTreeMap<TaskId, String>,
+    /// The number of tasks without an id for which a grant to it is in flight.
+    pub(super) expected: usize,
+    /// A renewal that it has requested and that is not proposed yet.
+    pub(super) asked: Option<Asked>,
+    /// A renewal that is in flight through the log.
+    pub(super) proposed: Option<Asked>,
+}
+
+/// A worker's request to renew its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Asked {
+    /// The time at which it was sent, by the worker's clock.
+    pub(super) sent: Nanos,
+    /// The time at which it arrived, by cluster time.
+    pub(super) at: ClusterTime,
+}
+
+/// A session to open, or a change of an open one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Opening {
+    pub(super) incarnation: Incarnation,
+    pub(super) offer: Offer,
+    /// The time at which the worker asked for it, by its clock; `None` if the master itself changes the offer.
+    pub(super) sent: Option<Nanos>,
+    /// The time at which the request arrived, by cluster time.
+    pub(super) at: ClusterTime,
+}
+
+/// The facts that every report of a worker contains.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Report {
+    pub(super) node: NodeId,
+    pub(super) incarnation: Incarnation,
+    /// All attempts that it holds.
+    pub(super) held: Vec<Held>,
+    /// The time at which it was sent, by the worker's clock.
+    pub(super) sent: Nanos,
+}
+
+impl WorkerState {
+    /// Returns its session, if this incarnation opened it.
+    pub(super) fn session_of(&self, incarnation: Incarnation) -> Option<&NodeSession> {
+        self.session.as_ref().filter(|session| session.incarnation == incarnation)
+    }
+
+    /// Returns the session under which it may get work at this time, if it has room.
+    pub(super) fn present(&self, now: ClusterTime) -> Option<&NodeSession> {
+        let session = self.session_of(self.greeted?)?;
+        let is_fit = self.is_linked && !self.is_dead && session.deadline > now;
+        is_fit.then_some(session)
+    }
+
+    /// Returns true if a grant under this session may be dispatched on the present link.
+    pub(super) fn can_hear_of(&self, session: SessionId) -> bool {
+        self.is_linked
+            && self.is_welcome
+            && !self.is_dead
+            && self.greeted.and_then(|run| self.session_of(run)).is_some_and(|own| own.session == session)
+    }
+
+    /// Returns the number of attempts that it has or will have.
+    pub(super) fn load(&self) -> usize {
+        self.grants.len() + self.reserved.len() + self.expected
+    }
+
+    /// Resets the facts about the link, because nothing that was sent on the earlier one is known to have arrived.
+    pub(super) fn relink(&mut self, is_linked: bool) {
+        self.is_linked = is_linked;
+        self.greeted = None;
+        self.is_welcome = false;
+        self.unsent.clear();
+        self.asked = None;
+        self.proposed = None;
+    }
+}

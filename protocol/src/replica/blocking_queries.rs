@@ -1,0 +1,191 @@
+//! Blocking queries: queries that wait for a change before they are answered.
+//!
+//! Each query waits for one subject. When an applied entry changes the subject, the query runs again. Then it is
+//! answered or waits again. A client that still waits repeats its query in time, and the new query takes the place of
+//! the old one. A client that no longer waits sends no message.
+//!
+//! # Invariants
+//!
+//! * A request has one query here. The number of queries is bounded, and each one expires.
+
+use std::collections::BTreeMap;
+
+use super::batch::Waiter;
+use crate::client::Origin;
+use crate::state::{Query, RightId};
+use crate::types::{ClaimId, Nanos, NodeId, SessionId, TaskId};
+
+/// All waiting queries, by subject.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct BlockingQueries {
+    queries: BTreeMap<Subject, BTreeMap<Origin, BlockingQuery>>,
+    /// The weight of all queries.
+    len: usize,
+}
+
+/// The subject that a query waits for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Subject {
+    /// Any event of the cluster.
+    Events,
+    /// The session of a node that opens, ends or changes its offer.
+    Nodes,
+    /// The end of a task.
+    Task(TaskId),
+    /// The end of a claim of this session.
+    Claims(SessionId),
+    /// A change of a key with this prefix.
+    Keys(String),
+    /// The grant or the end of a claim.
+    Claim(ClaimId),
+    /// A change of a right.
+    Right(RightId),
+}
+
+/// A waiting query.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct BlockingQuery {
+    /// The request that waits for the answer.
+    pub(super) waiter: Waiter,
+    /// The query to repeat.
+    pub(super) query: Query,
+    /// The time at which the query expires.
+    pub(super) until: Nanos,
+}
+
+impl BlockingQueries {
+    /// Lets a query wait, in the place of an earlier try. Returns false if there is no room.
+    pub(super) fn insert(&mut self, subject: Subject, blocked: BlockingQuery) -> bool {
+        if self.len + blocked.weight() > WAITING_MAX {
+            return false;
+        }
+        self.len += blocked.weight();
+        let of_subject = self.queries.entry(subject).or_default();
+        let earlier = of_subject.insert(blocked.waiter.origin.request(), blocked);
+        self.len -= earlier.as_ref().map_or(0, BlockingQuery::weight);
+        true
+    }
+
+    /// Removes and returns the queries that wait for this subject.
+    pub(super) fn take(&mut self, subject: &Subject) -> impl Iterator<Item = BlockingQuery> + use<> {
+        let queries = self.queries.remove(subject).unwrap_or_default();
+        self.len -= queries.values().map(BlockingQuery::weight).sum::<usize>();
+        queries.into_values()
+    }
+
+    /// Removes and returns all queries except watches and those for events. From here on, this node may have old data.
+    /// Only these two tolerate that, because they can continue at any replica.
+    pub(super) fn take_unless_watching(&mut self) -> Vec<BlockingQuery> {
+        self.take_if(|blocked| !matches!(blocked.query, Query::Watch(_) | Query::Events(_)))
+    }
+
+    /// Removes and returns all queries.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = BlockingQuery> + use<> {
+        self.len = 0;
+        std::mem::take(&mut self.queries).into_values().flat_map(BTreeMap::into_values)
+    }
+
+    /// Removes and returns the queries that have expired.
+    pub(super) fn take_due(&mut self, now: Nanos) -> Vec<BlockingQuery> {
+        self.take_if(|blocked| blocked.until <= now)
+    }
+
+    /// Removes the queries that came over a link that broke.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.take_if(|blocked| blocked.waiter.from == node);
+    }
+
+    /// Returns the subjects with waiting queries that a change of this key concerns, the longest prefix first. Most keys
+    /// need one or two searches, however many watches wait.
+    pub(super) fn watching(&self, key: &str) -> Vec<Subject> {
+        let (mut watched, mut longest) = (Vec::new(), Some(key));
+        while let Some(limit) = longest {
+            // The subjects are sorted. So the last one up to `limit` is the longest watched prefix of `limit`, or no
+            // watched prefix is longer than what the two have in common.
+            let last = self.queries.range(..=Subject::Keys(limit.to_owned())).next_back();
+            let Some((Subject::Keys(prefix), _)) = last else { break };
+            let common = common_prefix(limit, prefix);
+            longest = Some(common);
+            if common.len() == prefix.len() {
+                watched.push(Subject::Keys(prefix.clone()));
+                let mut shorter = common.chars();
+                longest = shorter.next_back().map(|_| shorter.as_str());
+            }
+        }
+        watched
+    }
+
+    /// Returns true if a query waits for a change of a key, claim or right. Such a query should learn of commits at
+    /// once.
+    pub(super) fn wants_commits(&self) -> bool {
+        self.queries.range(Subject::Keys(String::new())..).next().is_some()
+    }
+
+    /// Returns true if no query waits.
+    pub(super) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Returns the number of waiting queries. Long ones count several times.
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    fn take_if(&mut self, is_meant: impl Fn(&BlockingQuery) -> bool) -> Vec<BlockingQuery> {
+        let mut taken = Vec::new();
+        self.queries.retain(|_, queries| {
+            taken.extend(queries.extract_if(.., |_, blocked| is_meant(blocked)).map(|(_, blocked)| blocked));
+            !queries.is_empty()
+        });
+        self.len -= taken.iter().map(BlockingQuery::weight).sum::<usize>();
+        taken
+    }
+}
+
+impl BlockingQuery {
+    /// Returns the number of usual queries that take as much memory as this one.
+    fn weight(&self) -> usize {
+        match &self.query {
+            Query::AwaitEnd { claims, .. } => 1 + claims.len() / CLAIMS_PER_QUERY,
+            _ => 1,
+        }
+    }
+}
+
+/// Returns the part of `key` with which both texts begin.
+fn common_prefix<'a>(key: &'a str, other: &str) -> &'a str {
+    let difference = key.char_indices().zip(other.chars()).find(|((_, one), other)| one != other);
+    &key[..difference.map_or(key.len().min(other.len()), |((at, _), _)| at)]
+}
+
+/// The number of queries that may wait; long ones count several times. Further ones are refused as `Busy`.
+const WAITING_MAX: usize = 262_144;
+
+/// The number of claims that take as much memory as any other query.
+const CLAIMS_PER_QUERY: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::Watch;
+    use crate::types::Revision;
+
+    #[test]
+    fn a_key_concerns_the_watches_of_its_prefixes_and_no_others() {
+        let prefixes = ["", "a", "a/", "a/b/c", "a/bc", "a/c", "a\u{e8}", "b"];
+        let mut queries = BlockingQueries::default();
+        for (number, prefix) in (1..).zip(prefixes) {
+            let origin = Origin { node: NodeId(1), number, turn: 1 };
+            let query = Query::Watch(Watch { prefix: prefix.into(), after: Revision(0) });
+            let blocked = BlockingQuery { waiter: Waiter { origin, from: NodeId(1) }, query, until: Nanos(1) };
+            assert!(queries.insert(Subject::Keys(prefix.into()), blocked));
+        }
+        for key in ["", "a", "a/b", "a/b/c/d", "a/b/d", "a/bcd", "a/d", "a\u{e8}/x", "a\u{e9}", "b/a", "c"] {
+            let expected = prefixes.iter().rev().filter(|prefix| key.starts_with(**prefix));
+            let expected: Vec<Subject> = expected.map(|prefix| Subject::Keys((*prefix).into())).collect();
+            assert_eq!(queries.watching(key), expected, "{key}");
+        }
+        assert!(BlockingQueries::default().watching("a").is_empty());
+    }
+}

@@ -1,0 +1,131 @@
+//! Early grants: a submitted task can be granted in the same log entry that records it.
+//!
+//! An early grant saves the task the time of one commit. The master is another actor. So the replica asks it just
+//! before it makes the entry, about all tasks that are gathered by then. The entry waits for the answer, usually for a
+//! few microseconds, and never longer than [`PATIENCE`].
+//!
+//! # Invariants
+//!
+//! * No guarantee depends on the answer. A task without an early grant is recorded all the same, and granted later.
+//! * The time limit of a wait does not grow with further questions.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use crate::master;
+use crate::state::{TaskSpec, Ticket};
+use crate::types::{Nanos, Seq, SessionId};
+
+/// Submitted tasks that may get an early grant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct EarlyGrants {
+    /// Tasks about which the master was not asked yet.
+    tasks: Vec<master::IncomingTask>,
+    /// The number of questions without an answer.
+    open: usize,
+    /// The time at which the wait for these answers ends.
+    until: Nanos,
+}
+
+impl EarlyGrants {
+    /// Adds the tasks of a submission that has joined the batch. If there are too many, those with the highest priority
+    /// are taken.
+    pub(super) fn note(&mut self, client: SessionId, seq: Seq, tasks: &[TaskSpec]) {
+        let room = TASKS_MAX.saturating_sub(self.tasks.len());
+        let mut tasks: Vec<_> = tasks.iter().zip(0..).collect();
+        tasks.sort_by_key(|(task, _)| Reverse(task.priority));
+        self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
+            ticket: Ticket { client, seq, place },
+            kind: task.kind.clone(),
+            needs: task.needs.clone(),
+            priority: task.priority,
+            retries: task.retries,
+        }));
+    }
+
+    /// Removes the tasks of a submission that found no room in the batch.
+    pub(super) fn forget(&mut self, client: SessionId, seq: Seq) {
+        self.tasks.retain(|task| (task.ticket.client, task.ticket.seq) != (client, seq));
+    }
+
+    /// Returns the tasks of the next question to the master, if there are any.
+    pub(super) fn ask(&mut self, now: Nanos) -> Option<Vec<master::IncomingTask>> {
+        if self.tasks.is_empty() {
+            return None;
+        }
+        if self.open == 0 {
+            self.until = now + PATIENCE;
+        }
+        self.open += 1;
+        Some(std::mem::take(&mut self.tasks))
+    }
+
+    /// Records that a question was answered.
+    pub(super) fn on_answer(&mut self) {
+        self.open = self.open.saturating_sub(1);
+    }
+
+    /// Ends the wait if its time has passed. A late answer is still used.
+    pub(super) fn expire(&mut self, now: Nanos) {
+        if now >= self.until {
+            self.open = 0;
+        }
+    }
+
+    /// Returns true if the next entry should wait.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.open > 0
+    }
+
+    /// Returns the time at which a wait ends without an answer.
+    pub(super) fn deadline(&self) -> Nanos {
+        if self.open > 0 { self.until } else { Nanos::NEVER }
+    }
+
+    /// Clears everything at the end of leadership, because no answer will come.
+    pub(super) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// The approximate number of tasks in one question. Usually, workers have room for fewer.
+const TASKS_MAX: usize = 512;
+
+/// The longest wait of an entry for an answer. Between two actors on one thread, an answer takes microseconds.
+const PATIENCE: Duration = Duration::from_millis(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn noted(early_grants: &mut EarlyGrants, count: usize) {
+        early_grants.note(SessionId(1), Seq(1), &vec![TaskSpec::new("job", ""); count]);
+    }
+
+    #[test]
+    fn an_entry_waits_for_every_answer_but_not_for_ever() {
+        let mut early_grants = EarlyGrants::default();
+        let now = Nanos(1_000);
+        assert_eq!(early_grants.ask(now), None);
+        assert!(!early_grants.is_waiting());
+        noted(&mut early_grants, 2);
+        assert_eq!(early_grants.ask(now).map(|tasks| tasks.len()), Some(2));
+        noted(&mut early_grants, 1);
+        assert!(early_grants.ask(now + PATIENCE / 2).is_some());
+        early_grants.on_answer();
+        early_grants.expire(now + PATIENCE / 2);
+        assert!(early_grants.is_waiting());
+        early_grants.expire(now + PATIENCE);
+        assert!(!early_grants.is_waiting(), "the second question gives no more time");
+        assert_eq!(early_grants.deadline(), Nanos::NEVER);
+        early_grants.on_answer();
+        assert!(!early_grants.is_waiting());
+    }
+
+    #[test]
+    fn the_question_is_bounded() {
+        let mut early_grants = EarlyGrants::default();
+        noted(&mut early_grants, 2 * TASKS_MAX);
+        assert_eq!(early_grants.ask(Nanos(1)).map(|tasks| tasks.len()), Some(TASKS_MAX));
+    }
+}

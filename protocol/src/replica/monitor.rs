@@ -1,0 +1,385 @@
+//! The invariant monitor: it checks on every node, all the time, that the cluster keeps its most important promises.
+//!
+//! It reads the changes that the node applies from the log, and the messages of masters. It decides nothing: a
+//! violation is published, with the last changes before it, and the node continues.
+//!
+//! # Invariants
+//!
+//! * A correct history is never reported. The monitor forgets old sessions, claims and tasks, and does not know the
+//!   entries before a snapshot. What it does not know is never a violation.
+//! * Memory and time for each change are bounded, however many tasks there are.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+
+use crate::consensus::{EPOCH_MAX, Message};
+use crate::durable::Entry;
+use crate::effects::{Effects, Event};
+use crate::state::{ClusterChange, KeyEvent, LiveTask, RightChange};
+use crate::types::{Attempt, ClaimId, ClusterTime, Epoch, Fence, LogId, NodeId, Revision, SessionId, TaskId};
+
+/// A promise that the monitor checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Rule {
+    /// Each epoch has at most one master (I1).
+    OneMaster,
+    /// Each grant has a greater fence than all earlier ones (I5).
+    FencesGrow,
+    /// Each task has at most one live grant and ends once. No result counts after its attempt was taken back (I5).
+    OneResult,
+    /// No session or claim gets anything after it has ended (I6).
+    EndIsFinal,
+}
+
+/// A broken promise.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Violation {
+    /// The promise.
+    pub rule: Rule,
+    /// The evidence, as one line.
+    pub evidence: String,
+    /// The last changes, oldest first. Empty if the process has reported [`HISTORIES_MAX`] violations with them before.
+    pub history: Vec<String>,
+}
+
+/// The memory of the monitor.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Monitor {
+    /// The first known master of each epoch, and true if another one was reported.
+    masters: BTreeMap<Epoch, (NodeId, bool)>,
+    /// The greatest fence. The next grant has a greater one.
+    fence: Fence,
+    /// The live grants of tasks.
+    grants: BTreeMap<TaskId, LiveGrant>,
+    /// Fences of attempts that ended without a result.
+    taken_back: Recent<Fence>,
+    ended_tasks: Recent<TaskId>,
+    ended_sessions: Recent<SessionId>,
+    ended_claims: Recent<ClaimId>,
+    history: VecDeque<Line>,
+    /// The number of violations that were reported with their history.
+    histories: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct LiveGrant {
+    fence: Fence,
+    session: SessionId,
+    /// True if the worker's outcome has been recorded. The grant ends in the same entry.
+    is_judged: bool,
+}
+
+/// One line of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Line {
+    /// The last entry that was applied, and its time.
+    at: (LogId, ClusterTime),
+    what: Seen,
+}
+
+/// A change, without the content that users have stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Seen {
+    Master(Epoch, NodeId),
+    Granted(Attempt, Fence, NodeId, SessionId),
+    Recorded(TaskId, Fence),
+    Returned(Attempt, Fence),
+    Ended(TaskId),
+    ClaimGranted(ClaimId, Fence),
+    ClaimEnded(ClaimId, SessionId),
+    NodeOpened(NodeId, SessionId),
+    SessionEnded(SessionId),
+    Installed(Revision),
+}
+
+impl Monitor {
+    /// Creates a monitor that begins after this revision.
+    pub(super) fn new(revision: Revision) -> Self {
+        Self {
+            masters: BTreeMap::new(),
+            fence: revision.into(),
+            grants: BTreeMap::new(),
+            taken_back: Recent::default(),
+            ended_tasks: Recent::default(),
+            ended_sessions: Recent::default(),
+            ended_claims: Recent::default(),
+            history: VecDeque::new(),
+            histories: 0,
+        }
+    }
+
+    /// Handles a message between replicas. Only the leader of an epoch sends entries, heartbeats and snapshots.
+    pub(super) fn hear(&mut self, from: NodeId, message: &Message, effects: &mut Effects) {
+        if matches!(message, Message::Append(_) | Message::Snapshot(_) | Message::TimeoutNow { .. }) {
+            self.lead(message.epoch(), from, effects);
+        }
+    }
+
+    /// Records that a node leads an epoch.
+    pub(super) fn lead(&mut self, epoch: Epoch, node: NodeId, effects: &mut Effects) {
+        let (first, is_reported) = match self.masters.get_mut(&epoch) {
+            Some(known) => known,
+            None if epoch > EPOCH_MAX => return,
+            None => {
+                self.masters.insert(epoch, (node, false));
+                if self.masters.len() > MASTERS_MAX {
+                    self.masters.pop_first();
+                }
+                let at = self.latest();
+                return self.note(at, Seen::Master(epoch, node));
+            }
+        };
+        if *first == node || std::mem::replace(is_reported, true) {
+            return;
+        }
+        let evidence = format!("epoch {epoch} has two masters: {first} and {node}");
+        let at = self.latest();
+        self.note(at, Seen::Master(epoch, node));
+        self.report(Rule::OneMaster, evidence, effects);
+    }
+
+    /// Returns the master of an epoch, if this node has heard it lately.
+    pub(super) fn master_of(&self, epoch: Epoch) -> Option<NodeId> {
+        self.masters.get(&epoch).map(|&(node, _)| node)
+    }
+
+    /// Checks the changes of one entry.
+    pub(super) fn follow(&mut self, entry: &Entry, changes: &[ClusterChange], effects: &mut Effects) {
+        let at = (entry.id, entry.time);
+        for change in changes {
+            match change {
+                ClusterChange::Assigned(task) => self.on_grant(at, task, effects),
+                &ClusterChange::Judged { task, fence, recorded: true } => self.on_result(at, task, fence, effects),
+                &ClusterChange::Pending { attempt, fence, .. } => {
+                    self.note(at, Seen::Returned(attempt, fence));
+                    self.end_grant(attempt.task);
+                }
+                &ClusterChange::Ended { task, .. } => {
+                    self.note(at, Seen::Ended(task));
+                    self.end_grant(task);
+                    if !self.ended_tasks.add(task) {
+                        self.report(Rule::OneResult, format!("{task} ended twice"), effects);
+                    }
+                }
+                ClusterChange::NodeOpened(opened) => {
+                    self.note(at, Seen::NodeOpened(opened.node, opened.session));
+                    self.check_session(opened.session, "was opened again", effects);
+                }
+                ClusterChange::Renewed(sessions) => {
+                    for (session, _) in sessions {
+                        self.check_session(*session, "was renewed", effects);
+                    }
+                }
+                &ClusterChange::NodeEnded { session, .. } | &ClusterChange::ClientEnded { session, .. } => {
+                    self.note(at, Seen::SessionEnded(session));
+                    self.ended_sessions.add(session);
+                }
+                ClusterChange::Key(change) => {
+                    if let KeyEvent::Put(value) = &change.what
+                        && let Some(owner) = value.owner
+                    {
+                        self.check_session(owner, "got a key", effects);
+                    }
+                }
+                ClusterChange::Right(change) => self.on_right(at, change, effects),
+                ClusterChange::Judged { recorded: false, .. }
+                | ClusterChange::Submitted(_)
+                | ClusterChange::Void { .. }
+                | ClusterChange::NotOpened { .. }
+                | ClusterChange::Redeemed { .. }
+                | ClusterChange::Released { .. }
+                | ClusterChange::NextExpiry(_)
+                | ClusterChange::Due(_)
+                | ClusterChange::Undone(_)
+                | ClusterChange::HeldBack(_)
+                | ClusterChange::Readmitted(_) => {}
+            }
+        }
+    }
+
+    /// Continues after a snapshot with this revision was installed. The monitor has not seen the entries before it.
+    pub(super) fn skip_to(&mut self, revision: Revision, effects: &mut Effects) {
+        let at = self.latest();
+        self.note(at, Seen::Installed(revision));
+        self.grants.clear();
+        if Fence::from(revision) < self.fence {
+            let evidence = format!("a snapshot with revision {revision} was installed after fence {}", self.fence);
+            self.report(Rule::FencesGrow, evidence, effects);
+        }
+        self.fence = self.fence.max(revision.into());
+    }
+
+    fn on_grant(&mut self, at: (LogId, ClusterTime), task: &LiveTask, effects: &mut Effects) {
+        let Some(grant) = task.assigned else { return };
+        let attempt = Attempt { task: task.id, number: grant.number };
+        self.note(at, Seen::Granted(attempt, grant.fence, grant.node, grant.session));
+        self.check_fence(grant.fence, &attempt, effects);
+        self.check_session(grant.session, "got a task", effects);
+        if self.ended_tasks.has(task.id) {
+            self.report(Rule::OneResult, format!("{attempt} was granted after the end of the task"), effects);
+        }
+        let live = LiveGrant { fence: grant.fence, session: grant.session, is_judged: false };
+        if let Some(known) = self.grants.get_mut(&task.id) {
+            let evidence = format!("{attempt} was granted while the grant with fence {} was live", known.fence);
+            *known = live;
+            self.report(Rule::OneResult, evidence, effects);
+        } else if self.grants.len() < GRANTS_MAX {
+            self.grants.insert(task.id, live);
+        }
+    }
+
+    fn on_result(&mut self, at: (LogId, ClusterTime), task: TaskId, fence: Fence, effects: &mut Effects) {
+        self.note(at, Seen::Recorded(task, fence));
+        if self.taken_back.has(fence) {
+            let evidence = format!("a result of {task} counted under fence {fence}, which had been taken back");
+            self.report(Rule::OneResult, evidence, effects);
+        }
+        // The same outcome may be acknowledged again later.
+        if let Some(grant) = self.grants.get_mut(&task).filter(|grant| grant.fence == fence) {
+            grant.is_judged = true;
+            let session = grant.session;
+            self.check_session(session, "recorded a result", effects);
+        }
+    }
+
+    fn on_right(&mut self, at: (LogId, ClusterTime), change: &RightChange, effects: &mut Effects) {
+        for &(claim, session) in &change.ended {
+            self.note(at, Seen::ClaimEnded(claim, session));
+            self.ended_claims.add(claim);
+        }
+        for &(claim, fence) in &change.granted {
+            self.note(at, Seen::ClaimGranted(claim, fence));
+            self.check_fence(fence, &claim, effects);
+            if self.ended_claims.has(claim) {
+                self.report(Rule::EndIsFinal, format!("claim {claim} was granted a right after its end"), effects);
+            }
+        }
+    }
+
+    fn end_grant(&mut self, task: TaskId) {
+        if let Some(grant) = self.grants.remove(&task).filter(|grant| !grant.is_judged) {
+            self.taken_back.add(grant.fence);
+        }
+    }
+
+    fn check_fence(&mut self, fence: Fence, holder: &dyn fmt::Display, effects: &mut Effects) {
+        if fence <= self.fence {
+            let evidence = format!("{holder} was granted under fence {fence}, after fence {}", self.fence);
+            self.report(Rule::FencesGrow, evidence, effects);
+        }
+        self.fence = self.fence.max(fence);
+    }
+
+    fn check_session(&mut self, session: SessionId, event: &str, effects: &mut Effects) {
+        if self.ended_sessions.has(session) {
+            self.report(Rule::EndIsFinal, format!("session {session} {event} after its end"), effects);
+        }
+    }
+
+    fn report(&mut self, rule: Rule, evidence: String, effects: &mut Effects) {
+        let is_first = self.histories < HISTORIES_MAX;
+        self.histories += usize::from(is_first);
+        let history = if is_first { self.history.iter().map(ToString::to_string).collect() } else { Vec::new() };
+        effects.publish.push(Event::Violation(Box::new(Violation { rule, evidence, history })));
+    }
+
+    /// Returns the place of the latest line in the log, for events that are not in it.
+    fn latest(&self) -> (LogId, ClusterTime) {
+        self.history.back().map_or_else(Default::default, |line| line.at)
+    }
+
+    fn note(&mut self, at: (LogId, ClusterTime), what: Seen) {
+        if self.history.len() == LINES_MAX {
+            self.history.pop_front();
+        }
+        self.history.push_back(Line { at, what });
+    }
+}
+
+impl Rule {
+    /// Every rule.
+    pub const ALL: [Self; 4] = [Self::OneMaster, Self::FencesGrow, Self::OneResult, Self::EndIsFinal];
+
+    /// Returns the name of the rule in metrics and file names.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::OneMaster => "one-master",
+            Self::FencesGrow => "fences-grow",
+            Self::OneResult => "one-result",
+            Self::EndIsFinal => "end-is-final",
+        }
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (entry, time) = self.at;
+        write!(f, "entry {entry}, {time} ms: ")?;
+        match self.what {
+            Seen::Master(epoch, node) => write!(f, "{node} is master of epoch {epoch}"),
+            Seen::Granted(attempt, fence, node, session) => {
+                write!(f, "{attempt} granted to {node} in session {session} under fence {fence}")
+            }
+            Seen::Recorded(task, fence) => write!(f, "outcome of {task} under fence {fence} recorded"),
+            Seen::Returned(attempt, fence) => write!(f, "{attempt} under fence {fence} ended, the task waits again"),
+            Seen::Ended(task) => write!(f, "{task} ended"),
+            Seen::ClaimGranted(claim, fence) => write!(f, "claim {claim} granted under fence {fence}"),
+            Seen::ClaimEnded(claim, session) => write!(f, "claim {claim} of session {session} ended"),
+            Seen::NodeOpened(node, session) => write!(f, "session {session} of {node} opened or updated"),
+            Seen::SessionEnded(session) => write!(f, "session {session} ended"),
+            Seen::Installed(revision) => write!(f, "a snapshot with revision {revision} installed"),
+        }
+    }
+}
+
+/// The latest [`RECENT_MAX`] values of a kind.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Recent<T> {
+    order: VecDeque<T>,
+    known: BTreeSet<T>,
+}
+
+impl<T> Default for Recent<T> {
+    fn default() -> Self {
+        Self { order: VecDeque::new(), known: BTreeSet::new() }
+    }
+}
+
+impl<T: Copy + Ord> Recent<T> {
+    /// Adds a value, and forgets the oldest one if there are too many. Returns false if the value is known.
+    fn add(&mut self, value: T) -> bool {
+        if !self.known.insert(value) {
+            return false;
+        }
+        self.order.push_back(value);
+        if self.order.len() > RECENT_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.known.remove(&oldest);
+        }
+        true
+    }
+
+    fn has(&self, value: T) -> bool {
+        self.known.contains(&value)
+    }
+}
+
+/// The number of violations that one process reports with their history.
+pub const HISTORIES_MAX: usize = 8;
+
+/// The number of changes in a history.
+const LINES_MAX: usize = 256;
+
+/// The number of epochs whose master is known.
+const MASTERS_MAX: usize = 64;
+
+/// The number of live grants that are checked. A cluster with more running tasks has only the others unchecked.
+const GRANTS_MAX: usize = 65_536;
+
+/// The number of ended tasks, sessions, claims and attempts that are known, of each.
+const RECENT_MAX: usize = 1_024;
+
+#[cfg(test)]
+mod tests;

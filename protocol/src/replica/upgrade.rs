@@ -1,0 +1,101 @@
+//! Upgrades: the cluster version rises by one when every node speaks the next one.
+//!
+//! A node announces its build when it opens its session. The leader proposes the next version in two steps, because a
+//! process may end without the leader's knowledge, and an older build may run there now:
+//!
+//! 1. All sessions announce a build that speaks the next version, and belong to the processes that the links lead to.
+//! 2. Every voter and learner answers a message that was sent after that.
+//!
+//! # Invariants
+//!
+//! * The version rises only while every voter and learner is connected and speaks the next version, and no other node
+//!   with a session speaks less (V1 in `docs/rules.md`).
+//! * A node never applies an entry of a version that it does not speak. It stops, and names both versions (V4).
+
+use super::Replica;
+use crate::effects::Effects;
+use crate::image::Work;
+use crate::mutants::{Bug, is_on};
+use crate::state::Command;
+use crate::types::{Epoch, Nanos, NodeId};
+use crate::version::Version;
+
+/// The steps of a leader to the next cluster version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Raising {
+    /// The epoch of the leadership that the other fields belong to.
+    epoch: Epoch,
+    /// The time of the next check.
+    look_at: Nanos,
+    /// The time since which all nodes speak the next version, as far as this leader knows.
+    since: Option<Nanos>,
+    /// The last version that this leader has proposed.
+    proposed: Version,
+}
+
+impl Replica {
+    /// Raises the cluster version by one, if this node leads and every node speaks the next version.
+    pub(super) fn raise_version(&mut self, now: Nanos, effects: &mut Effects) {
+        let (epoch, next) = (self.consensus.epoch(), self.state.version().next());
+        if self.raising.epoch != epoch {
+            self.raising = Raising { epoch, ..Raising::default() };
+        }
+        if next > self.speaks || now < self.raising.look_at || !self.consensus.is_at_work() {
+            return;
+        }
+        // Each step needs the answer to a heartbeat. A new cluster refuses many requests until its version has risen.
+        self.raising.look_at = now + self.profile.heartbeat;
+        if !self.all_speak(next) {
+            self.raising.since = None;
+            return;
+        }
+        let since = *self.raising.since.get_or_insert(now);
+        if self.consensus.followers(now).all(|follower| follower.acked > since) || is_on(Bug::RaisesWithoutTheSilent) {
+            (self.raising.proposed, self.raising.since) = (next, None);
+            effects.note(format!("the cluster version rises to {next}, because all nodes speak it"));
+            // If there is no room for the command, a later check proposes it again.
+            let _ = self.batch.push(Command::Raise { version: next }, None, self.state.version());
+        }
+    }
+
+    /// Tells the store when the version has risen.
+    pub(super) fn store_version(&mut self, effects: &mut Effects) {
+        let version = self.state.version();
+        if version > self.stored_version && !self.is_broken {
+            self.stored_version = version;
+            effects.images.push(Work::Version(version));
+        }
+    }
+
+    /// Returns the version that a node must speak to get a place in the log. A version that this leader has proposed
+    /// counts, as it may be in the log already (V3).
+    pub(super) fn needed_version(&self) -> Version {
+        let Raising { epoch, proposed, .. } = self.raising;
+        if epoch == self.consensus.epoch() { proposed.max(self.state.version()) } else { self.state.version() }
+    }
+
+    /// Returns true if all sessions announce this version, every voter and learner has a session, and no session
+    /// belongs to an earlier process of a node than the link.
+    fn all_speak(&self, version: Version) -> bool {
+        let Some(conf) = self.consensus.conf() else { return false };
+        let mut holders = [&conf.voters, &conf.outgoing, &conf.learners].into_iter().flatten();
+        let has_announced = |node: &NodeId| {
+            let run = self.state.session_run(*node);
+            let is_same = run.is_some() && (run == self.known_nodes.linked_run(*node) || *node == self.node);
+            is_same || (is_on(Bug::RaisesForOldRuns) && run.is_some()) || is_on(Bug::RaisesWithoutTheSilent)
+        };
+        let is_worker = |node: &&NodeId| self.state.session_run(**node).is_some();
+        let (speaking, all) = self.state.speakers(version);
+        holders.all(has_announced)
+            && self.known_nodes.links().filter(is_worker).all(has_announced)
+            && (speaking == all || (is_on(Bug::RaisesWithMost) && speaking * 2 > all))
+    }
+}
+
+/// Returns the message of a node whose build is too old for the data or the log.
+pub(super) fn too_old(cluster: Version, speaks: Version) -> String {
+    format!("the cluster has version {cluster}, and this build speaks only up to {speaks}: start a newer build")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,58 @@
+//! Numbers of the whole state that operators watch.
+//!
+//! Reading them takes the same time and memory, however many tasks, kinds and limits there are.
+
+use super::{KindView, LimitView, Room, State, Summary};
+use crate::types::{ClusterTime, TaskId};
+
+/// Numbers of the whole state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateFigures {
+    /// The numbers of tasks, keys, rights and sessions.
+    pub summary: Summary,
+    /// Cancelled tasks whose records still exist. [`Summary::failed`] includes them.
+    pub cancelled: u64,
+    /// The sizes of the backlog and of all data, with their limits.
+    pub room: Room,
+    /// The first [`StateFigures::KINDS_MAX`] kinds of task, by name.
+    pub kinds: Vec<KindView>,
+    /// The first [`StateFigures::LIMITS_MAX`] limits, by name.
+    pub limits: Vec<LimitView>,
+}
+
+impl StateFigures {
+    /// The number of kinds that are listed.
+    pub const KINDS_MAX: u32 = 50;
+
+    /// The number of limits that are listed.
+    pub const LIMITS_MAX: u32 = 50;
+}
+
+impl State {
+    /// Returns the numbers that operators watch.
+    #[must_use]
+    pub fn figures(&self) -> StateFigures {
+        StateFigures {
+            summary: self.summary(),
+            cancelled: self.tasks.cancelled(),
+            room: self.room(),
+            kinds: self.tasks.kinds(&self.pauses, None, StateFigures::KINDS_MAX),
+            limits: self.tasks.limits(None, StateFigures::LIMITS_MAX, self.time),
+        }
+    }
+
+    /// Returns the quota and the limit of the backlog, and how much of them is taken.
+    pub(super) fn room(&self) -> Room {
+        Room {
+            quota: self.quota,
+            taken: self.bytes(),
+            backlog: self.tasks.backlog(),
+            backlog_limit: self.tasks.backlog_limit(self.quota),
+        }
+    }
+
+    /// Returns the time at which a task was submitted, if its record exists.
+    pub(crate) fn submitted_at(&self, task: TaskId) -> Option<ClusterTime> {
+        self.tasks.submitted_at(task)
+    }
+}

@@ -1,0 +1,331 @@
+//! Join tokens, and the workers that have joined with one.
+//!
+//! A worker without the secret of the cluster buys a certificate with a token. Every node that holds the log accepts
+//! only the certificates of the workers in this list. So an operator ends a worker at once by removing it from the
+//! list.
+//!
+//! # Invariants
+//!
+//! * A token admits the first key that uses it, and no other one. The same key gets the same answer again, because the
+//!   first answer may have been lost.
+//! * A worker never gets a vote or the log (`State::execute`, `KnownNodes::picture`).
+//! * The token itself is not stored, only its hash.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::Item;
+use super::limits::{MAX_JOIN_TOKENS, MAX_KIND, MAX_WORKERS, check_size};
+use crate::state::Refused;
+use crate::types::{ClusterTime, NodeId};
+
+/// The SHA-256 hash of a join token, or of a client's token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TokenHash(pub [u8; 32]);
+
+/// The public key of a worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct WorkerKey(pub [u8; 32]);
+
+/// A new join token, with which one worker can join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NewJoinToken {
+    /// The hash of the token.
+    pub hash: TokenHash,
+    /// The time after which it cannot be used any more.
+    pub ttl: Duration,
+}
+
+/// A request of a worker for a certificate. A node that holds the secret makes it for the worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Join {
+    /// The worker. Its id follows from its key.
+    pub node: NodeId,
+    /// The public key of the worker.
+    pub key: WorkerKey,
+    /// The display name of the worker.
+    pub name: String,
+    /// The join token, or `None` if the worker has joined and renews its certificate.
+    pub token: Option<TokenHash>,
+    /// The time by the wall clock of the node that issues the certificate, in seconds since 1970.
+    pub at: u64,
+}
+
+/// A worker that has joined with a token, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct JoinedWorker {
+    /// The worker.
+    pub node: NodeId,
+    /// Its display name.
+    pub name: String,
+    /// True if an operator has removed it.
+    pub is_removed: bool,
+}
+
+/// The workers whose certificates are valid, those that an operator has removed, and the tokens for new ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct WorkerList {
+    /// The workers whose certificates are valid.
+    pub admitted: BTreeSet<NodeId>,
+    /// The removed workers, as long as their last certificates may be valid.
+    pub removed: BTreeSet<NodeId>,
+    /// The join tokens that were not used and have not expired.
+    pub tokens: BTreeSet<TokenHash>,
+}
+
+/// All join tokens and joined workers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Joins {
+    tokens: OrdMap<TokenHash, TokenRecord>,
+    workers: OrdMap<NodeId, WorkerRecord>,
+    deadlines: OrdSet<(ClusterTime, RecordId)>,
+    /// The same workers and tokens, for the links of this node. Shared until it changes.
+    list: Arc<WorkerList>,
+    digest: Sum,
+}
+
+/// A join token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TokenRecord {
+    until: ClusterTime,
+    used_by: Option<NodeId>,
+}
+
+/// A worker that has joined with a token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WorkerRecord {
+    key: WorkerKey,
+    name: String,
+    /// The time at which its certificate was issued, in seconds since 1970.
+    since: u64,
+    /// The time at which it is forgotten.
+    until: ClusterTime,
+    is_removed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum RecordId {
+    Token(TokenHash),
+    Worker(NodeId),
+}
+
+impl Joins {
+    /// Records a new token. A repetition changes nothing.
+    pub(super) fn create(&mut self, token: NewJoinToken, now: ClusterTime) -> Result<(), Refused> {
+        if self.tokens.contains_key(&token.hash) {
+            return Ok(());
+        }
+        if token.ttl < TOKEN_TTL_MIN || token.ttl > TOKEN_TTL_MAX {
+            let (least, most) = (TOKEN_TTL_MIN.as_secs(), TOKEN_TTL_MAX.as_secs() / 3600);
+            return Err(Refused::Invalid(format!("a join token is valid for {least} s to {most} h")));
+        }
+        if self.tokens.len() >= MAX_JOIN_TOKENS {
+            return Err(Refused::Quota(format!("{MAX_JOIN_TOKENS} join tokens are valid: wait until some expire")));
+        }
+        self.set_token(token.hash, TokenRecord { until: now + token.ttl, used_by: None });
+        Ok(())
+    }
+
+    /// Admits a worker with an unused token, or renews its admission. Returns the time at which its certificate begins,
+    /// in seconds since 1970.
+    pub(super) fn admit(&mut self, join: &Join, now: ClusterTime) -> Result<u64, Refused> {
+        check_size(join.name.len(), MAX_KIND)?;
+        let Some(hash) = join.token else {
+            self.joined(join)?;
+            return Ok(self.set_joined(join, now));
+        };
+        let Some(token) = self.tokens.get(&hash).copied().filter(|token| token.until > now) else {
+            return Err(Refused::Invalid("the join token has expired, or was never valid".into()));
+        };
+        match token.used_by {
+            // The worker did not get the answer to its first request.
+            Some(user) if user == join.node => self.joined(join),
+            Some(_) => Err(Refused::Invalid("another worker has used the join token".into())),
+            // The id is a short hash, so another key with the same id can be searched for.
+            None if self.workers.get(&join.node).is_some_and(|worker| worker.key != join.key) => {
+                Err(Refused::Invalid("another worker has the same id: try again with an empty data folder".into()))
+            }
+            None => {
+                self.make_room(join.node)?;
+                self.set_token(hash, TokenRecord { used_by: Some(join.node), ..token });
+                Ok(self.set_joined(join, now))
+            }
+        }
+    }
+
+    /// Returns the beginning of the certificate of a worker that has joined with this key.
+    fn joined(&self, join: &Join) -> Result<u64, Refused> {
+        match self.workers.get(&join.node).filter(|worker| worker.key == join.key) {
+            Some(worker) if worker.is_removed => Err(Refused::Invalid("an operator has removed this worker".into())),
+            Some(worker) => Ok(worker.since),
+            None => Err(Refused::Invalid("this worker has not joined, or was away for more than 30 days".into())),
+        }
+    }
+
+    fn set_joined(&mut self, join: &Join, now: ClusterTime) -> u64 {
+        let (key, name, since, until) = (join.key, join.name.clone(), join.at, now + WORKER_KEEP);
+        self.set_worker(join.node, WorkerRecord { key, name, since, until, is_removed: false });
+        since
+    }
+
+    /// Forgets a removed worker if there is no room for another one.
+    fn make_room(&mut self, newcomer: NodeId) -> Result<(), Refused> {
+        if self.workers.len() < MAX_WORKERS || self.workers.contains_key(&newcomer) {
+            return Ok(());
+        }
+        let Some(&removed) = self.list.removed.first() else {
+            return Err(Refused::Quota(format!(
+                "{MAX_WORKERS} workers have joined with a token: remove some with `tenure node remove`"
+            )));
+        };
+        self.forget_worker(removed);
+        Ok(())
+    }
+
+    /// Ends the admission of a worker. Its record stays as long as its last certificate may be valid.
+    pub(super) fn remove(&mut self, node: NodeId, now: ClusterTime) {
+        if let Some(worker) = self.workers.get(&node).filter(|worker| !worker.is_removed).cloned() {
+            self.set_worker(node, WorkerRecord { is_removed: true, until: now + REMOVED_KEEP, ..worker });
+        }
+    }
+
+    /// Returns true if this node has joined with a token, even if it was removed since.
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        self.workers.contains_key(&node)
+    }
+
+    /// Returns true if an operator has removed this worker.
+    pub(super) fn is_removed(&self, node: NodeId) -> bool {
+        self.list.removed.contains(&node)
+    }
+
+    /// Returns the workers for the links. The copy is cheap.
+    pub(super) fn list(&self) -> &Arc<WorkerList> {
+        &self.list
+    }
+
+    /// Returns the workers as users see them.
+    pub(super) fn views(&self) -> Vec<JoinedWorker> {
+        let view = |(&node, worker): (&NodeId, &WorkerRecord)| JoinedWorker {
+            node,
+            name: worker.name.clone(),
+            is_removed: worker.is_removed,
+        };
+        self.workers.iter().map(view).collect()
+    }
+
+    /// Removes one expired record. Returns false if there is none.
+    pub(super) fn forget_one(&mut self, time: ClusterTime) -> bool {
+        match self.deadlines.get_min().copied() {
+            Some((until, id)) if until <= time => {
+                match id {
+                    RecordId::Token(hash) => self.forget_token(hash),
+                    RecordId::Worker(node) => self.forget_worker(node),
+                }
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the earliest deadline of a record.
+    pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
+        self.deadlines.get_min().map(|(until, _)| *until)
+    }
+
+    /// Returns the hash of all records. It is zero if there are none, as in builds that know none.
+    pub(super) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all records for a snapshot image.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
+        let tokens = self.tokens.into_iter().map(|(hash, token)| Item::JoinToken(hash, token));
+        tokens.chain(self.workers.into_iter().map(|(node, worker)| Item::Worker(node, worker)))
+    }
+
+    /// Adds a token from a snapshot image. Returns false if it is a duplicate, or if there are too many.
+    pub(super) fn restore_token(&mut self, hash: TokenHash, token: TokenRecord) -> bool {
+        let is_new = !self.tokens.contains_key(&hash);
+        self.set_token(hash, token);
+        is_new && self.tokens.len() <= MAX_JOIN_TOKENS
+    }
+
+    /// Adds a worker from a snapshot image. Returns false if it is invalid or a duplicate, or if there are too many.
+    pub(super) fn restore_worker(&mut self, node: NodeId, worker: WorkerRecord) -> bool {
+        let is_sound = !self.workers.contains_key(&node) && check_size(worker.name.len(), MAX_KIND).is_ok();
+        self.set_worker(node, worker);
+        is_sound && self.workers.len() <= MAX_WORKERS
+    }
+
+    fn set_token(&mut self, hash: TokenHash, token: TokenRecord) {
+        self.forget_token(hash);
+        self.digest.add(fingerprint(Tag::JoinToken, &(hash, token)));
+        self.deadlines.insert((token.until, RecordId::Token(hash)));
+        if token.used_by.is_none() {
+            Arc::make_mut(&mut self.list).tokens.insert(hash);
+        }
+        self.tokens.insert(hash, token);
+    }
+
+    fn forget_token(&mut self, hash: TokenHash) {
+        if let Some(token) = self.tokens.remove(&hash) {
+            self.digest.remove(fingerprint(Tag::JoinToken, &(hash, token)));
+            self.deadlines.remove(&(token.until, RecordId::Token(hash)));
+            Arc::make_mut(&mut self.list).tokens.remove(&hash);
+        }
+    }
+
+    fn set_worker(&mut self, node: NodeId, worker: WorkerRecord) {
+        self.forget_worker(node);
+        self.digest.add(fingerprint(Tag::Worker, &(node, &worker)));
+        self.deadlines.insert((worker.until, RecordId::Worker(node)));
+        let list = Arc::make_mut(&mut self.list);
+        let nodes = if worker.is_removed { &mut list.removed } else { &mut list.admitted };
+        nodes.insert(node);
+        self.workers.insert(node, worker);
+    }
+
+    fn forget_worker(&mut self, node: NodeId) {
+        if let Some(worker) = self.workers.remove(&node) {
+            self.digest.remove(fingerprint(Tag::Worker, &(node, &worker)));
+            self.deadlines.remove(&(worker.until, RecordId::Worker(node)));
+            let list = Arc::make_mut(&mut self.list);
+            list.admitted.remove(&node);
+            list.removed.remove(&node);
+        }
+    }
+}
+
+/// The longest time for which a join token is valid. It is shorter than the time after which a certificate is renewed.
+/// So a worker that repeats its request gets a certificate that it can use.
+pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(12 * 3600);
+
+/// The shortest time for which a join token is valid.
+pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
+
+/// The time for which a worker may be away. After that, it needs another token.
+const WORKER_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The time for which a removed worker is remembered, several times as long as a certificate is valid.
+const REMOVED_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
+
+#[cfg(test)]
+impl Joins {
+    /// Computes hash, list and index again from the records, and compares them.
+    pub(super) fn assert_coherent(&self) {
+        let mut fresh = Self::default();
+        for (hash, token) in &self.tokens {
+            assert!(fresh.restore_token(*hash, *token));
+        }
+        for (node, worker) in &self.workers {
+            assert!(fresh.restore_worker(*node, worker.clone()));
+        }
+        assert_eq!(&fresh, self, "an index or hash of the joined workers drifted");
+    }
+}

@@ -1,0 +1,162 @@
+//! Search for tasks by conditions, and the removal of waiting tasks.
+//!
+//! # Invariants
+//!
+//! * One answer visits a limited number of records, however many there are. It names the last one, and the next search
+//!   continues there.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeBounds as _};
+
+use serde::{Deserialize, Serialize};
+
+use super::Tasks;
+use super::record::kept_text;
+use super::stored_task::StoredTask;
+use crate::mutants::{Bug, is_on};
+use crate::state::limits::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, check_size};
+use crate::state::{Answer, HistoryEvent, Refused, Step, TaskStage, TaskState, TaskView};
+use crate::types::{ClusterTime, TaskId};
+
+/// Conditions for tasks. An empty filter accepts all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TaskFilter {
+    /// Only tasks in one of these stages; an empty list means all.
+    pub stages: Vec<TaskStage>,
+    /// Only tasks of this kind.
+    pub kind: Option<String>,
+    /// Only tasks that were submitted at this time or later.
+    pub since: Option<ClusterTime>,
+}
+
+/// The tasks among which a search looks, and its direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TaskRange {
+    /// Tasks with greater ids than this, oldest first.
+    After(TaskId),
+    /// Tasks with smaller ids than this, newest first. `None` begins with the newest task.
+    Before(Option<TaskId>),
+}
+
+/// A request to end waiting tasks and to remove their records soon.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Purge {
+    /// The conditions. The stages do not matter: only pending tasks are removed.
+    pub filter: TaskFilter,
+    /// Only tasks with greater ids than this.
+    pub after: TaskId,
+    /// Only tasks with smaller ids than this.
+    pub before: Option<TaskId>,
+    /// The reason, which is shown with the tasks until their records expire.
+    pub reason: String,
+}
+
+impl TaskFilter {
+    fn check(&self) -> Result<(), Refused> {
+        check_size(self.stages.len(), TaskStage::ALL.len())?;
+        check_size(self.kind.as_ref().map_or(0, String::len), MAX_KIND)
+    }
+
+    fn accepts(&self, submitted: ClusterTime, kind: &str) -> bool {
+        self.since.is_none_or(|since| submitted >= since) && self.kind.as_ref().is_none_or(|wanted| wanted == kind)
+    }
+}
+
+impl Tasks {
+    /// Returns the first tasks of a range that meet the conditions. `next` is the last task that was visited if there
+    /// may be more.
+    pub(in crate::state) fn find(&self, filter: &TaskFilter, range: TaskRange, limit: u32) -> Answer {
+        if let Err(refused) = filter.check() {
+            return Answer::Refused(refused);
+        }
+        let bounds = match range {
+            TaskRange::After(after) => (Bound::Excluded(after), Bound::Unbounded),
+            TaskRange::Before(before) => (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded)),
+        };
+        let mut records = self.visited(filter, bounds);
+        let (mut tasks, mut next, mut bytes) = (Vec::<TaskView>::new(), None, 0);
+        let mut tenants = BTreeMap::new();
+        for _ in 0..VISITED_MAX {
+            let record = if matches!(range, TaskRange::After(_)) { records.next() } else { records.next_back() };
+            let Some((id, stored)) = record else { return Answer::Found { tasks, tenants, next: None } };
+            if !filter.stages.is_empty() && !filter.stages.contains(&stored.stage()) {
+                next = Some(id);
+                continue;
+            }
+            let record = stored.record();
+            if filter.since.is_some_and(|since| record.submitted() < since) && matches!(range, TaskRange::Before(_)) {
+                // All remaining tasks are older.
+                return Answer::Found { tasks, tenants, next: None };
+            }
+            if filter.accepts(record.submitted(), &record.spec().kind) {
+                bytes += record.shown_bytes();
+                if tasks.len() >= MAX_PAGE.min(limit as usize) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
+                    break;
+                }
+                tasks.push(record.view());
+                tenants.extend(record.spec().tenant().map(|tenant| (id, tenant.to_owned())));
+            }
+            next = Some(id);
+        }
+        Answer::Found { tasks, tenants, next }
+    }
+
+    /// Returns the tasks that a search has to visit. Assigned tasks are known by their workers, so that no search for them
+    /// passes a long backlog.
+    fn visited(
+        &self,
+        filter: &TaskFilter,
+        bounds: (Bound<TaskId>, Bound<TaskId>),
+    ) -> Box<dyn DoubleEndedIterator<Item = (TaskId, &StoredTask)> + '_> {
+        if filter.stages != [TaskStage::Assigned] || self.counts.assigned > VISITED_MAX as u64 {
+            return Box::new(self.records.range(bounds).map(|(&id, stored)| (id, stored)));
+        }
+        let mut held: Vec<TaskId> = self.held.values().flatten().copied().filter(|id| bounds.contains(id)).collect();
+        held.sort_unstable();
+        Box::new(held.into_iter().filter_map(|id| Some((id, self.records.get(&id)?))))
+    }
+
+    /// Cancels the first waiting tasks that meet the conditions. Their records expire soon.
+    pub(in crate::state) fn purge(&mut self, purge: &Purge, step: &mut Step<'_>) -> Result<Answer, Refused> {
+        purge.filter.check()?;
+        let end = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
+        if purge.before.is_some_and(|before| before.0 <= purge.after.0.saturating_add(1)) {
+            return Ok(Answer::Purged { count: 0, next: None });
+        }
+        let visited = self.records.range((Bound::Excluded(purge.after), end)).take(PURGED_MAX);
+        let (mut meant, mut last, mut count) = (Vec::new(), None, 0);
+        for (&id, stored) in visited {
+            last = Some(id);
+            count += 1;
+            let stage = stored.stage();
+            if stage == TaskStage::Pending || (stage == TaskStage::Assigned && is_on(Bug::PurgesAssigned)) {
+                let record = stored.record();
+                if purge.filter.accepts(record.submitted(), &record.spec().kind) {
+                    meant.push(id);
+                }
+            }
+        }
+        let reason = kept_text(&purge.reason);
+        let (needs, mut purged, mut next) = (self.plans.count_needs(), 0, last.filter(|_| count == PURGED_MAX));
+        let mut previous = None;
+        for id in meant {
+            if self.plans.has_removed_many(needs) {
+                next = previous;
+                break;
+            }
+            let record = self.live_record_mut(id)?;
+            record.note(step.time, 0, HistoryEvent::Cancelled);
+            record.forget_soon();
+            self.end(id, None, TaskState::Cancelled { reason: reason.clone(), at: step.time }, false, step);
+            previous = Some(id);
+            purged += 1;
+        }
+        Ok(Answer::Purged { count: purged, next })
+    }
+}
+
+/// The number of records that one search visits. Those in another stage cost some nanoseconds each.
+const VISITED_MAX: usize = 32_768;
+
+/// The number of records that one command visits to remove waiting tasks. A longer step would delay heartbeats (F28).
+const PURGED_MAX: usize = 1_024;

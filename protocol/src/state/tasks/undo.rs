@@ -1,0 +1,232 @@
+//! Undo records: tasks that undo the side effects of an attempt, if the attempt ends without a result.
+//!
+//! A handler adds such a record before each side effect. If the result of the attempt is recorded, the records are
+//! removed in the same step. If the attempt ends in any other way, the last record becomes a task. When that task has
+//! ended, the one before it follows, and so on. Meanwhile, the next attempt of the original task has to wait: the task
+//! is pending until [`ClusterTime::NEVER`].
+//!
+//! # Invariants
+//!
+//! * Undo records belong to a task with a live attempt, or to one whose last attempt is being undone.
+//! * Each task has at most one undo task at a time. So the end of an attempt submits one task, however many records the
+//!   attempt has.
+//! * A record counts for at least as many bytes as the task that it becomes. So undo tasks are never refused.
+//! * An undo task has neither undo records nor a once key. So no task waits for itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::Tasks;
+use super::record::spec_weight;
+use crate::mutants::{Bug, is_on};
+use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::limits::{MAX_UNDO, PLAN_BYTES, check_spec, full};
+use crate::state::{Answer, ClusterChange, Need, Refused, Step, TaskPlan, TaskSpec, TaskStage, TaskState, When};
+use crate::types::{ClusterTime, Fence, TaskId};
+
+/// All undo records, and the undo tasks that have not ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Undo {
+    /// The records, by the task and their number, counted from zero.
+    records: OrdMap<(TaskId, u32), Arc<TaskSpec>>,
+    /// The tasks whose last attempt is being undone.
+    running: OrdMap<TaskId, Undoing>,
+    /// The same pairs, by the undo task.
+    tasks: OrdMap<TaskId, TaskId>,
+    /// Size of all records, in bytes.
+    bytes: u64,
+    digest: Sum,
+}
+
+/// The present undo task of a task, and what follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct Undoing {
+    /// The undo task.
+    by: TaskId,
+    /// The earliest time of the next attempt.
+    not_before: ClusterTime,
+}
+
+impl Undo {
+    /// Returns the size of all records and pairs, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes + PLAN_BYTES * self.running.len() as u64
+    }
+
+    /// Returns the hash of all records and pairs. It is zero if there are none, as in builds that know no undo records.
+    pub(super) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns the undo task that has to end before the next attempt of this task.
+    pub(super) fn task_of(&self, task: TaskId) -> Option<TaskId> {
+        self.running.get(&task).map(|undoing| undoing.by)
+    }
+
+    /// Removes the records of a task.
+    pub(super) fn forget(&mut self, task: TaskId) {
+        while self.pop(task).is_some() {}
+    }
+
+    /// Returns all records of a snapshot image. They come after the tasks.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
+        let Self { records, running, .. } = self;
+        let running = running.into_iter().map(|(task, undoing)| Item::Undoing(task, undoing));
+        running.chain(records.into_iter().map(|((task, number), spec)| Item::Undo(task, number, spec)))
+    }
+
+    /// Returns the records of a task, in the order of their numbers.
+    fn of(&self, task: TaskId) -> impl DoubleEndedIterator<Item = (u32, &Arc<TaskSpec>)> {
+        self.records.range((task, 0)..=(task, u32::MAX)).map(|(&(_, number), spec)| (number, spec))
+    }
+
+    /// Returns the number of the next record of a task.
+    fn next_number(&self, task: TaskId) -> u32 {
+        self.of(task).next_back().map_or(0, |(last, _)| last + 1)
+    }
+
+    fn push(&mut self, task: TaskId, spec: Arc<TaskSpec>) {
+        let number = self.next_number(task);
+        self.bytes += weight(&spec);
+        self.digest.add(fingerprint(Tag::Undo, &(task, number, &*spec)));
+        self.records.insert((task, number), spec);
+    }
+
+    /// Removes the last record of a task.
+    fn pop(&mut self, task: TaskId) -> Option<Arc<TaskSpec>> {
+        let is_first = is_on(Bug::UndoesForwards);
+        let (number, _) = if is_first { self.of(task).next() } else { self.of(task).next_back() }?;
+        let spec = self.records.remove(&(task, number))?;
+        self.bytes -= weight(&spec);
+        self.digest.remove(fingerprint(Tag::Undo, &(task, number, &*spec)));
+        Some(spec)
+    }
+
+    fn begin(&mut self, task: TaskId, undoing: Undoing) {
+        self.digest.add(fingerprint(Tag::Undoing, &(task, undoing)));
+        self.tasks.insert(undoing.by, task);
+        self.running.insert(task, undoing);
+    }
+
+    /// Removes a pair, if this is an undo task. Returns the original task, and the earliest time of its next attempt.
+    fn end(&mut self, by: TaskId) -> Option<(TaskId, ClusterTime)> {
+        let task = self.tasks.remove(&by)?;
+        let undoing = self.running.remove(&task)?;
+        self.digest.remove(fingerprint(Tag::Undoing, &(task, undoing)));
+        Some((task, undoing.not_before))
+    }
+}
+
+impl Tasks {
+    /// Adds an undo record to a live attempt. A record that the attempt has already is not added again, so the request
+    /// can be repeated. `room` is the number of bytes that may be added.
+    pub(in crate::state) fn add_undo(
+        &mut self,
+        id: TaskId,
+        fence: Fence,
+        spec: &TaskSpec,
+        room: u64,
+    ) -> Result<Answer, Refused> {
+        check_spec(spec)?;
+        if spec.once_key.is_some() {
+            return Err(Refused::Invalid("an undo task cannot have a once key".into()));
+        }
+        let grant = self.records.get(&id).and_then(|stored| stored.record().grant());
+        if grant.is_none_or(|grant| grant.fence != fence) {
+            return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
+        }
+        if self.undo.tasks.contains_key(&id) {
+            return Err(Refused::Invalid(format!("{id} is an undo task, and cannot be undone itself")));
+        }
+        if self.undo.of(id).any(|(_, known)| **known == *spec) {
+            return Ok(Answer::Ok);
+        }
+        if self.undo.next_number(id) >= MAX_UNDO {
+            return Err(Refused::Invalid(format!("an attempt can have {MAX_UNDO} undo records, and {id} has them")));
+        }
+        if weight(spec) > room {
+            return Err(full());
+        }
+        self.undo.push(id, Arc::new(spec.clone()));
+        Ok(Answer::Ok)
+    }
+
+    /// Submits the last undo record of a task whose attempt has ended. Returns false if there is none. The undo task
+    /// starts after `pause`, and the next attempt of the original task not before `not_before`.
+    pub(super) fn undo_next(
+        &mut self,
+        id: TaskId,
+        not_before: ClusterTime,
+        pause: Duration,
+        step: &mut Step<'_>,
+    ) -> bool {
+        let Some(spec) = self.undo.pop(id) else { return false };
+        let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
+        let by = self.record(&spec, plan.as_ref(), step).task;
+        self.undo.begin(id, Undoing { by, not_before });
+        true
+    }
+
+    /// Continues after the end of a task, if it was an undo task: with the next undo record, or with the next attempt
+    /// of the original task.
+    pub(super) fn follow_undo(&mut self, by: TaskId, step: &mut Step<'_>) {
+        let Some((id, not_before)) = self.undo.end(by) else { return };
+        if self.undo_next(id, not_before, Duration::ZERO, step) {
+            return;
+        }
+        // The original task may have ended, and its record may have expired.
+        let waits = self.state(id) == Some(TaskState::Pending { not_before: ClusterTime::NEVER });
+        if !waits || self.live_record_mut(id).is_err() {
+            return;
+        }
+        self.transit(id, TaskState::Pending { not_before: not_before.max(step.time) });
+        // A limit that holds the task back tells the master of it later.
+        if let Some(stored) = self.records.get(&id).filter(|_| !self.permits.holds_back(id)) {
+            step.changes.push(ClusterChange::Undone(Box::new(stored.record().for_master())));
+        }
+    }
+
+    /// Adds an undo record from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
+    pub(in crate::state) fn restore_undo(&mut self, id: TaskId, number: u32, spec: Arc<TaskSpec>) -> bool {
+        let has_owner = self.stage(id) == Some(TaskStage::Assigned) || self.undo.running.contains_key(&id);
+        let is_next = number < MAX_UNDO && number == self.undo.next_number(id);
+        let is_sound = has_owner && is_next && spec.once_key.is_none() && check_spec(&spec).is_ok();
+        if is_sound {
+            self.undo.push(id, spec);
+        }
+        is_sound
+    }
+
+    /// Adds the undo task of a task from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(in crate::state) fn restore_undoing(&mut self, id: TaskId, undoing: Undoing) -> bool {
+        let is_new = !self.undo.running.contains_key(&id) && !self.undo.tasks.contains_key(&undoing.by);
+        let is_sound = is_new && id < undoing.by && self.stage(undoing.by).is_some_and(|stage| !stage.is_final());
+        if is_sound {
+            self.undo.begin(id, undoing);
+        }
+        is_sound
+    }
+}
+
+#[cfg(test)]
+impl Tasks {
+    /// Returns the size of all undo records, in bytes.
+    pub(in crate::state) fn undo_bytes(&self) -> u64 {
+        self.undo.bytes()
+    }
+}
+
+/// Returns the size that an undo record counts for, in bytes. It is an upper bound of what its task will count for,
+/// together with the pair and the start time.
+fn weight(spec: &TaskSpec) -> u64 {
+    2 * PLAN_BYTES + spec_weight(spec) + Need::of(spec).bytes()
+}
+
+/// The wait before an attempt is undone that its worker may still run, because the task was cancelled or its time is
+/// over. A worker that is cut off from the cluster runs it until its session has ended, which takes 15 seconds in the
+/// slowest profile.
+pub(super) const UNDO_PAUSE: Duration = Duration::from_secs(20);

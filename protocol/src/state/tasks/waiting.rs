@@ -1,0 +1,370 @@
+//! The tasks that wait for their first attempt, by what they need from a worker.
+//!
+//! The master places tasks from a copy of these queues. The copy shares its memory with the original, so it costs
+//! nothing, and a new master begins at once, however many tasks wait.
+//!
+//! Tasks that their plan holds back are in no queue, but the memory of their queues counts already. So their release
+//! takes no more room than their submission.
+//!
+//! # Invariants
+//!
+//! * A queue contains exactly the pending tasks with its need that have had no attempt and are not held back. No queue
+//!   is empty.
+//! * Tasks of one queue are ordered by priority, then by age.
+//! * `bytes` is the sum of [`Need::bytes`] over the needs of all tasks, whether they are in a queue or held back.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::state::limits::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
+use crate::state::{Offer, Pauses, TaskSpec};
+use crate::types::TaskId;
+
+/// The needs of a task: a worker with the handler of its kind, and labels.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Need {
+    /// The task kind.
+    pub kind: String,
+    /// The labels.
+    pub labels: BTreeMap<String, String>,
+    /// True if the next failure is the last one. Such a task does not go to a worker that may be faulty.
+    pub is_last_try: bool,
+    /// The tenant of the task, or an empty text. No worker needs it. It is the last field, so that the queues of all
+    /// tenants are side by side.
+    pub tenant: String,
+}
+
+/// The first part of a need: the kind and the first label, if there is one.
+pub type Beginning<'a> = (&'a str, Option<(&'a str, &'a str)>);
+
+/// The place of a task in its queue: highest priority first, then oldest first.
+pub type Place = (Reverse<i32>, TaskId);
+
+/// The queues of the tasks that wait for their first attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct WaitingTasks {
+    queues: OrdMap<Need, OrdSet<Place>>,
+    /// The numbers of tasks that are held back, by need. No number is zero.
+    held_back: OrdMap<Need, u64>,
+    len: usize,
+    bytes: u64,
+    /// The orders to start no attempts. Only the master's copy has them.
+    pauses: Pauses,
+}
+
+impl Need {
+    /// The number of queues up to which all of them are visited, whatever their tasks need.
+    pub const VISITED_MAX: usize = 64;
+
+    /// The greatest number of tenants that are visited at a time, if there are many queues.
+    pub const TENANTS_VISITED: usize = 64;
+
+    /// Returns what a new task needs.
+    #[must_use]
+    pub fn of(spec: &TaskSpec) -> Self {
+        Self::new(spec.kind.clone(), spec.needs.clone(), spec.retries == 0)
+    }
+
+    /// Returns what a task with this kind and these [needs](TaskSpec::needs) needs.
+    #[must_use]
+    pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
+        let mut labels = needs;
+        let tenant = labels.remove(TaskSpec::TENANT).unwrap_or_default();
+        Self { kind, labels, is_last_try, tenant }
+    }
+
+    /// Returns true if the needs differ only in the tenant, if at all.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        (&self.kind, &self.labels, self.is_last_try) == (&other.kind, &other.labels, other.is_last_try)
+    }
+
+    /// Returns the memory of a queue with this need, without its tasks, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        let label = |(name, value): (&String, &String)| LABEL_BYTES + (name.len() + value.len()) as u64;
+        let labels = self.labels.iter().map(label).sum::<u64>();
+        QUEUE_BYTES + (self.kind.len() + self.tenant.len()) as u64 + labels
+    }
+
+    /// Returns true if a worker with this offer may run such a task.
+    #[must_use]
+    pub fn is_met_by(&self, offer: &Offer) -> bool {
+        let has = |(name, value): (&String, &String)| {
+            // The name of a node is a label that is stored separately.
+            offer.labels.get(name).or_else(|| (name == "name").then_some(&offer.label)) == Some(value)
+        };
+        offer.kinds.contains(&self.kind) && self.labels.iter().all(has)
+    }
+
+    /// Returns the beginnings of all needs that workers with these offers can meet.
+    pub fn beginnings<'a>(offers: impl Iterator<Item = &'a Offer>) -> BTreeSet<Beginning<'a>> {
+        let mut beginnings = BTreeSet::new();
+        for offer in offers {
+            let name = [("name", offer.label.as_str())];
+            let labels = offer.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(name);
+            let firsts: Vec<_> = labels.map(Some).chain([None]).collect();
+            for kind in &offer.kinds {
+                beginnings.extend(firsts.iter().map(|&first| (kind.as_str(), first)));
+            }
+        }
+        beginnings
+    }
+
+    /// Returns the first need with this beginning, in their order.
+    #[must_use]
+    pub fn first_with((kind, label): Beginning<'_>) -> Self {
+        let labels = label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Self { kind: kind.to_owned(), labels, is_last_try: false, tenant: String::new() }
+    }
+
+    /// Returns true if this need has this beginning.
+    #[must_use]
+    pub fn begins_with(&self, (kind, label): Beginning<'_>) -> bool {
+        let first = self.labels.first_key_value().map(|(name, value)| (name.as_str(), value.as_str()));
+        self.kind == kind && first == label
+    }
+
+    /// Returns the entries of a sorted list whose needs have this beginning. `list` returns the entries from a need on.
+    ///
+    /// Of needs that are [alike](Self::is_like), those of at most [`Self::TENANTS_VISITED`] tenants are returned. They
+    /// begin with this tenant, and continue with the first one after the last. A need can have several entries.
+    pub fn visit<'a, T, I: Iterator<Item = (&'a Self, T)>>(
+        beginning: Beginning<'_>,
+        tenant: &str,
+        list: impl Fn(Self) -> I,
+    ) -> Vec<T> {
+        let (mut visited, mut first) = (Vec::new(), Self::first_with(beginning));
+        while let Some((need, _)) = list(first).next().filter(|(need, _)| need.begins_with(beginning)) {
+            let all = Self { tenant: String::new(), ..need.clone() };
+            let begin = Self { tenant: tenant.to_owned(), ..all.clone() };
+            let later = list(begin.clone()).take_while(|(need, _)| need.is_like(&all));
+            let earlier = list(all.clone()).take_while(|(need, _)| **need < begin);
+            let (mut tenants, mut last) = (0, None);
+            let is_near = |(need, _): &(&'a Self, T)| {
+                tenants += usize::from(last.replace(*need) != Some(*need));
+                tenants <= Self::TENANTS_VISITED
+            };
+            visited.extend(later.chain(earlier).take_while(is_near).map(|(_, entry)| entry));
+            // No tenant has such a long name, so this is after all of them.
+            first = Self { tenant: char::MAX.to_string().repeat(MAX_KIND), ..all };
+        }
+        visited
+    }
+}
+
+impl WaitingTasks {
+    /// Adds a task.
+    pub(super) fn insert(&mut self, spec: &TaskSpec, task: TaskId) {
+        let (need, place) = (Need::of(spec), (Reverse(spec.priority), task));
+        let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
+        let queue = self.queues.entry(need).or_default();
+        self.bytes += if queue.is_empty() { bytes } else { 0 };
+        self.len += usize::from(queue.insert(place).is_none());
+    }
+
+    /// Removes a task.
+    pub(super) fn remove(&mut self, spec: &TaskSpec, task: TaskId) {
+        let need = Need::of(spec);
+        let Some(queue) = self.queues.get_mut(&need) else { return };
+        self.len -= usize::from(queue.remove(&(Reverse(spec.priority), task)).is_some());
+        if queue.is_empty() {
+            self.queues.remove(&need);
+            self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
+        }
+    }
+
+    /// Takes a task out of its queue until it is released.
+    pub(super) fn hold_back(&mut self, spec: &TaskSpec, task: TaskId) {
+        *self.held_back.entry(Need::of(spec)).or_default() += 1;
+        self.remove(spec, task);
+    }
+
+    /// Adds a task that was held back to its queue.
+    pub(super) fn release(&mut self, spec: &TaskSpec, task: TaskId) {
+        self.insert(spec, task);
+        self.remove_held_back(spec);
+    }
+
+    /// Removes a task that is held back.
+    pub(super) fn remove_held_back(&mut self, spec: &TaskSpec) {
+        let need = Need::of(spec);
+        let Some(count) = self.held_back.get_mut(&need) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.held_back.remove(&need);
+            self.bytes -= if self.queues.contains_key(&need) { 0 } else { need.bytes() };
+        }
+    }
+
+    /// Returns the number of tasks in all queues.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns true if no task waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Returns the memory of all queues without their tasks, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the memory of the queues that these new tasks add, without the tasks, in bytes.
+    pub(super) fn bytes_of_new<'a>(&self, specs: impl Iterator<Item = &'a TaskSpec>) -> u64 {
+        let mut added = BTreeSet::new();
+        let mut last = None;
+        for spec in specs {
+            // Most tasks of a submission need the same, and a comparison is cheaper than a copy.
+            let parts = (&spec.kind, &spec.needs, spec.retries == 0);
+            if last.replace(parts) == Some(parts) {
+                continue;
+            }
+            let need = Need::of(spec);
+            if !self.queues.contains_key(&need) && !self.held_back.contains_key(&need) {
+                added.insert(need);
+            }
+        }
+        added.iter().map(Need::bytes).sum()
+    }
+
+    /// Returns the ids of the tasks in all queues.
+    pub(in crate::state) fn ids(&self) -> impl Iterator<Item = TaskId> {
+        self.queues.values().flatten().map(|(_, task)| *task)
+    }
+
+    /// Returns the queue of the tasks with this need.
+    #[must_use]
+    pub fn queue(&self, need: &Need) -> Option<&OrdSet<Place>> {
+        self.queues.get(need)
+    }
+
+    /// Adds the orders to start no attempts, for the master.
+    #[must_use]
+    pub(in crate::state) fn with(self, pauses: Pauses) -> Self {
+        Self { pauses, ..self }
+    }
+
+    /// Returns the orders to start no attempts.
+    #[must_use]
+    pub fn pauses(&self) -> &Pauses {
+        &self.pauses
+    }
+
+    /// Returns all queues whose tasks workers with these offers can run, and perhaps others. Those of paused kinds are
+    /// left out.
+    ///
+    /// If there are many queues, only those are visited whose first label one of the workers has. So queues that no
+    /// worker can serve cost nothing. Of very many tenants, some are visited, from `tenant` on: see [`Need::visit`].
+    #[must_use]
+    pub fn for_workers<'a>(
+        &'a self,
+        offers: impl Iterator<Item = &'a Offer>,
+        tenant: &str,
+    ) -> Vec<(&'a Need, &'a OrdSet<Place>)> {
+        if self.queues.len() <= Need::VISITED_MAX {
+            return self.queues.iter().filter(|(need, _)| !self.pauses.is_paused(&need.kind)).collect();
+        }
+        let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
+        let queues = move |need: Need| self.queues.range(need..).map(|entry| (entry.0, entry));
+        beginnings.flat_map(|beginning| Need::visit(beginning, tenant, queues)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(kind: &str, needs: &[(&str, &str)]) -> TaskSpec {
+        let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        TaskSpec { needs, ..TaskSpec::new(kind, "") }
+    }
+
+    #[test]
+    fn among_many_queues_those_that_a_worker_can_serve_are_found() {
+        let mut waiting = WaitingTasks::default();
+        let mut specs: Vec<TaskSpec> = (0..1_000).map(|zone| spec("a", &[("zone", &format!("far{zone}"))])).collect();
+        let fitting = [
+            spec("a", &[]),
+            TaskSpec { retries: 0, ..spec("a", &[]) },
+            spec("b", &[("gpu", "1")]),
+            spec("b", &[("gpu", "1"), ("zone", "near")]),
+            spec("a", &[("name", "n1"), ("zone", "near")]),
+            spec("a", &[("zone", "near")]),
+        ];
+        specs.extend(fitting.clone());
+        specs.extend([spec("c", &[]), spec("a", &[("gpu", "1"), ("zone", "far7")]), spec("a", &[("gpu", "2")])]);
+        for (place, spec) in specs.iter().enumerate() {
+            waiting.insert(spec, TaskId(place as u64));
+        }
+        let labels = [("zone", "near"), ("gpu", "1")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let kinds = ["a", "b"].map(str::to_owned);
+        let offer = Offer { label: "n1".into(), slots: 1, kinds: kinds.into(), labels: labels.into() };
+        let visited = waiting.for_workers([&offer, &offer].into_iter(), "");
+        assert!(visited.len() < 10, "{} queues were visited", visited.len());
+        let found: BTreeSet<Need> =
+            visited.into_iter().map(|(need, _)| need.clone()).filter(|need| need.is_met_by(&offer)).collect();
+        assert_eq!(found, fitting.iter().map(Need::of).collect());
+    }
+
+    #[test]
+    fn very_many_tenants_are_visited_in_parts_and_none_is_left_out() {
+        let mut waiting = WaitingTasks::default();
+        for number in 0..1_000 {
+            for kind in ["a", "b"] {
+                let mut spec = spec(kind, &[("gpu", "1")]);
+                spec.set_tenant(format!("t{number:03}"));
+                waiting.insert(&spec, TaskId(number));
+            }
+        }
+        let (kinds, labels) = (["a", "b"].map(str::to_owned), [("gpu".to_owned(), "1".to_owned())]);
+        let offer = Offer { slots: 1, kinds: kinds.into(), labels: labels.into(), ..Offer::default() };
+        let (mut tenant, mut seen) = (String::new(), BTreeSet::new());
+        for _ in 0..2 + 1_000 / (Need::TENANTS_VISITED - 1) {
+            let visited = waiting.for_workers([&offer].into_iter(), &tenant);
+            assert_eq!(visited.len(), 2 * Need::TENANTS_VISITED);
+            seen.extend(visited.iter().map(|(need, _)| (*need).clone()));
+            tenant.clone_from(&visited[Need::TENANTS_VISITED - 1].0.tenant);
+        }
+        assert_eq!(seen.len(), 2_000);
+    }
+
+    #[test]
+    fn an_empty_queue_is_removed_and_the_number_of_tasks_is_right() {
+        let mut waiting = WaitingTasks::default();
+        let (first, second) = (spec("a", &[]), TaskSpec { priority: 1, ..spec("a", &[]) });
+        waiting.insert(&first, TaskId(1));
+        waiting.insert(&second, TaskId(2));
+        waiting.insert(&second, TaskId(2));
+        assert_eq!(waiting.queue(&Need::of(&first)).unwrap().get_min(), Some(&(Reverse(1), TaskId(2))));
+        waiting.remove(&first, TaskId(2));
+        assert_eq!(waiting.len(), 2, "a task with another priority has another place");
+        waiting.remove(&first, TaskId(1));
+        waiting.remove(&second, TaskId(2));
+        assert_eq!(waiting, WaitingTasks::default());
+    }
+
+    #[test]
+    fn a_task_that_is_held_back_counts_like_one_in_its_queue() {
+        let mut waiting = WaitingTasks::default();
+        let spec = spec("a", &[("zone", "near")]);
+        waiting.insert(&spec, TaskId(1));
+        let bytes = waiting.bytes();
+        waiting.hold_back(&spec, TaskId(1));
+        assert_eq!((waiting.len(), waiting.bytes(), waiting.bytes_of_new([&spec].into_iter())), (0, bytes, 0));
+        waiting.insert(&spec, TaskId(2));
+        assert_eq!((waiting.len(), waiting.bytes()), (1, bytes));
+        waiting.release(&spec, TaskId(1));
+        assert_eq!((waiting.len(), waiting.bytes()), (2, bytes));
+        waiting.hold_back(&spec, TaskId(1));
+        waiting.remove(&spec, TaskId(2));
+        assert_eq!(waiting.bytes(), bytes);
+        waiting.remove_held_back(&spec);
+        assert_eq!(waiting, WaitingTasks::default());
+    }
+}

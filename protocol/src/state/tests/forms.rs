@@ -1,0 +1,21 @@
+//! Golden bytes of the messages between nodes, the commands in the log, and the records of snapshot images.
+
+use crate::forms::Forms;
+use crate::message::Body;
+use crate::state::image::Item;
+use crate::state::{Command, Failing};
+use crate::types::ClusterTime;
+use crate::version::{Build, Version};
+
+#[test]
+fn forms_never_change() {
+    let mut forms = Forms::open(concat!(env!("CARGO_MANIFEST_DIR"), "/src/forms.txt"));
+    forms.check::<Body>("Body");
+    forms.check::<Vec<Command>>("Commands");
+    forms.check::<Item>("Item");
+    let build = Build { speaks: Version(2), release: "0.2.0".into() };
+    forms.add(Build::LABEL, build.to_label().as_bytes());
+    let failing = Failing { kind: "resize".into(), since: ClusterTime(1), why: "no space".into() };
+    forms.add(Failing::LABEL, failing.to_label().as_bytes());
+    forms.finish();
+}

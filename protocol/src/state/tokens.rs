@@ -1,0 +1,188 @@
+//! Tokens of clients. A token is a secret text, and the state holds only its hash.
+//!
+//! # Invariants
+//!
+//! * No two valid tokens have the same name.
+//! * A token that has expired counts like a revoked one. Its record is removed when another token is created.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::Item;
+use super::limits::{MAX_KEY, MAX_KIND, MAX_TOKENS, check_size};
+use crate::access::Access;
+use crate::state::{Answer, Refused, TokenHash};
+use crate::types::ClusterTime;
+
+/// A new token.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NewToken {
+    /// The name, with which the token is listed and revoked.
+    pub name: String,
+    /// The hash of the token.
+    pub hash: TokenHash,
+    /// The permissions of clients with this token.
+    pub access: Access,
+    /// Time after which the token expires, in cluster time. Without it, the token does not expire.
+    pub ttl: Option<Duration>,
+}
+
+/// An operation on tokens.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TokenOperation {
+    /// Records a token. Answered with [`Answer::Ok`].
+    Create(NewToken),
+    /// Removes the token with this name. Answered with [`Answer::Ok`], or [`Refused::NotFound`].
+    Revoke(String),
+}
+
+/// A token, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TokenView {
+    /// The name.
+    pub name: String,
+    /// The permissions of clients with this token.
+    pub access: Access,
+    /// The time until it expires, if it does. Zero if it has expired.
+    pub left: Option<Duration>,
+}
+
+/// All tokens.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Tokens {
+    tokens: OrdMap<TokenHash, Arc<Token>>,
+    digest: Sum,
+}
+
+/// The record of a token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Token {
+    name: String,
+    access: Access,
+    expires: Option<ClusterTime>,
+}
+
+impl TokenOperation {
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Create(NewToken { name, access, .. }) => 80 + name.len() + access.prefix.len(),
+            Self::Revoke(name) => 10 + name.len(),
+        }
+    }
+}
+
+impl Token {
+    fn has_expired(&self, time: ClusterTime) -> bool {
+        self.expires.is_some_and(|expires| expires <= time)
+    }
+
+    fn view(&self, time: ClusterTime) -> TokenView {
+        let left = self.expires.map(|expires| expires.since(time));
+        TokenView { name: self.name.clone(), access: self.access.clone(), left }
+    }
+
+    /// Refuses an empty name, and texts that are too long.
+    fn check(&self) -> Result<(), Refused> {
+        if self.name.is_empty() {
+            return Err(Refused::Invalid("a token needs a name".into()));
+        }
+        check_size(self.name.len(), MAX_KIND)?;
+        check_size(self.access.prefix.len(), MAX_KEY)
+    }
+}
+
+impl Tokens {
+    pub(super) fn execute(&mut self, operation: &TokenOperation, time: ClusterTime) -> Result<Answer, Refused> {
+        match operation {
+            TokenOperation::Create(new) => self.create(new, time)?,
+            TokenOperation::Revoke(name) => {
+                if !self.remove_if(|token| token.name == *name) {
+                    return Err(Refused::NotFound);
+                }
+            }
+        }
+        Ok(Answer::Ok)
+    }
+
+    fn create(&mut self, new: &NewToken, time: ClusterTime) -> Result<(), Refused> {
+        let NewToken { name, hash, access, ttl } = new;
+        let token = Token { name: name.clone(), access: access.clone(), expires: ttl.map(|ttl| time + ttl) };
+        token.check()?;
+        let valid = || self.tokens.values().filter(|token| !token.has_expired(time));
+        if valid().any(|token| token.name == *name) {
+            return Err(Refused::Invalid(format!("there is already a token `{}`", name.escape_debug())));
+        }
+        if valid().count() >= MAX_TOKENS {
+            return Err(Refused::Quota(format!("there are {MAX_TOKENS} tokens, and no more are allowed")));
+        }
+        self.remove_if(|token| token.has_expired(time));
+        self.insert(*hash, Arc::new(token));
+        Ok(())
+    }
+
+    /// Returns the token with this hash if it is valid, or all tokens in the order of their names.
+    pub(super) fn list(&self, with: Option<&TokenHash>, time: ClusterTime) -> Vec<TokenView> {
+        if let Some(hash) = with {
+            let valid = self.tokens.get(hash).filter(|token| !token.has_expired(time));
+            return valid.map(|token| token.view(time)).into_iter().collect();
+        }
+        let mut all: Vec<TokenView> = self.tokens.values().map(|token| token.view(time)).collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    }
+
+    /// Returns the hash of all tokens. It is zero if there are none, as in builds that know no tokens.
+    pub(super) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all tokens as records of a snapshot image.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.tokens.into_iter().map(|(hash, token)| Item::Token(hash, token))
+    }
+
+    /// Adds a token from a snapshot image. Returns false if it is invalid or a duplicate, or if there are too many.
+    pub(super) fn restore(&mut self, hash: TokenHash, token: Arc<Token>) -> bool {
+        let is_sound = token.check().is_ok();
+        self.insert(hash, token) && is_sound && self.tokens.len() <= MAX_TOKENS
+    }
+
+    /// Adds a token. Returns false if there was one with this hash.
+    fn insert(&mut self, hash: TokenHash, token: Arc<Token>) -> bool {
+        self.digest.add(fingerprint(Tag::Token, &(hash, &*token)));
+        let before = self.tokens.insert(hash, token);
+        if let Some(before) = &before {
+            self.digest.remove(fingerprint(Tag::Token, &(hash, &**before)));
+        }
+        before.is_none()
+    }
+
+    /// Removes the tokens that fulfil `is_meant`. Returns false if there are none.
+    fn remove_if(&mut self, is_meant: impl Fn(&Token) -> bool) -> bool {
+        let meant = self.tokens.iter().filter(|(_, token)| is_meant(token)).map(|(hash, _)| *hash);
+        let meant: Vec<TokenHash> = meant.collect();
+        for hash in &meant {
+            if let Some(token) = self.tokens.remove(hash) {
+                self.digest.remove(fingerprint(Tag::Token, &(*hash, &*token)));
+            }
+        }
+        !meant.is_empty()
+    }
+}
+
+#[cfg(test)]
+impl Tokens {
+    /// Computes the hash again from the records, and compares it.
+    pub(super) fn assert_coherent(&self) {
+        let mut fresh = Self::default();
+        for (hash, token) in &self.tokens {
+            assert!(fresh.restore(*hash, token.clone()));
+        }
+        assert_eq!(&fresh, self, "the hash of the tokens drifted");
+    }
+}

@@ -1,0 +1,146 @@
+//! Cluster versions: which forms of commands, log entries and snapshots a cluster uses.
+//!
+//! The nodes of a cluster may run different builds while they are upgraded one by one. The replicated state holds the
+//! version of the cluster. It rises by one when every node speaks the next one. Until then, each node writes and sends
+//! only forms that the oldest build understands.
+//!
+//! # Invariants
+//!
+//! * No form is used before the cluster has reached its version ([`Command::since`], V2 in `docs/rules.md`).
+//! * A version never falls (V1). A build whose newest version is lower refuses the log, and names both versions (V4).
+//! * A node that speaks less than the cluster's version gets no session and no place in the log (V3).
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::{Command, Offer, Operation, TaskSpec};
+use crate::wire;
+
+/// The version of a cluster, counted from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Version(pub u16);
+
+impl Version {
+    /// The version of release 0.1.0.
+    pub const FIRST: Self = Self(1);
+
+    /// The first version in which the backlog of tasks may take most of the quota, and operators can set the quota,
+    /// remove waiting tasks together, replay and remove dead ones, make backups, create tokens for clients, and admit
+    /// workers with join tokens. Tasks can wait for a time, for other tasks or for a limit, and schedules submit them.
+    /// Attempts have undo records. Kinds of task can be paused, and workers drained. Tasks have tenants, which take
+    /// turns. Ended tasks and the once keys of counters leave room for other data.
+    pub const LARGE_BACKLOG: Self = Self(3);
+
+    /// The newest version that this build speaks.
+    pub const NEWEST: Self = Self::LARGE_BACKLOG;
+
+    /// Returns the next version.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+
+    /// Returns the size of the largest command in this version, in bytes.
+    #[must_use]
+    pub fn max_command(self) -> usize {
+        if self == Self::FIRST { wire::MAX_VALUE + 64 * 1024 } else { wire::MAX_COMMAND }
+    }
+}
+
+impl Default for Version {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl std::fmt::Display for Version {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Command {
+    /// Returns the first cluster version in which this command may be in the log.
+    #[must_use]
+    pub fn since(&self) -> Version {
+        match self {
+            Self::Raise { version } => *version,
+            Self::Client {
+                operation:
+                    Operation::Purge(_)
+                    | Operation::SetQuota(_)
+                    | Operation::CreateJoinToken(_)
+                    | Operation::Join(_)
+                    | Operation::Token(_)
+                    | Operation::ForgetTasks(_)
+                    | Operation::SubmitPlanned { .. }
+                    | Operation::SetDate(_)
+                    | Operation::Schedule(_)
+                    | Operation::Undo { .. }
+                    | Operation::Limit(_)
+                    | Operation::Pause(_),
+                ..
+            }
+            | Self::RegisterWorker { .. } => Version::LARGE_BACKLOG,
+            // An older master would look for a worker with the label that stores the tenant.
+            Self::Client { operation: Operation::Submit(tasks), .. }
+                if tasks.iter().any(|task| task.needs.contains_key(TaskSpec::TENANT)) =>
+            {
+                Version::LARGE_BACKLOG
+            }
+            Self::Register { .. }
+            | Self::Client { .. }
+            | Self::Renew { .. }
+            | Self::Heard { .. }
+            | Self::Expire { .. }
+            | Self::Master(_) => Version::FIRST,
+        }
+    }
+}
+
+/// The build of a node, as the node announces it in a label of its offer. Nodes of release 0.1.0 have no such label.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Build {
+    /// The newest cluster version that the node speaks.
+    pub speaks: Version,
+    /// The release, for example `0.2.0`.
+    pub release: String,
+}
+
+impl Build {
+    /// The name of the label.
+    pub const LABEL: &str = "tenure.build";
+
+    /// Returns the text for the label.
+    #[must_use]
+    pub fn to_label(&self) -> String {
+        format!("{} {}", self.speaks, self.release)
+    }
+
+    /// Returns the build that an offer announces. An offer without a valid announcement is one of release 0.1.0.
+    #[must_use]
+    pub fn of(offer: &Offer) -> Self {
+        let announced = offer.labels.get(Self::LABEL).and_then(|label| {
+            let (speaks, release) = label.split_once(' ')?;
+            Some(Self { speaks: Version(speaks.parse().ok()?), release: release.to_owned() })
+        });
+        announced.unwrap_or_else(|| Self { speaks: Version::FIRST, release: "0.1.0".into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_comes_back_from_its_label_and_anything_else_is_the_first_release() {
+        let offer = |label: Option<&str>| {
+            let labels = label.map(|label| (Build::LABEL.to_owned(), label.to_owned())).into_iter().collect();
+            Offer { labels, ..Offer::default() }
+        };
+        let build = Build { speaks: Version(7), release: "1.2.3 beta".into() };
+        assert_eq!(Build::of(&offer(Some(&build.to_label()))), build);
+        for label in [None, Some(""), Some("7"), Some("x 1"), Some("-1 1"), Some("99999 1")] {
+            assert_eq!(Build::of(&offer(label)).speaks, Version::FIRST, "{label:?}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Attempts that a worker knows: running, ended but not yet judged by the log, or gone.
+//!
+//! # Invariants
+//!
+//! * A fence is in at most one of the maps `running`, `ended` and `gone`. Attempts in the first two are held.
+//! * At most [`GONE_MAX`] gone attempts are remembered, those with the highest fences. An attempt with a lower fence
+//!   may have started here; nothing else is known of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::message::Held;
+use crate::state::{Begun, Outcome};
+use crate::types::{Attempt, Fence, Nanos};
+
+/// All attempts that this process has heard of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Attempts {
+    running: BTreeMap<Fence, Running>,
+    ended: BTreeMap<Fence, Ended>,
+    gone: BTreeMap<Fence, Gone>,
+    /// Handlers that were told to stop and have not returned.
+    stopping: BTreeSet<Fence>,
+    /// The highest fence that was dropped from `gone` to limit its size.
+    forgotten: Fence,
+}
+
+/// An attempt whose handler is running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Running {
+    pub(super) attempt: Attempt,
+    /// The time at which it must stop.
+    pub(super) deadline: Nanos,
+}
+
+/// The result of an attempt that the log has not judged yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Ended {
+    pub(super) attempt: Attempt,
+    pub(super) outcome: Outcome,
+}
+
+/// An attempt that neither runs nor waits for its judgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Gone {
+    attempt: Attempt,
+    end: End,
+}
+
+/// The way in which an attempt ended here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum End {
+    /// The handler was told to stop. It may have had a result before it noticed.
+    Stopped,
+    /// The attempt never started here, and never will.
+    Declined,
+    /// The attempt has ended; nothing else is known.
+    Over,
+}
+
+impl Attempts {
+    /// Records that the handler of an attempt starts.
+    pub(super) fn start(&mut self, fence: Fence, running: Running) {
+        self.running.insert(fence, running);
+    }
+
+    /// Records the result of an attempt. The attempt may have ended without running.
+    pub(super) fn end(&mut self, fence: Fence, ended: Ended) {
+        self.running.remove(&fence);
+        self.gone.remove(&fence);
+        self.ended.insert(fence, ended);
+    }
+
+    /// Records that a handler is told to stop. A result that it had ready before may still be reported.
+    pub(super) fn stop(&mut self, fence: Fence) -> Option<Running> {
+        let running = self.running.remove(&fence)?;
+        self.bury(fence, Gone { attempt: running.attempt, end: End::Stopped });
+        self.stopping.insert(fence);
+        Some(running)
+    }
+
+    /// Records that an attempt will not start, although it is granted and its handler waits.
+    pub(super) fn call_off(&mut self, fence: Fence) -> Option<Running> {
+        let running = self.running.remove(&fence)?;
+        self.decline(fence, running.attempt);
+        self.stopping.insert(fence);
+        Some(running)
+    }
+
+    /// Records that a handler has returned.
+    pub(super) fn settle(&mut self, fence: Fence) {
+        self.stopping.remove(&fence);
+    }
+
+    /// Records that an attempt was judged or cancelled.
+    pub(super) fn forget(&mut self, fence: Fence, attempt: Attempt) {
+        self.ended.remove(&fence);
+        if !self.running.contains_key(&fence) {
+            self.bury(fence, Gone { attempt, end: End::Over });
+        }
+    }
+
+    /// Records that an attempt neither runs nor has a result, and will not start here. Returns true if it certainly
+    /// never started.
+    pub(super) fn decline(&mut self, fence: Fence, attempt: Attempt) -> bool {
+        self.bury(fence, Gone { attempt, end: End::Declined });
+        self.gone.get(&fence).is_some_and(|gone| gone.end == End::Declined)
+    }
+
+    /// Returns the attempt whose handler may still report under this fence, and true if that handler was told to stop.
+    pub(super) fn speaker(&self, fence: Fence) -> Option<(Attempt, bool)> {
+        let running = self.running.get(&fence).map(|running| (running.attempt, false));
+        running
+            .or_else(|| self.gone.get(&fence).filter(|gone| gone.end == End::Stopped).map(|gone| (gone.attempt, true)))
+    }
+
+    /// Returns the running attempts.
+    pub(super) fn running(&self) -> &BTreeMap<Fence, Running> {
+        &self.running
+    }
+
+    /// Returns the results that the log has not judged yet.
+    pub(super) fn ended(&self) -> &BTreeMap<Fence, Ended> {
+        &self.ended
+    }
+
+    /// Returns true if this fence was seen before, or may have been.
+    pub(super) fn is_known(&self, fence: Fence) -> bool {
+        self.running.contains_key(&fence)
+            || self.ended.contains_key(&fence)
+            || self.gone.contains_key(&fence)
+            || fence <= self.forgotten
+    }
+
+    /// Returns the held attempts: running, or ended and not yet judged.
+    pub(super) fn held(&self) -> Vec<Held> {
+        let running = self.running.iter().map(|(&fence, running)| Held { attempt: running.attempt, fence });
+        let ended = self.ended.iter().map(|(&fence, ended)| Held { attempt: ended.attempt, fence });
+        running.chain(ended).collect()
+    }
+
+    /// Returns true if nothing is held and every handler has returned.
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty() && self.ended.is_empty() && self.stopping.is_empty()
+    }
+
+    /// Returns the attempts that may have started here and were not judged.
+    pub(super) fn begun(&self) -> Begun {
+        let stopped = self.gone.iter().filter(|(_, gone)| gone.end == End::Stopped).map(|(fence, _)| fence);
+        let fences = self.running.keys().chain(self.ended.keys()).chain(stopped).copied().collect();
+        Begun { through: self.forgotten, fences }
+    }
+
+    fn bury(&mut self, fence: Fence, gone: Gone) {
+        if fence > self.forgotten {
+            self.gone.entry(fence).or_insert(gone);
+        }
+        if self.gone.len() > GONE_MAX
+            && let Some((lowest, _)) = self.gone.pop_first()
+        {
+            self.forgotten = lowest;
+        }
+    }
+}
+
+/// The number of gone attempts that are remembered.
+pub(super) const GONE_MAX: usize = 4096;

@@ -1,0 +1,38 @@
+//! The secret of a cluster, and the keys and certificates that are derived from it.
+//!
+//! Every node of a cluster has a copy of one file with secrets ([`Secret`]). A [`Keyring`] holds the keys that follow
+//! from this file and from the cluster's name:
+//!
+//! * [`Seal`] encrypts and authenticates datagrams, for gossip.
+//! * [`Tls`] encrypts streams, for links. Each node issues its own certificate, which names the node.
+//! * [`HttpsServer`] encrypts HTTP, for clients that have no secret. They show a [`Token`] instead.
+//!
+//! A worker can join without the secret. It buys a certificate with a [`JoinToken`], as a [`Newcomer`], and gets a
+//! [`Grant`]. The [`audit`] log names all processes that come and go.
+//!
+//! All cryptography of Tenure is in this crate. It uses the algorithms of aws-lc-rs and rustls, and has none of its own.
+
+pub mod audit;
+mod authority;
+mod file;
+mod https;
+mod join_token;
+mod keyring;
+mod newcomer;
+mod proof;
+mod seal;
+mod secret;
+mod tls;
+mod token;
+mod worker;
+
+pub use file::{FileError, is_secret_text};
+pub use https::{HttpsClient, HttpsServer, HttpsStream};
+pub use join_token::{BadToken, JoinToken, token_hash};
+pub use keyring::{Files, Keyring, Keys, TlsFiles};
+pub use newcomer::Newcomer;
+pub use seal::{OVERHEAD, Seal, Unsealed, is_sealed};
+pub use secret::{BadSecret, Secret};
+pub use tls::{Name, Stream, Tls, distrust, unix_time};
+pub use token::Token;
+pub use worker::{BadCredentials, Grant, KeyPair, worker_id};

@@ -1,0 +1,283 @@
+//! The handshake between a member and a worker that has no valid certificate yet, or needs a new one.
+//!
+//! The member shows its certificate together with that of its authority. The worker knows the fingerprint of the
+//! authority, from its join token or from its earlier credentials. The worker signs a certificate for itself, which
+//! proves that it has the private key.
+//!
+//! # Invariants
+//!
+//! * The worker sends nothing before it has recognised a member. A certificate of another worker is not enough.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::version::TLS13;
+use tokio_rustls::rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
+    SignatureScheme,
+};
+
+use crate::authority::{Certified, self_signed};
+use crate::join_token::JoinToken;
+use crate::tls::{Clock, Stream, provider, unix_time};
+use crate::worker::{Grant, KeyPair, fingerprint};
+
+/// A worker that asks a member for credentials.
+pub struct Newcomer {
+    cluster: String,
+    connector: TlsConnector,
+}
+
+/// Accepts every certificate whose private key the other side has.
+#[derive(Debug)]
+struct AnyKey(WebPkiSupportedAlgorithms);
+
+/// Accepts the certificates of authorities with these fingerprints.
+#[derive(Debug)]
+struct Fingerprints {
+    known: Vec<[u8; 32]>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Newcomer {
+    /// Creates the settings for a worker with a join token.
+    ///
+    /// # Errors
+    ///
+    /// If the key pair cannot be used.
+    pub fn with_token(cluster: &str, pair: &KeyPair, token: &JoinToken) -> io::Result<Self> {
+        Self::new(cluster, pair, vec![token.authority])
+    }
+
+    /// Creates the settings for a worker that renews its credentials.
+    ///
+    /// # Errors
+    ///
+    /// If the key pair cannot be used.
+    pub fn with_grant(cluster: &str, pair: &KeyPair, grant: &Grant) -> io::Result<Self> {
+        Self::new(cluster, pair, grant.fingerprints())
+    }
+
+    fn new(cluster: &str, pair: &KeyPair, known: Vec<[u8; 32]>) -> io::Result<Self> {
+        let own = pair.with(self_signed(pair.pair()).map_err(io::Error::other)?);
+        let client = client(own, known).map_err(io::Error::other)?;
+        Ok(Self { cluster: cluster.to_owned(), connector: Arc::new(client).into() })
+    }
+
+    /// Returns the cluster's name.
+    #[must_use]
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// Does the handshake with a member.
+    ///
+    /// # Errors
+    ///
+    /// If the stream ends, or if the other side is no member of the cluster; see [`distrust`](crate::distrust).
+    pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
+        // The name is not sent, and not checked here.
+        let unused = ServerName::from(std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED));
+        let stream = Stream::of_member(self.connector.connect(unused, stream).await?.into());
+        if stream.has_role(&self.cluster, "member") {
+            return Ok(stream);
+        }
+        Err(io::Error::new(io::ErrorKind::InvalidData, Error::InvalidCertificate(CertificateError::UnknownIssuer)))
+    }
+}
+
+fn client(own: Certified, known: Vec<[u8; 32]>) -> Result<ClientConfig, Error> {
+    let provider = provider();
+    let algorithms = provider.signature_verification_algorithms;
+    let mut client = ClientConfig::builder_with_details(provider, Arc::new(Clock(unix_time)))
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Fingerprints { known, algorithms }))
+        .with_client_auth_cert(own.chain, own.key)?;
+    client.resumption = Resumption::disabled();
+    client.enable_sni = false;
+    Ok(client)
+}
+
+/// Returns the settings with which a member accepts newcomers. It shows its own certificate and that of its authority.
+pub(crate) fn server(own: &Certified, authority: CertificateDer<'static>, clock: Clock) -> Result<ServerConfig, Error> {
+    let provider = provider();
+    let algorithms = provider.signature_verification_algorithms;
+    let chain = own.chain.iter().cloned().chain([authority]).collect();
+    let mut server = ServerConfig::builder_with_details(provider, Arc::new(clock))
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(Arc::new(AnyKey(algorithms)))
+        .with_single_cert(chain, own.key.clone_key())?;
+    server.send_tls13_tickets = 0;
+    Ok(server)
+}
+
+impl ClientCertVerifier for AnyKey {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        ParsedCertificate::try_from(certificate)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
+impl ServerCertVerifier for Fingerprints {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let is_known =
+            |other: &&CertificateDer<'_>| fingerprint(other).is_some_and(|found| self.known.contains(&found));
+        let authority = others.iter().find(is_known);
+        let authority = authority.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
+        let mut roots = RootCertStore::empty();
+        roots.add(authority.clone())?;
+        let certificate = ParsedCertificate::try_from(certificate)?;
+        verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], now, self.algorithms.all)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+    use crate::keyring::Keyring;
+    use crate::keyring::tests::{FIXED, file, keyring};
+    use crate::secret::Secret;
+    use crate::tls::{Name, Tls, distrust};
+
+    fn member(keyring: Arc<Keyring>, node: u64) -> Tls {
+        Tls::new(keyring, Name::new("photos", node, "member"), unix_time)
+    }
+
+    /// Connects a worker to a process. Returns the key that the process has seen, and the refusal of the worker.
+    async fn ask(newcomer: &Newcomer, server: &Tls) -> (Option<[u8; 32]>, Option<String>) {
+        let (near, far) = duplex(64 * 1024);
+        let accept = async {
+            let mut stream = server.accept_newcomer(near).await.ok()?;
+            stream.write_all(b"x").await.ok()?;
+            stream.flush().await.ok()?;
+            stream.key()
+        };
+        let connect = async {
+            let met = match newcomer.connect(far).await {
+                Ok(mut stream) => stream.read_u8().await.map(drop),
+                Err(error) => Err(error),
+            };
+            met.err().map(|error| distrust(&error).expect("it has a reason"))
+        };
+        tokio::join!(accept, connect)
+    }
+
+    #[tokio::test]
+    async fn a_newcomer_recognises_members_and_gets_a_certificate_for_its_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let one = member(photos.clone(), 1);
+        let pair = KeyPair::generate();
+        let token = photos.join_token(vec!["a:1".into()]).unwrap();
+        let newcomer = Newcomer::with_token("photos", &pair, &token).unwrap();
+        let (key, refusal) = ask(&newcomer, &one).await;
+        assert_eq!(refusal, None);
+        let key = key.expect("it is seen");
+        assert_eq!(crate::worker_id(&key), pair.node());
+
+        let name = Name::new("photos", 7, "worker");
+        let grant = photos.grant(key, &name, unix_time()).unwrap();
+        let worker = Keyring::of_worker("photos", pair.clone(), &grant).unwrap();
+        assert_eq!(worker.worker(), Some(pair.node()));
+        assert_eq!(worker.keys().ids(), photos.keys().ids());
+        assert!(worker.join_token(vec![]).is_none() && worker.grant(key, &name, 0).is_none(), "it issues nothing");
+        let worker = Tls::new(worker, name.clone(), unix_time);
+        let (near, far) = duplex(64 * 1024);
+        let (server, client) = tokio::join!(one.accept(near), worker.connect(far));
+        let (server, client) = (server.unwrap_or_else(|error| panic!("{error}")), client.unwrap());
+        assert_eq!(server.contradicts(&name), None);
+        assert!(server.contradicts(&Name::new("photos", 7, "member")).is_some(), "the role counts");
+        assert_eq!(client.contradicts(&Name::new("photos", 1, "member")), None);
+
+        let renewal = Newcomer::with_grant("photos", &pair, &grant).unwrap();
+        assert_eq!(ask(&renewal, &one).await, (Some(key), None));
+    }
+
+    #[tokio::test]
+    async fn a_newcomer_tells_strangers_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let other = keyring("photos", file(folder.path(), "other", &[&Secret::generate().to_text()]));
+        let pair = KeyPair::generate();
+        let newcomer = Newcomer::with_token("photos", &pair, &photos.join_token(vec![]).unwrap()).unwrap();
+        let (_, refusal) = ask(&newcomer, &member(other, 1)).await;
+        assert!(refusal.unwrap().contains("comes from another secret"));
+        // A client with the secret is no member either.
+        let client = Tls::new(photos, Name::new("photos", 2, "client"), unix_time);
+        let (_, refusal) = ask(&newcomer, &client).await;
+        assert!(refusal.unwrap().contains("comes from another secret"));
+    }
+}

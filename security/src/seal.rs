@@ -1,0 +1,332 @@
+//! Sealed datagrams: encrypted with AES-256-GCM, and authenticated together with their header.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | 3 | `Tn` and the version, 2 |
+//! | 4 | the public name of the secret |
+//! | 8 | the sender |
+//! | 8 | a random number of the sender's process |
+//! | 8 | the number of the datagram, from 1 |
+//! | … | the encrypted datagram |
+//! | 16 | the tag |
+//!
+//! # Invariants
+//!
+//! * Each process of a node has its own key, and counts its datagrams. So no key is used twice with one nonce, also
+//!   after a restart and by a copy of the node.
+//! * Nothing of a datagram is used before its tag was checked. Datagrams without a valid tag leave no trace in memory.
+//! * A datagram is accepted once, as long as this process remembers its sender. A restarted process accepts an old one
+//!   again. Gossip ignores old news.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+
+use crate::keyring::{Key, Keyring, Keys, name};
+
+/// Seals the datagrams of one process, and opens those of others.
+pub struct Seal {
+    keyring: Arc<Keyring>,
+    /// The keys that `sending` and `senders` belong to.
+    keys: Arc<Keys>,
+    /// The beginning of the header: everything but the number of the datagram.
+    head: [u8; HEAD - 8],
+    sending: LessSafeKey,
+    count: u64,
+    senders: BTreeMap<Process, Sender>,
+    /// Counts the opened datagrams, to find the sender that was silent for the longest time.
+    opened: u64,
+}
+
+/// The reason why a datagram was not opened.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unsealed {
+    /// The datagram is not sealed.
+    #[error("it is not encrypted: its sender has no secret, or is no node")]
+    Open,
+    /// The secret is not known here.
+    #[error("it is encrypted with another secret, or for another cluster name ({0})")]
+    OtherSecret(String),
+    /// The tag is wrong.
+    #[error("it was damaged or forged")]
+    Forged,
+    /// The datagram was opened before, or is very old.
+    #[error("it is a repetition")]
+    Repeated,
+}
+
+/// Identifies a process: the name of the secret, the node and the random number.
+type Process = [u8; 20];
+
+/// A process whose datagrams were opened.
+struct Sender {
+    key: LessSafeKey,
+    window: Window,
+    /// The value of `opened` at its last datagram.
+    heard: u64,
+}
+
+/// The numbers of the datagrams that have arrived.
+struct Window {
+    highest: u64,
+    /// One bit for each of the last numbers, at the place `number % WINDOW`.
+    arrived: [u64; (WINDOW / 64) as usize],
+}
+
+impl Seal {
+    /// Creates the seal of a process of the node `sender`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the operating system has no random numbers.
+    #[must_use]
+    pub fn new(keyring: Arc<Keyring>, sender: u64) -> Self {
+        let mut process = [0; 8];
+        aws_lc_rs::rand::fill(&mut process).expect("the operating system has random numbers");
+        Self::of(keyring, sender, u64::from_be_bytes(process))
+    }
+
+    fn of(keyring: Arc<Keyring>, sender: u64, process: u64) -> Self {
+        let keys = keyring.keys();
+        let mut head = [0; HEAD - 8];
+        head[..3].copy_from_slice(&MAGIC);
+        head[7..15].copy_from_slice(&sender.to_be_bytes());
+        head[15..].copy_from_slice(&process.to_be_bytes());
+        let sending = choose(&mut head, keys.first());
+        Self { keyring, keys, head, sending, count: 0, senders: BTreeMap::new(), opened: 0 }
+    }
+
+    /// Returns the sealed datagram. It is longer by [`OVERHEAD`].
+    ///
+    /// # Panics
+    ///
+    /// Panics if the datagram has more than 64 GiB.
+    pub fn seal(&mut self, datagram: &[u8]) -> Vec<u8> {
+        self.refresh();
+        self.count += 1;
+        let mut sealed = Vec::with_capacity(datagram.len() + OVERHEAD);
+        sealed.extend_from_slice(&self.head);
+        sealed.extend_from_slice(&self.count.to_be_bytes());
+        sealed.extend_from_slice(datagram);
+        let (head, body) = sealed.split_at_mut(HEAD);
+        let tag = self.sending.seal_in_place_separate_tag(nonce(self.count), Aad::from(&*head), body);
+        sealed.extend_from_slice(tag.expect("a datagram is not too long").as_ref());
+        sealed
+    }
+
+    /// Opens a datagram in its own memory.
+    ///
+    /// # Errors
+    ///
+    /// [`Unsealed`], and the datagram must be dropped.
+    pub fn open<'a>(&mut self, sealed: &'a mut [u8]) -> Result<&'a [u8], Unsealed> {
+        if !is_sealed(sealed) {
+            return Err(Unsealed::Open);
+        }
+        self.refresh();
+        let Some((head, body)) = sealed.split_at_mut_checked(HEAD) else { return Err(Unsealed::Forged) };
+        let (process, count) = head[3..].split_at(size_of::<Process>());
+        let process: Process = process.try_into().expect("it was split there");
+        let count = u64::from_be_bytes(count.try_into().expect("the header ends with the number"));
+        self.opened += 1;
+        if let Some(sender) = self.senders.get_mut(&process) {
+            if !sender.window.is_new(count) {
+                return Err(Unsealed::Repeated);
+            }
+            let datagram = open(&sender.key, count, head, body)?;
+            sender.window.note(count);
+            sender.heard = self.opened;
+            return Ok(datagram);
+        }
+        let Some(key) = self.keys.all.iter().find(|key| process.starts_with(&key.id)) else {
+            let id = [process[0], process[1], process[2], process[3]];
+            return Err(Unsealed::OtherSecret(name(id)));
+        };
+        let key = derive(key, &process[4..]);
+        let datagram = open(&key, count, head, body)?;
+        let mut window = Window { highest: 0, arrived: [0; (WINDOW / 64) as usize] };
+        window.note(count);
+        if self.senders.len() >= SENDERS_MAX {
+            let oldest = self.senders.iter().min_by_key(|(_, sender)| sender.heard).map(|(process, _)| *process);
+            oldest.and_then(|process| self.senders.remove(&process));
+        }
+        self.senders.insert(process, Sender { key, window, heard: self.opened });
+        Ok(datagram)
+    }
+
+    /// Uses the keys of the keyring, if they have changed.
+    fn refresh(&mut self) {
+        let keys = self.keyring.keys();
+        if Arc::ptr_eq(&keys, &self.keys) {
+            return;
+        }
+        self.sending = choose(&mut self.head, keys.first());
+        self.senders.retain(|process, _| keys.all.iter().any(|key| process.starts_with(&key.id)));
+        self.keys = keys;
+    }
+}
+
+impl Window {
+    /// Returns true if no datagram with this number has arrived, as far as is known.
+    fn is_new(&self, number: u64) -> bool {
+        let (place, bit) = Self::place(number);
+        number > self.highest || (self.highest - number < WINDOW && self.arrived[place] & bit == 0)
+    }
+
+    /// Notes the number of a datagram that has arrived.
+    fn note(&mut self, number: u64) {
+        // Each number above the highest takes the place of one that is too old.
+        for behind in 0..number.saturating_sub(self.highest).min(WINDOW) {
+            let (place, bit) = Self::place(number - behind);
+            self.arrived[place] &= !bit;
+        }
+        self.highest = self.highest.max(number);
+        let (place, bit) = Self::place(number);
+        self.arrived[place] |= bit;
+    }
+
+    fn place(number: u64) -> (usize, u64) {
+        let place = number % WINDOW;
+        ((place / 64) as usize, 1 << (place % 64))
+    }
+}
+
+/// Returns true if a datagram has the header of a sealed one.
+#[must_use]
+pub fn is_sealed(datagram: &[u8]) -> bool {
+    datagram.starts_with(&MAGIC)
+}
+
+/// Writes the name of the secret into the header of a process, and returns its key for sending.
+fn choose(head: &mut [u8; HEAD - 8], key: &Key) -> LessSafeKey {
+    head[3..7].copy_from_slice(&key.id);
+    derive(key, &head[7..])
+}
+
+/// Returns the key of a process.
+fn derive(key: &Key, process: &[u8]) -> LessSafeKey {
+    let derived = key.gossip.expand(&[process], &AES_256_GCM).map(UnboundKey::from);
+    LessSafeKey::new(derived.expect("a key is not too long"))
+}
+
+fn open<'a>(key: &LessSafeKey, count: u64, head: &[u8], body: &'a mut [u8]) -> Result<&'a [u8], Unsealed> {
+    match key.open_in_place(nonce(count), Aad::from(head), body) {
+        Ok(datagram) => Ok(datagram),
+        Err(_) => Err(Unsealed::Forged),
+    }
+}
+
+fn nonce(count: u64) -> Nonce {
+    let mut nonce = [0; NONCE_LEN];
+    nonce[NONCE_LEN - 8..].copy_from_slice(&count.to_be_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}
+
+/// The number of bytes by which a sealed datagram is longer.
+pub const OVERHEAD: usize = HEAD + 16;
+
+/// The beginning of a sealed datagram. Open ones have the version 1.
+const MAGIC: [u8; 3] = *b"Tn\x02";
+
+/// Length of the header in bytes.
+const HEAD: usize = MAGIC.len() + size_of::<Process>() + 8;
+
+/// Number of datagrams that may overtake another one.
+const WINDOW: u64 = 1024;
+
+/// Maximum number of processes that are remembered. A cluster has at most 4,096 nodes.
+const SENDERS_MAX: usize = 8192;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyring::tests::{FIXED, file, keyring};
+    use crate::secret::Secret;
+
+    /// The expected values were computed by another program. Nodes of all releases must agree on them.
+    #[test]
+    fn keys_and_packets_never_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = file(folder.path(), "secret", &[FIXED]);
+        let photos = keyring("photos", path.clone());
+        assert_eq!(photos.keys().ids(), ["cd4976e3"]);
+        assert_eq!(keyring("videos", path).keys().ids(), ["4a36b73a"], "the name of the cluster counts");
+        let sealed = Seal::of(photos, 7, 9).seal(b"hello");
+        let hex: String = sealed.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(
+            hex,
+            "546e02cd4976e3000000000000000700000000000000090000000000000001406862d08c3933606ced92451c5a250985aefd5bb0"
+        );
+        assert_eq!(sealed.len(), 5 + OVERHEAD);
+    }
+
+    #[test]
+    fn a_datagram_is_opened_once_and_never_after_a_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let (mut sender, mut receiver) = (Seal::new(photos.clone(), 1), Seal::new(photos, 2));
+        let sealed = sender.seal(b"news");
+        assert!(!sealed.windows(4).any(|bytes| bytes == b"news"));
+        for place in 0..sealed.len() {
+            let mut damaged = sealed.clone();
+            damaged[place] ^= 1;
+            assert!(receiver.open(&mut damaged).is_err(), "{place}");
+            assert!(receiver.open(&mut sealed[..place].to_vec()).is_err(), "{place}");
+        }
+        assert!(receiver.senders.is_empty(), "forged datagrams leave no trace");
+        assert_eq!(receiver.open(&mut sealed.clone()), Ok(&b"news"[..]));
+        assert_eq!(receiver.open(&mut sealed.clone()), Err(Unsealed::Repeated));
+        assert_eq!(receiver.open(&mut b"Tn\x01plain".to_vec()), Err(Unsealed::Open));
+    }
+
+    #[test]
+    fn another_secret_and_another_cluster_are_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = file(folder.path(), "secret", &[FIXED]);
+        let other = file(folder.path(), "other", &[&Secret::generate().to_text()]);
+        let mut receiver = Seal::new(keyring("photos", path.clone()), 1);
+        for stranger in [keyring("photos", other), keyring("videos", path)] {
+            let id = stranger.keys().ids().remove(0);
+            let mut sealed = Seal::new(stranger, 2).seal(b"news");
+            assert_eq!(receiver.open(&mut sealed), Err(Unsealed::OtherSecret(id)));
+        }
+    }
+
+    #[test]
+    fn datagrams_may_overtake_each_other_within_the_window() {
+        let mut window = Window { highest: 0, arrived: [0; (WINDOW / 64) as usize] };
+        for number in [1, 3, 2, WINDOW, WINDOW + 1] {
+            assert!(window.is_new(number), "{number}");
+            window.note(number);
+            assert!(!window.is_new(number), "{number}");
+        }
+        assert!(!window.is_new(1), "too old");
+        assert!(window.is_new(4));
+        window.note(u64::MAX);
+        assert!(!window.is_new(WINDOW + 1) && window.is_new(u64::MAX - 1));
+    }
+
+    #[test]
+    fn a_secret_is_replaced_in_three_steps_without_a_gap() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = Secret::generate().to_text();
+        let new = text.as_str();
+        let files = ["a", "b"].map(|name| file(folder.path(), name, &[FIXED]));
+        let keyrings = files.clone().map(|path| keyring("photos", path));
+        let mut nodes = [Seal::new(keyrings[0].clone(), 1), Seal::new(keyrings[1].clone(), 2)];
+        for lines in [&[FIXED, new][..], &[new, FIXED], &[new]] {
+            for place in [0, 1] {
+                file(folder.path(), ["a", "b"][place], lines);
+                keyrings[place].reload().unwrap();
+                for (from, to) in [(0, 1), (1, 0)] {
+                    let mut sealed = nodes[from].seal(b"news");
+                    assert_eq!(nodes[to].open(&mut sealed), Ok(&b"news"[..]), "{} lines", lines.len());
+                }
+            }
+        }
+        std::fs::write(&files[0], "nonsense").unwrap();
+        assert!(keyrings[0].reload().is_err());
+        assert_eq!(keyrings[0].keys().ids(), keyrings[1].keys().ids(), "a bad file changes nothing");
+    }
+}

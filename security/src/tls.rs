@@ -1,0 +1,516 @@
+//! TLS 1.3 for links. Both sides show a certificate.
+//!
+//! A certificate names its process in a URI, such as `tenure://photos/00000000000000a1?role=member`. The links compare
+//! it with the hello ([`Stream::contradicts`]).
+//!
+//! # Invariants
+//!
+//! * A certificate is valid for a day, and a new one is issued after two thirds of it. It is valid from an hour before,
+//!   so clocks may be wrong by an hour.
+//! * Each handshake uses the present keys and certificate. Open streams are not affected when these change.
+//! * No session is resumed, because that would skip the check of the certificate.
+
+use std::fmt;
+use std::io;
+use std::net::Ipv4Addr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use tokio_rustls::rustls::crypto::aws_lc_rs::{default_provider, kx_group};
+use tokio_rustls::rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::time_provider::TimeProvider;
+use tokio_rustls::rustls::version::TLS13;
+use tokio_rustls::rustls::{
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
+    SignatureScheme,
+};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+use crate::authority::{Authority, Certified};
+use crate::keyring::{Given, Keyring, Keys};
+use crate::newcomer;
+
+/// The name of a process in its certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Name(String);
+
+/// Encrypts the streams of one process.
+pub struct Tls {
+    keyring: Arc<Keyring>,
+    name: Name,
+    clock: Clock,
+    /// The certificate in use. It is replaced when it is old or the keys have changed.
+    issued: Mutex<Option<Arc<Issued>>>,
+}
+
+/// An encrypted stream, after the handshake.
+pub struct Stream<S> {
+    inner: TlsStream<S>,
+    /// True if the certificates of an organisation are in use. They need not name a process.
+    is_nameless: bool,
+}
+
+/// A certificate with the settings that contain it.
+struct Issued {
+    keys: Arc<Keys>,
+    /// The time at which it was issued, in seconds since 1970.
+    at: u64,
+    acceptor: TlsAcceptor,
+    connector: TlsConnector,
+    /// Accepts workers that have no certificate yet. `None` if this process cannot issue one.
+    newcomers: Option<TlsAcceptor>,
+}
+
+/// A function that returns the time in seconds since 1970.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Clock(pub(crate) fn() -> u64);
+
+/// Accepts the certificates of an authority, for any address. The name is compared later.
+#[derive(Debug)]
+struct Verifier {
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Name {
+    /// Returns the name of a process. `role` is a plain word.
+    #[must_use]
+    pub fn new(cluster: &str, node: impl fmt::Display, role: &str) -> Self {
+        let mut uri = SCHEME.to_owned();
+        for byte in cluster.bytes() {
+            if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+                uri.push(byte.into());
+            } else {
+                uri.push_str(&format!("%{byte:02X}"));
+            }
+        }
+        Self(format!("{uri}/{node}?role={role}"))
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Tls {
+    /// Creates the settings of the process with this name. `clock` returns the time in seconds since 1970, see
+    /// [`unix_time`].
+    #[must_use]
+    pub fn new(keyring: Arc<Keyring>, name: Name, clock: fn() -> u64) -> Self {
+        Self { keyring, name, clock: Clock(clock), issued: Mutex::default() }
+    }
+
+    /// Does the handshake of the side that was dialled.
+    ///
+    /// # Errors
+    ///
+    /// If the stream ends, or if one side does not accept the other; see [`distrust`].
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
+        let issued = self.issued()?;
+        let inner = issued.acceptor.accept(stream).await?.into();
+        Ok(Stream { inner, is_nameless: issued.keys.are_nameless() })
+    }
+
+    /// Does the handshake with a worker that has no valid certificate. The other side proves only that it has the
+    /// private key of [`Stream::key`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Tls::accept`]. Also if this process cannot issue certificates.
+    pub async fn accept_newcomer<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
+        let issued = self.issued()?;
+        let acceptor = issued.newcomers.as_ref().ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
+        let inner = acceptor.accept(stream).await?.into();
+        Ok(Stream { inner, is_nameless: false })
+    }
+
+    /// Does the handshake of the side that has dialled.
+    ///
+    /// # Errors
+    ///
+    /// See [`Tls::accept`]. If the other side does not accept this one, the next read reports it.
+    pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
+        let issued = self.issued()?;
+        // The name is not sent, and not checked here.
+        let unused = ServerName::from(std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED));
+        let inner = issued.connector.connect(unused, stream).await?.into();
+        Ok(Stream { inner, is_nameless: issued.keys.are_nameless() })
+    }
+
+    /// Returns the present certificate. Issues a new one if that is necessary.
+    fn issued(&self) -> io::Result<Arc<Issued>> {
+        let (keys, now) = (self.keyring.keys(), (self.clock.0)());
+        let mut issued = self.issued.lock().expect("nobody panics under this lock");
+        if let Some(issued) = &*issued
+            && Arc::ptr_eq(&issued.keys, &keys)
+            // If the clock was set back, the certificate may not be valid yet.
+            && (issued.at..issued.at + RENEW_AFTER).contains(&now)
+        {
+            return Ok(issued.clone());
+        }
+        let new = Arc::new(Issued::new(keys, &self.name, now, self.clock)?);
+        *issued = Some(new.clone());
+        Ok(new)
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl<S> Stream<S> {
+    pub(crate) fn of_member(inner: TlsStream<S>) -> Self {
+        Self { inner, is_nameless: false }
+    }
+
+    /// Returns the public key of the other side, if it has the form of a worker's key.
+    pub fn key(&self) -> Option<[u8; 32]> {
+        let certificate = self.inner.get_ref().1.peer_certificates()?.first()?;
+        let key = ParsedCertificate::try_from(certificate).ok()?.subject_public_key_info();
+        key.strip_prefix(&ED25519)?.try_into().ok()
+    }
+
+    /// Returns true if the certificate of the other side has this role in this cluster.
+    pub fn has_role(&self, cluster: &str, role: &str) -> bool {
+        let name = Name::new(cluster, "", role);
+        let Some((start, end)) = name.0.split_once('?') else { return false };
+        let certificates = self.inner.get_ref().1.peer_certificates().unwrap_or_default();
+        let certificate = certificates.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
+        let has_name = |uri: &str| uri.starts_with(start) && uri.split_once('?').is_some_and(|(_, query)| query == end);
+        certificate.is_some_and(|certificate| certificate.valid_uri_names().any(has_name))
+    }
+
+    /// Returns the reason why the certificate of the other side does not belong to the process with this name, if there
+    /// is one.
+    pub fn contradicts(&self, name: &Name) -> Option<String> {
+        let certificates = self.inner.get_ref().1.peer_certificates().unwrap_or_default();
+        let certificate = certificates.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
+        let names: Vec<&str> = certificate.iter().flat_map(|certificate| certificate.valid_uri_names()).collect();
+        let ours: Vec<&str> = names.into_iter().filter(|uri| uri.starts_with(SCHEME)).collect();
+        let is_proven = ours.contains(&name.0.as_str()) || (self.is_nameless && ours.is_empty());
+        let found: String = ours.first().unwrap_or(&"no node").escape_default().take(NAME_SHOWN).collect();
+        (!is_proven).then(|| format!("it shows the certificate of {found}"))
+    }
+}
+
+impl Issued {
+    fn new(keys: Arc<Keys>, name: &Name, now: u64, clock: Clock) -> io::Result<Self> {
+        let (configs, newcomers) = match (&keys.given, &keys.first().authority) {
+            (None, Some(authority)) => {
+                let own = authority.issue(&name.0, now.saturating_sub(CLOCK_ERROR), now + VALID);
+                let own = own.map_err(io::Error::other)?;
+                let authorities = keys.all.iter().filter_map(|key| key.authority.as_ref());
+                let authorities = authorities.map(Authority::certificate).collect();
+                (configs(&own, authorities, clock), Some(newcomer::server(&own, authority.certificate(), clock)))
+            }
+            (Some(given), _) => (configs(&given.own, given.authorities.clone(), clock), None),
+            (None, None) => unreachable!("a process without an authority has a certificate"),
+        };
+        let (server, client) = configs.map_err(io::Error::other)?;
+        let newcomers = newcomers.transpose().map_err(io::Error::other)?.map(|server| Arc::new(server).into());
+        Ok(Self { keys, at: now, acceptor: Arc::new(server).into(), connector: Arc::new(client).into(), newcomers })
+    }
+}
+
+/// Returns an error if certificates that this process did not issue cannot be used.
+pub(crate) fn check(given: &Given) -> Result<(), Error> {
+    configs(&given.own, given.authorities.clone(), Clock(unix_time)).map(drop)
+}
+
+/// Returns the reason why other nodes refuse a certificate that this process did not issue, at this time in seconds since
+/// 1970. `None` if they accept it.
+pub(crate) fn refusal(given: &Given, at: u64) -> Option<String> {
+    match verify(given, at) {
+        Ok(()) => None,
+        Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => Some("another authority issued it".into()),
+        Err(Error::InvalidCertificate(why)) => Some(why.to_string()),
+        Err(error) => Some(error.to_string()),
+    }
+}
+
+fn verify(given: &Given, at: u64) -> Result<(), Error> {
+    let mut roots = RootCertStore::empty();
+    given.authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
+    let (own, others) = given.own.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+    let (own, now) = (ParsedCertificate::try_from(own)?, UnixTime::since_unix_epoch(Duration::from_secs(at)));
+    let algorithms = provider().signature_verification_algorithms;
+    verify_server_cert_signed_by_trust_anchor(&own, &roots, others, now, algorithms.all)
+}
+
+/// Returns the settings for both sides of a handshake.
+fn configs(
+    own: &Certified,
+    authorities: Vec<CertificateDer<'static>>,
+    clock: Clock,
+) -> Result<(ServerConfig, ClientConfig), Error> {
+    let mut roots = RootCertStore::empty();
+    authorities.into_iter().try_for_each(|authority| roots.add(authority))?;
+    let roots = Arc::new(roots);
+    let provider = provider();
+    let algorithms = provider.signature_verification_algorithms;
+
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+        .clear_root_hint_subjects()
+        .build()
+        .map_err(|error| Error::General(error.to_string()))?;
+    let mut server = ServerConfig::builder_with_details(provider.clone(), Arc::new(clock))
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(own.chain.clone(), own.key.clone_key())?;
+    server.send_tls13_tickets = 0;
+
+    let mut client = ClientConfig::builder_with_details(provider, Arc::new(clock))
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier { roots, algorithms }))
+        .with_client_auth_cert(own.chain.clone(), own.key.clone_key())?;
+    client.resumption = Resumption::disabled();
+    client.enable_sni = false;
+    Ok((server, client))
+}
+
+/// Returns the algorithms of all handshakes.
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    // The first group protects recorded traffic also against later quantum computers.
+    let groups = vec![kx_group::X25519MLKEM768, kx_group::X25519];
+    Arc::new(CryptoProvider { kx_groups: groups, ..default_provider() })
+}
+
+/// Returns the reason why one side of a handshake did not accept the other, in words. `None` if the error has another
+/// reason, for example the end of the stream.
+#[must_use]
+pub fn distrust(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref::<Error>()? {
+        Error::InvalidMessage(_) => "it does not encrypt: it was started without a secret, or is no node".to_owned(),
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "its certificate comes from another secret, or from another cluster name".to_owned()
+        }
+        Error::InvalidCertificate(error) => format!("its certificate is not valid ({error}); check the clocks"),
+        Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
+            "it has another secret, or another cluster name".to_owned()
+        }
+        Error::AlertReceived(AlertDescription::CertificateExpired) => {
+            "for it, the certificate of this node is not valid now; check the clocks".to_owned()
+        }
+        error => format!("the TLS handshake failed: {error}"),
+    })
+}
+
+/// Returns the time of the system in seconds since 1970.
+#[must_use]
+pub fn unix_time() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+impl TimeProvider for Clock {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(Duration::from_secs((self.0)())))
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let certificate = ParsedCertificate::try_from(certificate)?;
+        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, others, now, self.algorithms.all)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_read(cx, buf)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
+
+/// The beginning of every name.
+const SCHEME: &str = "tenure://";
+
+/// Maximum number of characters that an error shows of a name.
+const NAME_SHOWN: usize = 200;
+
+/// The beginning of an Ed25519 public key in a certificate: its type and length.
+const ED25519: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
+
+/// Time for which a certificate is valid, in seconds.
+pub(crate) const VALID: u64 = 24 * 3600;
+
+/// Age at which a certificate is replaced, in seconds.
+pub(crate) const RENEW_AFTER: u64 = VALID * 2 / 3;
+
+/// Largest error of a clock that does no harm, in seconds.
+pub(crate) const CLOCK_ERROR: u64 = 3600;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+
+    use super::*;
+    use crate::keyring::Files;
+    use crate::keyring::tests::{FIXED, file, given, keyring};
+    use crate::secret::Secret;
+
+    type Met = io::Result<Stream<DuplexStream>>;
+
+    /// Connects two processes, and sends a byte so that each learns the decision of the other.
+    async fn meet(server: &Tls, client: &Tls) -> (Met, Met) {
+        let (near, far) = duplex(64 * 1024);
+        let accept = async {
+            let mut stream = server.accept(near).await?;
+            stream.write_all(b"x").await?;
+            stream.flush().await?;
+            Ok::<_, io::Error>(stream)
+        };
+        let connect = async {
+            let mut stream = client.connect(far).await?;
+            stream.read_u8().await?;
+            Ok::<_, io::Error>(stream)
+        };
+        tokio::join!(accept, connect)
+    }
+
+    fn why(met: Met) -> String {
+        distrust(&met.err().expect("it is refused")).expect("it has a reason")
+    }
+
+    fn member(node: u64) -> Name {
+        Name::new("photos", node, "member")
+    }
+
+    #[tokio::test]
+    async fn nodes_with_one_secret_trust_each_other_and_name_themselves() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let (one, two) = (Tls::new(photos.clone(), member(1), unix_time), Tls::new(photos, member(2), unix_time));
+        let (server, client) = meet(&one, &two).await;
+        let (server, client) = (server.unwrap_or_else(|error| panic!("{error}")), client.unwrap());
+        assert_eq!(server.contradicts(&member(2)), None);
+        assert_eq!(client.contradicts(&member(1)), None);
+        let why = "it shows the certificate of tenure://photos/1?role=member";
+        assert_eq!(client.contradicts(&member(3)).as_deref(), Some(why));
+        assert!(server.contradicts(&Name::new("photos", 2, "client")).is_some(), "the role counts");
+    }
+
+    #[tokio::test]
+    async fn another_secret_or_cluster_is_refused_by_both_sides() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = file(folder.path(), "secret", &[FIXED]);
+        let other = file(folder.path(), "other", &[&Secret::generate().to_text()]);
+        let photos = Tls::new(keyring("photos", path.clone()), member(1), unix_time);
+        for stranger in [keyring("photos", other), keyring("videos", path)] {
+            let (server, client) = meet(&photos, &Tls::new(stranger, member(2), unix_time)).await;
+            assert!(why(client).contains("comes from another secret"));
+            assert!(why(server).contains("has another secret"));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_clock_may_be_wrong_by_an_hour_and_not_by_a_day() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let right = Tls::new(photos.clone(), member(1), unix_time);
+        for clock in [|| unix_time() - 59 * 60, || unix_time() + 59 * 60] {
+            let wrong = Tls::new(photos.clone(), member(2), clock);
+            let (server, client) = meet(&right, &wrong).await;
+            assert!(server.is_ok() && client.is_ok());
+        }
+        let expired = Tls::new(photos, member(2), || unix_time() - 30 * 3600);
+        let (_, client) = meet(&expired, &right).await;
+        assert!(why(client).contains("check the clocks"));
+    }
+
+    #[test]
+    fn a_certificate_is_replaced_in_time_and_with_the_secret() {
+        static NOW: AtomicU64 = AtomicU64::new(1_000_000);
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let tls = Tls::new(photos.clone(), member(1), || NOW.load(Ordering::Relaxed));
+        let first = tls.issued().unwrap();
+        let is_same = |now| {
+            NOW.store(now, Ordering::Relaxed);
+            Arc::ptr_eq(&first, &tls.issued().unwrap())
+        };
+        assert!(is_same(1_000_000 + RENEW_AFTER - 1));
+        assert!(!is_same(1_000_000 + RENEW_AFTER));
+        let second = tls.issued().unwrap();
+        photos.reload().unwrap();
+        assert!(!Arc::ptr_eq(&second, &tls.issued().unwrap()));
+    }
+
+    #[tokio::test]
+    async fn certificates_of_an_organisation_replace_the_derived_ones() {
+        let folder = tempfile::tempdir().unwrap();
+        let secret = file(folder.path(), "secret", &[FIXED]);
+        let derived = Tls::new(keyring("photos", secret.clone()), member(1), unix_time);
+        for (uri, is_bound) in [("tenure://photos/2?role=member", true), ("https://photos.example", false)] {
+            let files = Files { secret: secret.clone(), tls: Some(given(folder.path(), uri)) };
+            let own = Tls::new(Keyring::open("photos", files).unwrap(), member(2), unix_time);
+            let (_, client) = meet(&own, &own).await;
+            let client = client.unwrap_or_else(|error| panic!("{error}"));
+            assert_eq!(client.contradicts(&member(2)), None);
+            assert_eq!(client.contradicts(&member(3)).is_some(), is_bound, "{uri}");
+            let (server, client) = meet(&own, &derived).await;
+            assert!(server.is_err() && client.is_err());
+        }
+    }
+
+    #[test]
+    fn any_cluster_name_fits_into_a_certificate() {
+        assert_eq!(Name::new("Ä b/c", 7, "client").0, "tenure://%C3%84%20b%2Fc/7?role=client");
+    }
+}

@@ -1,0 +1,45 @@
+//! Tests of the commands for clusters with many waiting tasks: the quota, and the removal of tasks.
+
+use protocol::version::Version;
+use serde_json::Value;
+use tenure::Purge;
+
+use crate::command_line::{ask, err, out};
+use crate::support::TestCluster;
+
+#[test]
+fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
+    let cluster = TestCluster::start();
+    let has_risen =
+        |place| cluster.status(place).is_some_and(|status| status.version >= Some(Version::LARGE_BACKLOG.0));
+    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
+
+    let shown = out(&ask(&cluster, &["quota"]));
+    assert!(shown.contains("512.0 MiB") && shown.contains("448.0 MiB"), "{shown}");
+    assert_eq!(out(&ask(&cluster, &["quota", "1GiB", "-o", "name"])), "1073741824");
+    for (size, said) in [("1GB", "`1GB` is not a size"), ("1MiB", "a quota is between 64 MiB and")] {
+        let refused = ask(&cluster, &["quota", size]);
+        assert_eq!(refused.status.code(), Some(2));
+        assert!(err(&refused).contains(said), "{}", err(&refused));
+    }
+
+    // No node runs tasks of this kind.
+    let submit = || out(&ask(&cluster, &["submit", "later", "--queue"]));
+    let tasks = [(); 4].map(|()| submit());
+    let hasty = ask(&cluster, &["task", "purge"]);
+    assert_eq!(hasty.status.code(), Some(2));
+    assert!(err(&hasty).contains("--all"), "{}", err(&hasty));
+    assert_eq!(out(&ask(&cluster, &["task", "purge", "--kind", "later", "--before", &tasks[1], "-o", "name"])), "1");
+    let purged = ask(&cluster, &["task", "purge", "--all", "--reason", "no need", "-o", "json"]);
+    let purged: Value = serde_json::from_slice(&purged.stdout).expect("one document");
+    assert_eq!(purged["purged"], 3);
+    assert_eq!(purged["schema"], "tenure/v1");
+    let end = ask(&cluster, &["task", "wait", &tasks[3]]);
+    assert!(err(&end).contains("cancelled: no need"), "{}", err(&end));
+
+    // A client outside the nodes does not know the version, but the builds of the nodes.
+    let library = cluster.library();
+    assert_eq!(cluster.wait(library.quota()).expect("it is known").quota.0, 1 << 30);
+    submit();
+    assert_eq!(cluster.wait(library.purge_tasks(Purge::default())), Ok(1));
+}

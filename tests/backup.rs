@@ -1,0 +1,136 @@
+//! Tests of backups: a cluster loses all its disks, and a new one begins with what was saved.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use protocol::version::Version;
+use serde_json::Value;
+use tenure::http::client::Request;
+use tenure::http::types::{Claim, Counter, NewClaim, Part, RosterStatus, Task, TaskState};
+
+use crate::command_line::{ask, err, out};
+use crate::support::{TestCluster, tenure};
+
+#[test]
+fn a_backup_brings_everything_back_after_all_disks_are_lost() {
+    // The fourth node holds no log.
+    let mut cluster = TestCluster::with(|settings| {
+        settings.nodes = 4;
+        settings.flags = vec!["--voters=3".into()];
+    });
+    let has_risen = |place| cluster.answer(place).version.is_none_or(|version| version >= Version::LARGE_BACKLOG.0);
+    cluster.until("the cluster version has risen", || (0..4).all(has_risen));
+    let folder = |place| cluster.processes.folder().join(cluster.processes.label(place));
+    let folders: [PathBuf; 4] = [0, 1, 2, 3].map(folder);
+    let file = cluster.processes.folder().join("test.backup");
+
+    for args in [
+        &["kv", "put", "color", "blue"][..],
+        &["counter", "add", "hits", "5"],
+        &["submit", "tenure.echo", "\"done\"", "--key", "first", "--wait"],
+        &["submit", "later", "1", "--queue"],
+    ] {
+        let done = ask(&cluster, args);
+        assert!(done.status.success(), "{args:?}: {}", err(&done));
+    }
+    let outside = (0..4).find(|&place| cluster.answer(place).part == Part::Member).expect("three vote");
+    let saved = save(&cluster, outside, &file);
+    assert_eq!(["keys", "tasks", "counters"].map(|kind| &saved[kind]), [1, 2, 1], "{saved}");
+    let of_a_voter = save(&cluster, (outside + 1) % 4, &file.with_extension("other"));
+    assert_eq!(of_a_voter["digest"], saved["digest"]);
+    let names = fs::read_dir(cluster.processes.folder()).expect("it is there").flatten();
+    let drafts = names.filter(|entry| entry.file_name().to_string_lossy().contains(".tenure-new-"));
+    assert_eq!(drafts.count(), 0, "the file has its name");
+    let refused = ask(&cluster, &["backup", "save", text(cluster.processes.folder())]);
+    assert!(err(&refused).contains("is not a regular file"), "{}", err(&refused));
+
+    assert_eq!(document(&cluster, &["backup", "verify", text(&file), "-o", "json"]), saved);
+    let whole = fs::read(&file).expect("it was saved");
+    let cut = file.with_extension("cut");
+    fs::write(&cut, &whole[..whole.len() - 1]).expect("a file of this test");
+    let refused = ask(&cluster, &["backup", "verify", text(&cut)]);
+    assert_eq!(refused.status.code(), Some(2));
+    let end = format!("incomplete: it ends at byte {}", whole.len() - 1);
+    assert!(err(&refused).contains(&end), "{}", err(&refused));
+
+    // The backup does not contain these numbers.
+    let (old_fence, old) = (lock(&cluster, "stock"), cluster.answer(0));
+    cluster.processes.kill_all();
+    let new = cluster.processes.folder().join("new");
+    let nameless = ask(&cluster, &["backup", "restore", text(&file), "--data", text(&new), "--cluster", ""]);
+    assert!(err(&nameless).contains("1 to 64 bytes") && !new.exists(), "no node could use it: {}", err(&nameless));
+    let refused = ask(&cluster, &["backup", "restore", text(&file), "--data", text(&folders[0])]);
+    assert!(!refused.status.success() && err(&refused).contains("is not empty"), "{}", err(&refused));
+    // One disk with a log seems to be lost, too, and turns up later.
+    let late = (1..4).find(|&place| place != outside).expect("three vote");
+    let fresh = (1..4).find(|&place| place != late).expect("there are four");
+    for place in (0..4).filter(|&place| place != late) {
+        fs::remove_dir_all(&folders[place]).expect("its data is there");
+    }
+    let restored = document(&cluster, &["backup", "restore", text(&file), "--data", text(&folders[0]), "-o", "json"]);
+    assert_eq!(restored["digest"], saved["digest"]);
+
+    // The first node serves alone, and a node of the old cluster does not belong to the new one.
+    cluster.processes.restart(0).expect("it starts");
+    cluster.until("it serves alone", || cluster.is_ready(0));
+    let new = cluster.answer(0);
+    assert_eq!(restored["restored"]["cluster_id"], new.cluster_id.as_str());
+    assert!(new.cluster_id != old.cluster_id && new.epoch > old.epoch, "{new:?}");
+    assert!(lock(&cluster, "stock") > old_fence, "fences only grow");
+    cluster.processes.restart(late).expect("it starts");
+    let log = || fs::read_to_string(cluster.processes.log(late)).unwrap_or_default();
+    cluster.until("it is told what to do", || log().contains("join it with new data folders"));
+    assert_eq!(cluster.answer(late).cluster_id, old.cluster_id);
+    assert_eq!(voters(&cluster), 1);
+
+    // Two empty nodes complete the cluster.
+    cluster.processes.kill(late);
+    fs::remove_dir_all(&folders[late]).expect("its data is there");
+    cluster.processes.restart(late).expect("it starts");
+    cluster.processes.restart(fresh).expect("it starts");
+    cluster.until("three vote", || voters(&cluster) == 3);
+    assert_eq!(save(&cluster, fresh, &file)["digest"], saved["digest"]);
+    assert_eq!(cluster.get("color").as_deref(), Some("blue"));
+    let hits: Counter = cluster.wait(cluster.client.get("/v1/counters/hits")).expect("it is there");
+    assert_eq!(hits.value, 5);
+    let states: [Task; 2] = ["t1", "t2"].map(|task| cluster.task(task));
+    assert_eq!(states.each_ref().map(|task| &task.state), [&TaskState::Done, &TaskState::Pending]);
+    assert_eq!(states[0].output.as_deref(), Some("\"done\""));
+    let again = ask(&cluster, &["submit", "tenure.echo", "\"done\"", "--key", "first", "-o", "name"]);
+    assert_eq!(out(&again), "t1", "a once key holds");
+}
+
+/// Saves a backup through exactly this node. Returns the report.
+fn save(cluster: &TestCluster, place: usize, file: &Path) -> Value {
+    let node = cluster.processes.https()[place].clone();
+    let context = cluster.processes.folder().join("context");
+    json(&tenure(&["--node", &node, "backup", "save", text(file), "-o", "json"], &context))
+}
+
+fn document(cluster: &TestCluster, args: &[&str]) -> Value {
+    json(&ask(cluster, args))
+}
+
+fn json(output: &std::process::Output) -> Value {
+    assert!(output.status.success(), "{}", err(output));
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+}
+
+/// Takes a lock for a new session of ten minutes. Returns its fence.
+fn lock(cluster: &TestCluster, name: &str) -> u64 {
+    let claim = NewClaim { session: cluster.open_session(name), ..NewClaim::default() };
+    let request = Request::post(format!("/v1/locks/{name}")).json(&claim);
+    let claim: Claim =
+        cluster.wait(cluster.http().patient().send(request)).and_then(|reply| reply.json()).expect("it is done");
+    claim.fence.expect("it is granted")
+}
+
+/// Returns the number of voters in the cluster of the first node.
+fn voters(cluster: &TestCluster) -> usize {
+    let roster: RosterStatus = cluster.wait(cluster.processes.get(0, "/v1/roster")).unwrap_or_default();
+    roster.voters.len()
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a path of this test")
+}

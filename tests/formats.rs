@@ -1,0 +1,109 @@
+//! Data of earlier releases. Every later release must open it whole.
+//!
+//! `tests/data` has one data folder of a single voter for each format since 7. `docs/operations.md` names the releases.
+//! The data of format 6 is not a part of this repository; `.ci/run` checks it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use protocol::version::Version;
+use tempfile::TempDir;
+use tenure::http::types::{Counter, Limit, Quota, Right, Schedule, TaskState};
+
+use crate::support::{TestCluster, command};
+
+#[test]
+fn data_of_format_7_opens_whole() {
+    check(&Opened::from("format-7.tar.gz").cluster);
+}
+
+#[test]
+fn data_of_format_8_opens_whole() {
+    let Opened { cluster, .. } = &Opened::from("format-8.tar.gz");
+    check(cluster);
+    let quota: Quota = cluster.wait(cluster.client.get("/v1/quota")).expect("it has one");
+    assert_eq!(quota.quota_bytes, 300 << 20);
+    let purged = cluster.task("t3");
+    assert_eq!(purged.state, TaskState::Cancelled);
+    let planned = cluster.task("t4");
+    assert_eq!((planned.state, planned.not_before_ms.is_some()), (TaskState::Pending, true));
+    let limit: Limit = cluster.wait(cluster.client.get("/v1/limits/ceph")).expect("it is there");
+    assert_eq!((limit.at_once, limit.waiting), (Some(5), 1));
+    let schedule: Schedule = cluster.wait(cluster.client.get("/v1/schedules/nightly")).expect("it is there");
+    assert_eq!((schedule.cron.as_deref(), schedule.is_paused), (Some("0 2 * * *"), true));
+}
+
+/// Writes what the tests above expect in the present format. To keep it, run
+/// `tar -C FOLDER -czf tests/data/format-N.tar.gz n1`.
+#[test]
+#[ignore = "it writes data into the folder TENURE_DATA"]
+fn the_present_format_is_written() {
+    let folder = PathBuf::from(std::env::var_os("TENURE_DATA").expect("TENURE_DATA names a folder"));
+    let cluster = &TestCluster::with(|settings| {
+        settings.nodes = 1;
+        settings.folder = Some(folder.clone());
+    });
+    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
+    for line in CONTENT.lines() {
+        let words: Vec<&str> = line.split('|').map(str::trim).collect();
+        let ran = command(&words, &folder).env("TENURE_NODES", cluster.processes.https().join(",")).output();
+        let ran = ran.expect("the binary is there");
+        assert!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
+    }
+}
+
+/// The commands that write the data, with their arguments.
+const CONTENT: &str = "\
+kv | put | app/colour | blue
+kv | put | app/gone | soon
+kv | del | app/gone
+counter | add | visits | 5
+queue | push | jobs | a
+queue | push | jobs | b
+once | import | -- | true
+submit | tenure.echo | \"hello\" | --keep | 720h | --wait
+submit | tenure.unknown | --queue
+submit | tenure.purged | --queue | --keep | 720h
+task | purge | --kind | tenure.purged
+quota | 300MiB
+limit | set | ceph | --at-once | 5
+submit | tenure.unknown | --queue | --in | 720h | --limit | ceph
+schedule | add | nightly | --cron | 0 2 * * * | -- | true
+schedule | pause | nightly";
+
+/// Checks what every data folder in `tests/data` holds.
+fn check(cluster: &TestCluster) {
+    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
+    assert_eq!(cluster.get("app/colour").as_deref(), Some("blue"));
+    assert_eq!(cluster.get("app/gone"), None);
+    let visits: Counter = cluster.wait(cluster.client.get("/v1/counters/visits")).expect("it is there");
+    assert_eq!(visits.value, 5);
+    let jobs: Right = cluster.wait(cluster.client.get("/v1/queues/jobs")).expect("it is there");
+    assert_eq!(jobs.items, 2);
+    let import: Right = cluster.wait(cluster.client.get("/v1/once/import")).expect("it is there");
+    assert_eq!(import.outcome.as_deref(), Some("null"));
+    let (done, pending) = (cluster.task("t1"), cluster.task("t2"));
+    assert_eq!((done.state, done.output.as_deref()), (TaskState::Done, Some(r#""hello""#)));
+    assert_eq!((pending.state, pending.kind.as_str()), (TaskState::Pending, "tenure.unknown"));
+}
+
+/// A cluster of one node over a copy of stored data.
+struct Opened {
+    cluster: TestCluster,
+    _folder: TempDir,
+}
+
+impl Opened {
+    /// Unpacks a file of `tests/data`, and starts a node over it.
+    fn from(name: &str) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name);
+        let unpacked = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(folder.path()).status();
+        assert!(unpacked.expect("there is `tar`").success());
+        let cluster = TestCluster::with(|settings| {
+            settings.nodes = 1;
+            settings.folder = Some(folder.path().to_owned());
+        });
+        Self { cluster, _folder: folder }
+    }
+}

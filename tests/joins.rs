@@ -1,0 +1,153 @@
+//! Tests of workers that join with a token, without the secret of the cluster.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use nix::sys::signal::Signal;
+use protocol::version::Version;
+use security::Secret;
+use tenure::http::types::{NewTask, TaskState};
+
+use crate::command_line::{err, out};
+use crate::support::{Running, TestCluster, command, shell, tenure};
+
+/// A machine that does not have the secret.
+struct Machine {
+    folder: PathBuf,
+}
+
+impl Machine {
+    /// Starts its node with these flags, in addition to those that it always has.
+    fn start(&self, flags: &[&str]) -> Running {
+        let data = format!("--data={}", self.folder.join("data").display());
+        let always = ["node", "--cluster=test", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--allow-exec", &data];
+        let labels = ["--label=name=w1", "--label=place=edge"];
+        let log = File::options().append(true).create(true).open(self.log()).expect("the folder is there");
+        let mut node = command(&[&always[..], &labels, flags].concat(), &self.folder);
+        let node = node.env_remove("TENURE_SECRET_FILE").stdout(Stdio::null()).stderr(log).spawn();
+        Running(node.expect("the binary is there"))
+    }
+
+    fn log(&self) -> PathBuf {
+        self.folder.join("log")
+    }
+}
+
+fn text(path: &Path) -> String {
+    std::fs::read_to_string(path).expect("it is there")
+}
+
+/// Runs a task that only the worker can run.
+fn run_there(cluster: &TestCluster) {
+    let needs = [("place".to_owned(), "edge".to_owned())].into();
+    let task = cluster.submit(NewTask { needs, queue: true, ..shell("true") });
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
+}
+
+/// Waits until a node has ended by itself, without an error.
+fn ends(cluster: &TestCluster, mut node: Running) {
+    cluster.until("the node ends", || node.0.try_wait().expect("it is our child").is_some());
+    assert_eq!(node.code(), Some(0));
+}
+
+#[test]
+fn a_worker_without_the_secret_works_until_it_is_removed() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (secret, audit) = (folder.path().join("test.secret"), folder.path().join("audit.log"));
+    let new = tenure(&["secret", "new", secret.to_str().expect("a plain path")], folder.path());
+    assert!(new.status.success(), "{}", err(&new));
+    let cluster = TestCluster::with(|settings| {
+        settings.nodes = 2;
+        settings.flags = vec![format!("--secret={}", secret.display()), format!("--audit-log={}", audit.display())];
+    });
+    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
+    let https = cluster.processes.https();
+    let ask = |words: &[&str]| tenure(&[words, &["--node", &https[0]]].concat(), folder.path());
+
+    let created = ask(&["join-token", "new"]);
+    let token = out(&created);
+    assert!(token.starts_with("tenure-join-"), "{} {}", token, err(&created));
+    let machine = Machine { folder: folder.path().join("machine") };
+    std::fs::create_dir(&machine.folder).expect("the folder is there");
+    let file = machine.folder.join("worker.token");
+    std::fs::write(&file, &token).expect("the folder is there");
+    let flag = format!("--join-token={}", file.display());
+    let worker = machine.start(&[&flag]);
+    run_there(&cluster);
+
+    let second = ["node", "--ephemeral", "--cluster=test", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", &flag];
+    let second = tenure(&second, folder.path());
+    assert_eq!(second.status.code(), Some(2));
+    assert!(err(&second).contains("another worker has used the join token"), "{}", err(&second));
+
+    std::fs::remove_file(&file).expect("it is there");
+    worker.signal(Signal::SIGTERM);
+    ends(&cluster, worker);
+    let worker = machine.start(&[]);
+    run_there(&cluster);
+
+    let promoted = ask(&["node", "promote", "w1"]);
+    assert!(err(&promoted).contains("it has no vote"), "{}", err(&promoted));
+    let removed = ask(&["node", "remove", "w1"]);
+    assert!(removed.status.success(), "{}", err(&removed));
+    ends(&cluster, worker);
+    ends(&cluster, machine.start(&[]));
+
+    for event in ["token-created", "worker-admitted", "caller-refused", "role-requested"] {
+        assert!(text(&audit).contains(&format!(r#""event":"{event}""#)), "{event}: {}", text(&audit));
+    }
+    let secret = text(&secret).trim_end().parse::<Secret>().expect("it is one").to_text();
+    for log in [audit, machine.log(), cluster.processes.log(0), cluster.processes.log(1)] {
+        let log = text(&log);
+        assert!(!log.contains(&token[20..80]) && !log.contains(&secret[20..50]), "{log}");
+    }
+}
+
+#[test]
+fn a_token_admits_one_of_several_workers_while_the_master_is_killed() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let secret = folder.path().join("test.secret");
+    let new = tenure(&["secret", "new", secret.to_str().expect("a plain path")], folder.path());
+    assert!(new.status.success(), "{}", err(&new));
+    let mut cluster = TestCluster::with(|settings| settings.flags = vec![format!("--secret={}", secret.display())]);
+    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
+    let created = tenure(&["join-token", "new", "--node", &cluster.processes.https()[0]], folder.path());
+    assert!(created.status.success(), "{}", err(&created));
+    let file = folder.path().join("worker.token");
+    std::fs::write(&file, out(&created)).expect("the folder is there");
+
+    let (master, _) = cluster.master_after(0);
+    let flag = format!("--join-token={}", file.display());
+    let mut workers: Vec<Running> = Vec::new();
+    for number in 0..4 {
+        let machine = Machine { folder: folder.path().join(format!("machine-{number}")) };
+        std::fs::create_dir(&machine.folder).expect("the folder is there");
+        workers.push(machine.start(&[&flag]));
+    }
+    cluster.processes.kill(master);
+    let mut codes = Vec::new();
+    cluster.until("all workers but one are refused", || {
+        let ended = workers.iter_mut().filter_map(|worker| worker.0.try_wait().expect("it is our child"));
+        codes = ended.map(|status| status.code()).collect();
+        codes.len() == 3
+    });
+    assert_eq!(codes, [Some(2); 3]);
+    run_there(&cluster);
+}
+
+#[test]
+fn the_line_of_a_join_token_may_come_through_a_socket() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (mut near, far) = UnixStream::pair().expect("a socket");
+    near.write_all(b"nonsense\n").expect("there is room");
+    let args = ["node", "--ephemeral", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--join-token=-"];
+    let mut node = command(&args, folder.path());
+    let refused =
+        node.env_remove("TENURE_SECRET_FILE").stdin(OwnedFd::from(far)).output().expect("the binary is there");
+    assert_eq!(refused.status.code(), Some(2));
+    assert!(err(&refused).contains("a join token begins with"), "{}", err(&refused));
+}

@@ -1,0 +1,119 @@
+//! Tests of the commands that keep a view up to date: `top` and `status --watch`.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::os::fd::OwnedFd;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use nix::pty::openpty;
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::command_line::{ask, err, out};
+use crate::support::{Running, TestCluster, command};
+
+/// A command with a terminal of its own.
+struct OnTerminal {
+    running: Running,
+    keys: File,
+    shown: Arc<Mutex<Vec<u8>>>,
+}
+
+impl OnTerminal {
+    fn start(cluster: &TestCluster, args: &[&str]) -> Self {
+        let terminal = openpty(None, None).expect("a terminal");
+        let end = |fd: &OwnedFd| Stdio::from(fd.try_clone().expect("a descriptor"));
+        let mut command = command(args, cluster.processes.folder());
+        command.env("TERM", "xterm").stdin(end(&terminal.slave)).stdout(end(&terminal.slave)).stderr(Stdio::null());
+        let running = Running(command.spawn().expect("the binary is there"));
+        let keys = File::from(terminal.master);
+        let (mut screen, shown) = (keys.try_clone().expect("a descriptor"), Arc::<Mutex<Vec<u8>>>::default());
+        let written = shown.clone();
+        std::thread::spawn(move || {
+            let mut bytes = [0; 4096];
+            // Reading fails when the last process has closed the terminal.
+            while let Ok(count @ 1..) = screen.read(&mut bytes) {
+                written.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&bytes[..count]);
+            }
+        });
+        Self { running, keys, shown }
+    }
+
+    fn text(&self) -> String {
+        String::from_utf8_lossy(&self.shown.lock().unwrap_or_else(PoisonError::into_inner)).into_owned()
+    }
+
+    fn until(&self, cluster: &TestCluster, said: &str) {
+        cluster.until(&format!("`{said}` is shown"), || self.text().contains(said));
+    }
+
+    fn press(&mut self, keys: &str) {
+        self.keys.write_all(keys.as_bytes()).expect("the terminal is open");
+    }
+}
+
+#[test]
+fn top_shows_what_runs_explains_it_and_survives_the_node_that_it_asks() {
+    let mut cluster = TestCluster::start();
+    let id = cluster.submit_script("echo '0.42 frame 42' > $TENURE_PROGRESS; exec sleep 600");
+    let worker = cluster.worker_of(&id);
+    let asked = (0..3).find(|place| *place != worker).expect("there are three");
+    // Only one address is named. The others are those of the members.
+    let address = cluster.processes.https()[asked].clone();
+    let mut top = OnTerminal::start(&cluster, &["--node", &address, "top"]);
+    top.until(&cluster, &id);
+    top.press("\x1b[B\r");
+    top.until(&cluster, "any other key");
+    top.press("x");
+    cluster.processes.kill(asked);
+    top.until(&cluster, &format!("{address} did not answer"));
+    top.press("q");
+    assert_eq!(top.running.code(), Some(0));
+    top.until(&cluster, "\x1b[?1049l");
+}
+
+#[test]
+fn without_a_terminal_top_prints_one_table() {
+    let cluster = TestCluster::start();
+    let id = cluster.submit_script("exec sleep 600");
+    cluster.worker_of(&id);
+    cluster.until("the task is listed", || out(&ask(&cluster, &["top", "-o", "name"])) == id);
+    let output = ask(&cluster, &["top"]);
+    assert_eq!(output.status.code(), Some(0), "{}", err(&output));
+    for part in ["NODE", "n3", "KIND", "exec", "TASK", &id] {
+        assert!(out(&output).contains(part), "{part} is not in {}", out(&output));
+    }
+    assert!(!out(&output).contains('\x1b'), "{}", out(&output));
+    let document: Value = serde_json::from_slice(&ask(&cluster, &["top", "-o", "json"]).stdout).expect("one document");
+    assert_eq!(document["members"].as_array().map(Vec::len), Some(3), "{document}");
+    assert_eq!((&document["schema"], &document["running"][0]["id"]), (&"tenure/v1".into(), &id.as_str().into()));
+}
+
+#[test]
+fn a_watched_status_changes_in_place_on_a_terminal_and_line_by_line_elsewhere() {
+    let mut cluster = TestCluster::start();
+    let (master, epoch) = cluster.master_after(0);
+    let nodes = cluster.processes.https().join(",");
+    let file = cluster.processes.folder().join("status");
+    let args = ["--node", &nodes, "status", "--watch"];
+    let mut lines = command(&args, cluster.processes.folder());
+    let lines = lines.stdout(File::create(&file).expect("the folder is there")).spawn();
+    let mut lines = Running(lines.expect("the binary is there"));
+    let mut terminal = OnTerminal::start(&cluster, &args);
+    terminal.until(&cluster, &format!("epoch {epoch}"));
+    let has_line = |part: &str| {
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        text.lines().any(|line| line.contains("  master ") && line.contains(part))
+    };
+    cluster.until("a line is printed", || has_line(&format!("epoch {epoch}")));
+    cluster.processes.kill(master);
+    let (_, next) = cluster.master_after(epoch);
+    terminal.until(&cluster, &format!("epoch {next}"));
+    cluster.until("another line is printed", || has_line(&format!("epoch {next}")));
+    assert!(terminal.text().contains("A\r\x1b[J"), "the cursor goes back to the first line");
+    for running in [&mut lines, &mut terminal.running] {
+        running.signal(Signal::SIGINT);
+        assert_eq!(running.code(), Some(130));
+    }
+}

@@ -1,0 +1,58 @@
+//! Tests of schedules, and of tasks that start later, with real processes.
+
+use std::collections::BTreeSet;
+
+use jiff::{SignedDuration, Timestamp};
+use protocol::version::Version;
+use tenure::http::types::{Task, Tasks};
+
+use crate::command_line::{ask, err, out};
+use crate::support::TestCluster;
+
+/// Starts a cluster, and waits until it understands schedules.
+pub fn start() -> TestCluster {
+    let cluster = TestCluster::start();
+    let has_risen =
+        |place| cluster.status(place).is_some_and(|status| status.version >= Some(Version::LARGE_BACKLOG.0));
+    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
+    cluster
+}
+
+#[test]
+fn each_date_submits_one_task_although_the_master_dies() {
+    let mut cluster = start();
+    let add = ["schedule", "add", "tick", "--every", "1s", "--overlap", "parallel", "--missed", "all", "--", "true"];
+    let added = ask(&cluster, &add);
+    assert!(added.status.success(), "{}", err(&added));
+    let dates = |cluster: &TestCluster| -> Vec<u64> {
+        let Ok(Tasks::<Task> { tasks, .. }) = cluster.wait(cluster.client.get("/v1/tasks?kind=exec&limit=1000")) else {
+            return Vec::new();
+        };
+        let keys = tasks.into_iter().filter_map(|task| task.once_key);
+        keys.filter_map(|key| key.strip_prefix("schedule/tick/")?.parse().ok()).collect()
+    };
+    cluster.until("the schedule submits tasks", || dates(&cluster).len() >= 2);
+    let (master, epoch) = cluster.master_after(0);
+    cluster.processes.kill(master);
+    cluster.master_after(epoch);
+    let before = dates(&cluster).len();
+    cluster.until("it goes on", || dates(&cluster).len() >= before + 3);
+    let dates = dates(&cluster);
+    assert_eq!(dates.iter().collect::<BTreeSet<_>>().len(), dates.len(), "no date comes twice: {dates:?}");
+    assert!(dates.windows(2).all(|pair| pair[1] == pair[0] + 1_000), "no date is missing: {dates:?}");
+    let removed = ask(&cluster, &["schedule", "rm", "tick"]);
+    assert!(removed.status.success(), "{}", err(&removed));
+}
+
+#[test]
+fn a_submitted_task_waits_for_its_time_and_for_others() {
+    let cluster = start();
+    let submit = |flags: &[&str]| out(&ask(&cluster, &[&["submit", "tenure.echo", "1"], flags].concat()));
+    let date = Timestamp::now() + SignedDuration::from_secs(1);
+    let first = submit(&["--at", &date.to_string()]);
+    assert_eq!(submit(&["--after", &first, "--in", "100ms", "--wait"]), "1");
+    assert!(Timestamp::now() >= date, "it did not wait for the first one");
+    let late = submit(&["--in", "1h", "--deadline", "200ms"]);
+    let end = ask(&cluster, &["task", "wait", &late]);
+    assert!(err(&end).contains("deadline"), "{}", err(&end));
+}

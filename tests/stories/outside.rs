@@ -1,0 +1,82 @@
+//! Crates outside of the workspace, like those of applications. They use the dependencies that the workspace has
+//! already built.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use crate::command_line::{err, out};
+use crate::support::BINARY;
+
+/// A crate outside of the workspace.
+pub struct Crate(PathBuf);
+
+impl Crate {
+    /// Creates an empty crate with `cargo new`.
+    pub fn empty(home: &Path) -> Self {
+        let new = Self(home.to_path_buf()).cargo(&["new", "--quiet", "--vcs", "none", "hello"]);
+        assert!(new.status.success());
+        Self(home.join("hello")).like_the_workspace()
+    }
+
+    /// Copies a crate that is in the workspace's folder but not a part of the workspace, and depends on `../../node`.
+    pub fn copy(home: &Path, folder: &str) -> Self {
+        let (from, to) = (workspace().join(folder), home.join("copy"));
+        std::fs::create_dir_all(to.join("src")).expect("the folder is ours");
+        let manifest = read(&from.join("Cargo.toml")).replace("../../node", env!("CARGO_MANIFEST_DIR"));
+        let copy = Self(to);
+        copy.write("Cargo.toml", &manifest);
+        copy.write("src/main.rs", &read(&from.join("src/main.rs")));
+        copy.like_the_workspace()
+    }
+
+    /// Uses the dependency versions and build settings of the workspace, so that the dependencies are already built.
+    fn like_the_workspace(self) -> Self {
+        self.write("Cargo.lock", &read(&workspace().join("Cargo.lock")));
+        let manifest = read(&self.0.join("Cargo.toml"));
+        self.write("Cargo.toml", &format!("{manifest}\n{}", profile(&read(&workspace().join("Cargo.toml")))));
+        self
+    }
+
+    pub fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.0.join(file), text).expect("the crate is ours");
+    }
+
+    /// Runs cargo in the crate. It must succeed.
+    #[track_caller]
+    pub fn cargo(&self, args: &[&str]) -> Output {
+        let mut command = Command::new(env!("CARGO"));
+        command.args(args).current_dir(&self.0).env("CARGO_TARGET_DIR", target()).env("NO_COLOR", "1");
+        let output = command.output().expect("whoever runs tests has cargo");
+        assert!(output.status.success(), "cargo {args:?}: {}\n{}", out(&output), err(&output));
+        output
+    }
+}
+
+/// Returns the build folder of all crates.
+pub fn target() -> &'static Path {
+    Path::new(BINARY).ancestors().nth(2).expect("the binary lies in target/debug")
+}
+
+fn workspace() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Returns the dev profile of the workspace, without the settings for its own packages.
+fn profile(manifest: &str) -> String {
+    let sections = manifest.split_inclusive('\n').fold(Vec::new(), |mut sections: Vec<String>, line| {
+        if line.starts_with('[') {
+            sections.push(String::new());
+        }
+        if let Some(section) = sections.last_mut() {
+            section.push_str(line);
+        }
+        sections
+    });
+    let is_meant =
+        |section: &&String| section.starts_with("[profile.dev") && !section.starts_with("[profile.dev.package.tenure");
+    sections.iter().filter(is_meant).cloned().collect()
+}

@@ -1,0 +1,157 @@
+//! Story of a service that embeds Tenure, the crate `examples/service`. Three copies make 200 thumbnails, and one copy
+//! is killed in the middle. No thumbnail may be missing or counted twice.
+//!
+//! Sessions last for an hour here. So if something is free soon after the kill, another copy has noticed the end of the
+//! process.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tenure::{Client, Error, TaskSpec};
+
+use super::outside::{Crate, target};
+use crate::support::Turn;
+
+#[test]
+fn a_service_loses_a_copy_and_no_job() {
+    let _turn = Turn::take();
+    let home = tempfile::tempdir().expect("a temporary folder");
+    Crate::copy(home.path(), "examples/service").cargo(&["build", "--offline", "--quiet"]);
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(story(home.path()));
+}
+
+async fn story(home: &Path) {
+    let addresses = free_addresses();
+    let mut copies: Vec<Service> = (0..3).map(|place| Service::start(home, place, &addresses)).collect();
+    let client = Client::connect("thumbnails", &addresses).await.expect("the addresses make sense");
+
+    until("all copies run and follow the size", async || {
+        client.kv().put("config/size", "256").await?;
+        let here = client.kv().list("copies/").await?.entries;
+        Ok(here.len() == 3 && here.iter().all(|(_, size)| size.value == "256"))
+    })
+    .await;
+
+    let job = |picture: u32| TaskSpec {
+        once_key: Some(format!("thumbnail-{picture}")),
+        ..TaskSpec::new("thumbnail", picture.to_string())
+    };
+    let jobs: Vec<TaskSpec> = (0..JOBS).map(job).collect();
+    let submitted = client.submit_all(jobs.clone()).await.expect("they are recorded");
+    until("a part is done", async || Ok(client.counter("thumbnails").get().await? >= 20)).await;
+
+    let leader = client.election("cleaner").leader().await.expect("an answer").expect("one copy cleans up");
+    let leader = String::from_utf8_lossy(&leader.value).into_owned();
+    let place = copies.iter().position(|copy| copy.name == leader).expect("it is one of ours");
+    copies.remove(place).kill();
+
+    let mut results = BTreeSet::new();
+    for task in &submitted {
+        let result = client.task(task.task).result().await.expect("every job has a result");
+        results.insert(String::from_utf8_lossy(&result).into_owned());
+    }
+    assert_eq!(results.len(), JOBS as usize);
+    assert!(results.contains("\"7 at 256 px\""), "{results:?}");
+    assert_eq!(client.counter("thumbnails").get().await, Ok(i64::from(JOBS)), "each counts once");
+    let again = client.submit_all(jobs).await.expect("they are found by their keys");
+    assert!(again.iter().zip(&submitted).all(|(again, first)| again.task == first.task && !again.fresh));
+
+    until("the dead copy is not listed, and another one cleans up", async || {
+        let next = client.election("cleaner").leader().await?;
+        let scratch = client.kv().list("scratch/").await?.entries;
+        Ok(client.kv().get(format!("copies/{leader}")).await?.is_none()
+            && next.is_some_and(|next| next.value != leader)
+            && scratch.is_empty())
+    })
+    .await;
+    let licences = client.semaphore("codec", 2).acquire(2).await.expect("all licences are free");
+    licences.release().await.expect("they are given back");
+
+    copies.iter().for_each(|copy| copy.signal(Signal::SIGTERM));
+    for copy in copies {
+        let told = copy.ended();
+        assert!(told.contains("figures of the service: true, of Tenure: true"), "{told}");
+    }
+}
+
+/// A process of the service. It is killed if it is dropped before its end.
+struct Service {
+    name: String,
+    child: Child,
+    told: std::path::PathBuf,
+}
+
+impl Service {
+    fn start(home: &Path, place: usize, addresses: &[String]) -> Self {
+        let name = format!("copy-{place}");
+        let told = home.join(&name);
+        let file = File::create(&told).expect("a file for what it says");
+        let child = Command::new(target().join("debug/thumbnails"))
+            .arg(place.to_string())
+            .args(addresses)
+            .current_dir(home)
+            .env("SESSION_SECONDS", "3600")
+            .stdin(Stdio::null())
+            .stderr(file.try_clone().expect("the same file"))
+            .stdout(file)
+            .spawn()
+            .expect("it was built");
+        Self { name, child, told }
+    }
+
+    fn signal(&self, signal: Signal) {
+        let pid = i32::try_from(self.child.id()).expect("a pid");
+        kill(Pid::from_raw(pid), signal).expect("it runs");
+    }
+
+    fn kill(self) {
+        self.signal(Signal::SIGKILL);
+    }
+
+    /// Waits for the end of the process, and returns its output.
+    fn ended(mut self) -> String {
+        let status = self.child.wait().expect("it is our child");
+        let told = std::fs::read_to_string(&self.told).unwrap_or_default();
+        assert!(status.success(), "{}: {status}\n{told}", self.name);
+        told
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        // An error means that it has already ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Waits until a condition is true. An error counts as "not yet".
+async fn until(what: &str, is_so: impl AsyncFn() -> Result<bool, Error>) {
+    let begin = Instant::now();
+    loop {
+        let answer = is_so().await;
+        if answer == Ok(true) {
+            return;
+        }
+        assert!(begin.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}, but {answer:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Returns three addresses at which no process listens.
+fn free_addresses() -> Vec<String> {
+    let held: Vec<TcpListener> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
+    held.iter().map(|listener| listener.local_addr().expect("it is bound").to_string()).collect()
+}
+
+const JOBS: u32 = 200;
+
+/// Far shorter than the sessions of the copies, and far longer than anything here takes.
+const PATIENCE: Duration = Duration::from_secs(120);

@@ -1,0 +1,74 @@
+//! Tests of the output of tasks, with real processes.
+
+use std::fs::File;
+use std::path::Path;
+
+use protocol::version::Version;
+
+use crate::command_line::{ask, err, out};
+use crate::support::{Running, TestCluster, command, shell};
+
+/// Starts a command whose stdout goes to a file.
+fn start(nodes: &[String], args: &[&str], file: &Path) -> Running {
+    let folder = file.parent().expect("it lies in a folder");
+    let mut command = command(&[&["--node", &nodes.join(",")], args].concat(), folder);
+    Running(command.stdout(File::create(file).expect("a file")).spawn().expect("the binary is there"))
+}
+
+fn text(file: &Path) -> String {
+    std::fs::read_to_string(file).unwrap_or_default()
+}
+
+#[test]
+fn a_task_is_followed_from_another_node_also_after_its_worker_died() {
+    let mut cluster = TestCluster::start();
+    let script = r#"echo "begins $TENURE_ATTEMPT"; echo "50% halfway" > "$TENURE_PROGRESS"
+        case $TENURE_ATTEMPT in *'#1') exec sleep 600;; esac; echo ends >&2"#;
+    let task = cluster.submit_script(script);
+    let worker = cluster.worker_of(&task);
+    let mut others = cluster.processes.https();
+    others.remove(worker);
+    let file = cluster.processes.folder().join("followed");
+    let mut follower = start(&others, &["task", "logs", "--follow", &task], &file);
+    let first = format!("begins {task}#1\n");
+    cluster.until("the output arrives while the task runs", || text(&file) == first);
+    cluster.until("the progress is shown", || out(&ask(&cluster, &["task", "ls"])).contains("50% halfway"));
+    cluster.processes.kill(worker);
+    let all = format!("{first}begins {task}#2\nends\n");
+    cluster.until("the second attempt follows", || text(&file) == all);
+    assert_eq!(follower.code(), Some(0));
+    let lost = ask(&cluster, &["task", "logs", &task, "--attempt", "1"]);
+    assert!(err(&lost).contains(cluster.processes.label(worker)), "it names the dead node: {}", err(&lost));
+    cluster.processes.restart(worker).expect("it starts again");
+    let earlier = || ask(&cluster, &["task", "logs", &task, "--attempt", "1"]).stdout;
+    cluster.until("the restarted node has the output", || earlier() == first.as_bytes());
+}
+
+#[test]
+fn a_command_may_write_more_than_a_result_holds() {
+    let cluster = TestCluster::start();
+    let task = cluster.submit(shell("seq 2000000"));
+    let wait = ask(&cluster, &["task", "wait", &task]);
+    assert!(wait.status.success(), "{}", err(&wait));
+    assert!(wait.stdout.starts_with(b"[tenure: the first ") && wait.stdout.ends_with(b"\n2000000\n"));
+    let expected: String = (1..=2_000_000).map(|number| format!("{number}\n")).collect();
+    let logs = ask(&cluster, &["task", "logs", &task]);
+    assert!(logs.stdout == expected.as_bytes(), "{} of {} bytes", logs.stdout.len(), expected.len());
+}
+
+#[test]
+fn the_output_of_a_program_outside_of_the_nodes_is_there_too() {
+    let cluster = TestCluster::start();
+    let has_risen = |place| cluster.status(place).is_some_and(|now| now.version >= Some(Version::LARGE_BACKLOG.0));
+    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
+    let file = cluster.processes.folder().join("worker");
+    let program = ["worker", "exec", "count", "--", "sh", "-c", "echo counts >&2; wc -c"];
+    let _worker = start(&cluster.processes.https()[..1], &program, &file);
+    let done = ask(&cluster, &["submit", "count", "12345", "--queue", "--wait"]);
+    assert_eq!(out(&done).trim(), "5", "{}", err(&done));
+    let tasks = ask(&cluster, &["-o", "name", "task", "ls", "--kind", "count"]);
+    cluster.until("the log has both streams", || {
+        let logs = out(&ask(&cluster, &["task", "logs", &out(&tasks)]));
+        logs.contains("counts") && logs.contains('5')
+    });
+}

@@ -1,0 +1,183 @@
+//! The machines of an operator: addresses, data folders, processes, and the command line.
+
+use std::net::{SocketAddr, TcpListener};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use tempfile::TempDir;
+use tenure::http::types::Status;
+
+use crate::support::{BINARY, PATIENCE, Running, command};
+
+/// A machine. It keeps its name when it gets another address or an empty disk.
+pub struct Machine {
+    pub name: String,
+    /// The address for the other nodes.
+    pub link: SocketAddr,
+    /// The address for the command line.
+    pub http: SocketAddr,
+    /// The data folder of its node.
+    pub data: PathBuf,
+    process: Option<Running>,
+}
+
+/// All machines, with the folder that contains their files.
+pub struct Fleet {
+    pub machines: Vec<Machine>,
+    cluster: String,
+    folder: TempDir,
+    named: usize,
+    /// The range for the ports, and the ports that were used.
+    range: Range<u16>,
+    ports: Vec<u16>,
+}
+
+impl Fleet {
+    /// Creates a fleet without machines. They will listen at ports of this range.
+    pub fn new(cluster: &str, range: Range<u16>) -> Self {
+        let folder = tempfile::tempdir().expect("there is a folder for temporary files");
+        Self { machines: Vec::new(), cluster: cluster.to_owned(), folder, named: 0, range, ports: Vec::new() }
+    }
+
+    /// Adds a machine with an empty disk, without starting its node. Returns its place.
+    pub fn buy(&mut self) -> usize {
+        self.named += 1;
+        let name = format!("m{}", self.named);
+        let data = self.folder.path().join(&name);
+        let (link, http) = (self.address(), self.address());
+        self.machines.push(Machine { name, link, http, data, process: None });
+        self.machines.len() - 1
+    }
+
+    /// Returns a loopback address that this test has never used, so that no old node listens there.
+    pub fn address(&mut self) -> SocketAddr {
+        loop {
+            let port = rand::random_range(self.range.clone());
+            let address = SocketAddr::from(([127, 0, 0, 1], port));
+            if !self.ports.contains(&port) && TcpListener::bind(address).is_ok() {
+                self.ports.push(port);
+                return address;
+            }
+        }
+    }
+
+    /// Returns the addresses of all machines, in the form for `--join`.
+    pub fn list(&self) -> String {
+        self.machines.iter().map(|machine| machine.link.to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Starts the node of a machine with these flags and the data in its folder. `--cluster` in the flags replaces the
+    /// fleet's cluster name.
+    pub fn start(&mut self, place: usize, flags: &[&str]) {
+        let log = self.log(place);
+        let out = std::fs::OpenOptions::new().create(true).append(true).open(log).expect("the folder takes a log");
+        let machine = &mut self.machines[place];
+        assert!(machine.process.is_none(), "{} runs already", machine.name);
+        let (parent, name) = (std::process::id().to_string(), format!("name={}", machine.name));
+        let (link, http) = (machine.link.to_string(), machine.http.to_string());
+        let mut node = command(&["with-parent", &parent, "--", BINARY, "node"], Path::new("."));
+        node.env("TENURE_CLUSTER", &self.cluster);
+        node.args(["--listen", &link, "--http", &http, "--label", &name, "--drain", "1s", "--data"]);
+        node.arg(&machine.data).args(flags).stdin(Stdio::null());
+        node.stderr(out.try_clone().expect("the log is open")).stdout(out);
+        machine.process = Some(Running(node.spawn().expect("the binary is there")));
+    }
+
+    /// Stops a node as a service manager does, and waits until it has ended.
+    pub fn stop(&mut self, place: usize) {
+        let mut process = self.machines[place].process.take().expect("it runs");
+        process.signal(Signal::SIGTERM);
+        assert_eq!(
+            process.code(),
+            Some(0),
+            "{} ends well when it is told to\n{}",
+            self.machines[place].name,
+            self.logs()
+        );
+    }
+
+    /// Kills these nodes at once, as a power failure does.
+    pub fn cut(&mut self, places: &[usize]) {
+        for &place in places {
+            self.machines[place].process.as_ref().expect("it runs").signal(Signal::SIGKILL);
+        }
+        places.iter().for_each(|place| self.machines[*place].process = None);
+    }
+
+    /// Waits until a node that was removed from the cluster has ended by itself.
+    pub fn await_end(&mut self, place: usize) {
+        let mut process = self.machines[place].process.take().expect("it runs");
+        let begin = Instant::now();
+        while process.0.try_wait().expect("it can be asked").is_none() {
+            assert!(begin.elapsed() < PATIENCE, "{} does not end\n{}", self.machines[place].name, self.logs());
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    /// Waits until a condition is true.
+    pub fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
+        let begin = Instant::now();
+        while !is_so() {
+            assert!(begin.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}\n{}", self.logs());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Returns the places of all running machines.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.machines.len()).filter(|place| self.machines[*place].process.is_some()).collect()
+    }
+
+    /// Returns the HTTP addresses of all running nodes, in the form for `--node`.
+    pub fn nodes(&self) -> String {
+        let running = self.running();
+        running.iter().map(|place| self.machines[*place].http.to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the id of the node on a machine.
+    pub fn number(&self, place: usize) -> String {
+        let status = self.succeeds(&["status", "-o", "json", "--node", &self.machines[place].http.to_string()]);
+        serde_json::from_str::<Status>(&status).expect("it is JSON").node
+    }
+
+    /// Runs a command of the manual against all running nodes. It must succeed.
+    pub fn tenure(&self, words: &[&str]) -> String {
+        self.succeeds(&[words, &["--node", &self.nodes()]].concat())
+    }
+
+    /// Waits until one node is ready, with the command from the manual.
+    pub fn ready(&self, place: usize) {
+        let http = self.machines[place].http.to_string();
+        self.succeeds(&["--timeout", "60s", "status", "--exit-when-ready", "--node", &http]);
+    }
+
+    /// Runs a command that must succeed, and returns its output.
+    pub fn succeeds(&self, words: &[&str]) -> String {
+        let output = self.run(words);
+        assert!(output.status.success(), "tenure {}: {output:?}\n{}", words.join(" "), self.logs());
+        String::from_utf8(output.stdout).expect("the command line prints text")
+    }
+
+    /// Runs a command.
+    pub fn run(&self, words: &[&str]) -> Output {
+        command(words, self.folder.path()).output().expect("the binary is there")
+    }
+
+    /// Returns the path of the file with the output of a machine's nodes.
+    pub fn log(&self, place: usize) -> PathBuf {
+        self.folder.path().join(format!("{}.log", self.machines[place].name))
+    }
+
+    /// Returns the last log lines of all machines, for the message of a failed test.
+    pub fn logs(&self) -> String {
+        let last = |place: usize| {
+            let text = std::fs::read_to_string(self.log(place)).unwrap_or_default();
+            let lines: Vec<&str> = text.lines().collect();
+            format!("---- {}\n{}\n", self.machines[place].name, lines[lines.len().saturating_sub(12)..].join("\n"))
+        };
+        (0..self.machines.len()).map(last).collect()
+    }
+}

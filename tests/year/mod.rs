@@ -1,0 +1,300 @@
+//! A year of an operator's work in a few minutes. Machines are replaced, added, removed, moved, copied and lost while a
+//! client writes. Each step follows `docs/operations.md`.
+//!
+//! Two clusters run in parallel, because most of a step is waiting. `TENURE_YEAR` is the number of steps of both
+//! together, and `TENURE_YEAR_SEED` the seed of the first one. If the test fails, its output shows the steps.
+//!
+//! # Invariants
+//!
+//! * After every step the cluster accepts writes again, and holds every write that was ever acknowledged.
+//! * A step begins only when every node is ready after the step before. The manual asks no more of an operator.
+
+mod fleet;
+mod load;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use tenure::http::types::{Members, Presence, Status};
+
+use crate::support::Turn;
+use fleet::Fleet;
+use load::Load;
+
+#[test]
+fn a_year_of_operations_loses_nothing() {
+    let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
+    let (steps, seed) = (number("TENURE_YEAR", 100), number("TENURE_YEAR_SEED", 1));
+    println!("TENURE_YEAR={steps} TENURE_YEAR_SEED={seed}");
+    let _turn = Turn::take();
+    std::thread::scope(|scope| {
+        for (seed, ports) in [(seed, 10_000..21_000), (seed + 1, 21_000..32_000)] {
+            scope.spawn(move || live(seed, ports, steps.div_ceil(2)));
+        }
+    });
+}
+
+fn live(seed: u64, ports: Range<u16>, steps: u64) {
+    let mut year = Year::begin(seed, ports);
+    for step in 1..=steps {
+        let what = year.draw();
+        println!("seed {seed}, step {step}: {what:?}");
+        year.take(what);
+        year.check();
+    }
+}
+
+/// A procedure of the manual, or an accident that the manual covers.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// A node is stopped and started, as for an upgrade.
+    Restart,
+    /// A node is killed and started again.
+    Crash,
+    /// All nodes lose their power at once and start without a join list.
+    PowerCut,
+    /// A machine gets an empty disk and keeps its address.
+    Replace,
+    /// A new machine with a new address takes the seat of an old one.
+    Exchange,
+    /// Two voters are added.
+    Grow,
+    /// Two voters are removed.
+    Shrink,
+    /// A node moves to another address with its data.
+    Move,
+    /// All nodes move to other addresses with their data.
+    MoveAll,
+    /// An old copy of a node's folder is started by mistake.
+    OldCopy,
+    /// A copy of a node's folder becomes a separate cluster, for a test.
+    CopyCluster,
+    /// A majority of the disks is lost for good, and one of the remaining folders becomes the new cluster.
+    Recover,
+}
+
+struct Year {
+    fleet: Fleet,
+    load: Load,
+    random: SmallRng,
+}
+
+impl Year {
+    /// Starts a cluster of three nodes and a client that writes.
+    fn begin(seed: u64, ports: Range<u16>) -> Self {
+        let mut fleet = Fleet::new(&format!("year-{seed}"), ports);
+        let places: Vec<usize> = (0..3).map(|_| fleet.buy()).collect();
+        let list = fleet.list();
+        places.iter().for_each(|place| fleet.start(*place, &["--join", &list]));
+        places.iter().for_each(|place| fleet.ready(*place));
+        let load = Load::start();
+        load.ask(&fleet.nodes());
+        Self { fleet, load, random: SmallRng::seed_from_u64(seed) }
+    }
+
+    fn draw(&mut self) -> Step {
+        let size = if self.fleet.machines.len() == 3 { Step::Grow } else { Step::Shrink };
+        let all = [
+            Step::Restart,
+            Step::Crash,
+            Step::PowerCut,
+            Step::Replace,
+            Step::Replace,
+            Step::Exchange,
+            Step::Exchange,
+            size,
+            Step::Move,
+            Step::MoveAll,
+            Step::OldCopy,
+            Step::CopyCluster,
+            Step::Recover,
+        ];
+        *all.choose(&mut self.random).expect("there are some")
+    }
+
+    fn take(&mut self, step: Step) {
+        let place = self.random.random_range(0..self.fleet.machines.len());
+        match step {
+            Step::Restart => {
+                self.fleet.stop(place);
+                self.fleet.start(place, &[]);
+            }
+            Step::Crash => {
+                self.fleet.cut(&[place]);
+                self.fleet.start(place, &[]);
+            }
+            Step::PowerCut => {
+                let all = self.fleet.running();
+                self.fleet.cut(&all);
+                all.iter().for_each(|place| self.fleet.start(*place, &[]));
+            }
+            Step::Replace => {
+                self.fleet.stop(place);
+                std::fs::remove_dir_all(&self.fleet.machines[place].data).expect("it has a disk");
+                let list = self.fleet.list();
+                self.fleet.start(place, &["--join", &list]);
+            }
+            Step::Exchange => self.exchange(place),
+            Step::Grow => self.grow(),
+            Step::Shrink => self.shrink(),
+            Step::Move => {
+                self.fleet.stop(place);
+                self.fleet.machines[place].link = self.fleet.address();
+                let list = self.fleet.list();
+                self.fleet.start(place, &["--join", &list]);
+            }
+            Step::MoveAll => self.move_all(),
+            Step::OldCopy => self.old_copy(place),
+            Step::CopyCluster => self.copy_cluster(place),
+            Step::Recover => self.recover(place),
+        }
+        self.load.ask(&self.fleet.nodes());
+        self.fleet.running().iter().for_each(|place| self.fleet.ready(*place));
+    }
+
+    /// Replaces a machine. The new one is added first, so that there is never one too few.
+    fn exchange(&mut self, old: usize) {
+        // The old node is named by its id, because an earlier node on the same machine had the same name.
+        let (number, list) = (self.fleet.number(old), self.fleet.list());
+        let new = self.fleet.buy();
+        self.fleet.start(new, &["--join", &list]);
+        self.await_member(new);
+        self.fleet.tenure(&["node", "remove", &number]);
+        self.fleet.await_end(old);
+        self.fleet.machines.remove(old);
+    }
+
+    fn grow(&mut self) {
+        let list = self.fleet.list();
+        for _ in 0..2 {
+            let new = self.fleet.buy();
+            self.fleet.start(new, &["--join", &list]);
+            self.await_member(new);
+        }
+        // Both promotions run at once, so that the cluster can go from three voters to five. Four voters would need
+        // three for a quorum.
+        let names: Vec<String> = self.fleet.machines[3..].iter().map(|machine| machine.name.clone()).collect();
+        std::thread::scope(|scope| {
+            for name in &names {
+                scope.spawn(|| self.fleet.tenure(&["node", "promote", name]));
+            }
+        });
+    }
+
+    fn shrink(&mut self) {
+        for _ in 0..2 {
+            let place = self.random.random_range(0..self.fleet.machines.len());
+            let name = self.fleet.machines[place].name.clone();
+            self.fleet.tenure(&["node", "demote", &name]);
+            self.fleet.stop(place);
+            self.fleet.machines.remove(place);
+        }
+    }
+
+    fn move_all(&mut self) {
+        let all = self.fleet.running();
+        for &place in &all {
+            self.fleet.stop(place);
+            self.fleet.machines[place].link = self.fleet.address();
+        }
+        let list = self.fleet.list();
+        all.iter().for_each(|place| self.fleet.start(*place, &["--join", &list]));
+    }
+
+    /// Starts an old copy of a node's folder. The copy is made while the node is stopped, and started after the node
+    /// has continued for a while.
+    fn old_copy(&mut self, place: usize) {
+        let copy = self.copy(place);
+        self.fleet.ready(place);
+        self.load.goes_on(|| self.fleet.logs());
+        self.fleet.start(copy, &[]);
+        // The copy may end by itself or join as another node. Neither may disturb the cluster.
+        self.load.goes_on(|| self.fleet.logs());
+        self.check();
+        self.fleet.cut(&[copy]);
+        self.fleet.machines.remove(copy);
+    }
+
+    fn copy_cluster(&mut self, place: usize) {
+        let copy = self.copy(place);
+        let data = self.fleet.machines[copy].data.display().to_string();
+        self.fleet.succeeds(&["node", "recover", "--yes", "--data", &data, "--cluster", "trial"]);
+        self.fleet.start(copy, &["--cluster", "trial"]);
+        self.fleet.ready(copy);
+        let http = self.fleet.machines[copy].http.to_string();
+        let listed = self.fleet.succeeds(&["kv", "ls", "load/", "-o", "name", "--node", &http]);
+        assert!(!listed.is_empty(), "the copy has what the original had");
+        self.fleet.stop(copy);
+        self.fleet.machines.remove(copy);
+    }
+
+    /// Recovers the cluster from one node. This node was up to date when the other disks were lost, so it holds every
+    /// acknowledged write.
+    fn recover(&mut self, survivor: usize) {
+        self.load.pause();
+        self.fleet.until("the survivor holds what the master holds", || {
+            let applied = |place: usize| -> Option<u64> {
+                let http = self.fleet.machines[place].http.to_string();
+                let status = self.fleet.run(&["status", "-o", "json", "--node", &http]);
+                Some(serde_json::from_slice::<Status>(&status.stdout).ok()?.applied)
+            };
+            let own = applied(survivor);
+            self.fleet.running().into_iter().all(|place| applied(place).is_some_and(|its| Some(its) <= own))
+        });
+        let all = self.fleet.running();
+        self.fleet.cut(&all);
+        let lost: Vec<usize> = all.iter().copied().filter(|place| *place != survivor).collect();
+        for &place in &lost {
+            std::fs::remove_dir_all(&self.fleet.machines[place].data).expect("it had a disk");
+        }
+        let data = self.fleet.machines[survivor].data.display().to_string();
+        self.fleet.succeeds(&["node", "recover", "--yes", "--data", &data]);
+        self.fleet.start(survivor, &[]);
+        self.fleet.ready(survivor);
+        let list = self.fleet.list();
+        lost.iter().for_each(|place| self.fleet.start(*place, &["--join", &list]));
+    }
+
+    /// Copies a node's folder to a new machine, while the node is stopped. Returns the place of the copy.
+    fn copy(&mut self, place: usize) -> usize {
+        self.fleet.stop(place);
+        let copy = self.fleet.buy();
+        let (from, to) = (self.fleet.machines[place].data.clone(), self.fleet.machines[copy].data.clone());
+        let copied = std::process::Command::new("cp").arg("-r").arg(from).arg(to).status().expect("cp is there");
+        assert!(copied.success());
+        self.fleet.start(place, &[]);
+        copy
+    }
+
+    /// Waits until the cluster knows a new node.
+    fn await_member(&self, place: usize) {
+        let name = &self.fleet.machines[place].name;
+        self.fleet.until("the cluster knows the new node", || {
+            let http = self.fleet.machines[place].http.to_string();
+            let said = self.fleet.run(&["members", "-o", "json", "--node", &http]);
+            let members = serde_json::from_slice::<Members>(&said.stdout).unwrap_or_default().members;
+            let alive = members.iter().filter(|member| member.state == Some(Presence::Alive)).count();
+            alive == self.fleet.machines.len() && members.iter().any(|member| member.label == *name)
+        });
+    }
+
+    /// Checks that writes continue and that no acknowledged write is missing.
+    fn check(&self) {
+        self.load.goes_on(|| self.fleet.logs());
+        let acknowledged = self.load.acknowledged();
+        let listed = self.fleet.tenure(&["kv", "ls", "load/", "-o", "name"]);
+        let there: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
+        let lost: Vec<&String> = acknowledged.difference(&there).collect();
+        let first = &lost[..lost.len().min(5)];
+        assert!(
+            lost.is_empty(),
+            "{} of {} writes are lost: {first:?}\n{}",
+            lost.len(),
+            acknowledged.len(),
+            self.fleet.logs()
+        );
+    }
+}
