@@ -430,7 +430,7 @@ impl Code {
 }
 
 /// All codes, for [`Code::parse`].
-const CODES: [Code; 33] = [
+pub(crate) const CODES: [Code; 33] = [
     Code::Usage,
     Code::MalformedJson,
     Code::TooLarge,

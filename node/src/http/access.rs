@@ -33,7 +33,7 @@ use protocol::version::Version;
 use security::{Keyring, Token, audit};
 
 use super::refusals::{Known, Refusals};
-use super::{HttpState, newcomers, page};
+use super::{HttpState, newcomers, openapi, page};
 use crate::client::{Backend, Client};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
@@ -44,8 +44,8 @@ use crate::node_access::NodeAccess;
 pub(super) enum Admission {
     /// Every client may do everything.
     Open,
-    /// Each request needs a token, or a proof that the client has the secret. The health checks and the files of the page
-    /// need none.
+    /// Each request needs a token, or a proof that the client has the secret. The [`PUBLIC`] routes and the files of the
+    /// page need none.
     Tokens(Arc<KnownTokens>),
 }
 
@@ -93,7 +93,7 @@ struct Holder {
 pub(super) async fn admit(state: HttpState, admission: Admission, request: Request, next: Next) -> Response {
     let permission = match admission {
         Admission::Open => Permission::All,
-        Admission::Tokens(_) if HEALTH.contains(&request.uri().path()) || page::is_asked(&request) => {
+        Admission::Tokens(_) if PUBLIC.contains(&request.uri().path()) || page::is_asked(&request) => {
             return newcomers::closing(next.run(request).await);
         }
         Admission::Tokens(tokens) => match tokens.permission(&state, request.headers()).await {
@@ -399,7 +399,7 @@ fn too_many() -> Diagnostic {
 }
 
 /// The routes that need no token, beside the files of the page.
-const HEALTH: [&str; 2] = ["/livez", "/readyz"];
+pub(super) const PUBLIC: [&str; 3] = ["/livez", "/readyz", openapi::PATH];
 
 const INVALID: &str = "the token is not valid: it is unknown, revoked or expired";
 

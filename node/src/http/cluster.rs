@@ -34,12 +34,14 @@ pub(super) async fn about(State(state): State<HttpState>, headers: HeaderMap) ->
     let host = headers.get("host").and_then(|host| host.to_str().ok()).unwrap_or("HOST:PORT");
     let text = format!(
         "This is Tenure: node {name} of the cluster {cluster}.\n\n\
-         /v1/status    the master, and the number of tasks\n\
-         /v1/members   the nodes\n\
-         /v1/tasks     tasks\n\
-         /v1/kv        keys\n\
-         /readyz       whether this node is ready\n\
-         /metrics      metrics for Prometheus\n\n\
+         /ui            the page for browsers\n\
+         /v1/status     the master, and the number of tasks\n\
+         /v1/members    the nodes\n\
+         /v1/tasks      tasks\n\
+         /v1/kv         keys\n\
+         /readyz        whether this node is ready\n\
+         /metrics       metrics for Prometheus\n\
+         /openapi.json  all routes\n\n\
          On the command line: tenure --node {host} status\n"
     );
     (vary, text).into_response()

@@ -1,64 +1,6 @@
 //! The HTTP interface of a node. Requests and answers are JSON, and errors are problem documents (RFC 9457).
 //!
-//! | method and path | purpose |
-//! |---|---|
-//! | `POST /v1/tasks` | record a task; `Idempotency-Key` is its once key; `start_at`, `start_in_ms`, `deadline_at`, `deadline_in_ms`, `after` |
-//! | `POST /v1/tasks:batch` | record several tasks, all or none |
-//! | `POST /v1/tasks:purge` | remove waiting tasks: `{"kind": "render", "since_ms": 60000}`, `after`, `before`; or `{"all": true}` |
-//! | `GET /v1/tasks?after=&limit=` | tasks, oldest first; `newest`, `before=`: newest first; filters `state=failed,lost`, `kind=`, `since=1h` |
-//! | `GET /v1/tasks/{id}?wait=30s` | one task, as soon as it has ended or the wait has expired |
-//! | `GET /v1/tasks?ended=t1,t2&wait=30s` | the ended ones of these tasks, as soon as one has ended or the wait has expired |
-//! | `GET /v1/tasks/{id}/explain` | the reasons why a task waits, and why it had more than one attempt |
-//! | `POST /v1/tasks/{id}/cancel` | cancel a task |
-//! | `GET /v1/tasks/{id}/logs?attempt=1&offset=0` | the output of an attempt, also while it runs; `follow`: until it ends; `wait=30s`: the next part |
-//! | `GET /v1/tasks?dead` | dead tasks: those that failed for good or were lost, and were not replayed; with the same parameters |
-//! | `POST /v1/tasks:replay` | submit dead tasks again: `{"tasks": ["t42"]}`; or `kind`, `since_ms`, `after`, `before`, `lost`, `all` |
-//! | `POST /v1/tasks:drop` | remove the records of dead tasks, with the same fields |
-//! | `POST /v1/workers` | register a program that runs tasks: `{"kinds": ["resize"], "slots": 4}`; it must send a request at least every `ttl_ms` |
-//! | `POST /v1/workers/{id}/poll` | attempts for it, as soon as there are any: `{"max": 1, "wait_ms": 5000, "held": []}` |
-//! | `POST /v1/workers/{id}/heartbeat` | it lives; returns those of the `held` attempts that must stop |
-//! | `POST /v1/workers/{id}/complete`, `/fail` | the result of an attempt; 409 with the reason if it came too late |
-//! | `POST /v1/workers/{id}/checkpoint` | the state with which the next attempt continues |
-//! | `POST /v1/workers/{id}/undo` | a task that runs if the attempt ends without a result: `{"fence": 7, "kind": "refund"}` |
-//! | `POST /v1/workers/{id}/log` | output of an attempt that runs |
-//! | `POST /v1/workers/{id}/drain`, `DELETE /v1/workers/{id}` | take no more attempts; leave, and hand the rest back |
-//! | `GET /v1/schedules?after=&limit=`, `GET /v1/schedules/{name}?next=5` | schedules, with their next dates |
-//! | `PUT\|DELETE /v1/schedules/{name}` | add, replace or remove: `{"cron": "0 2 * * *", "zone": "Europe/Berlin", "task": {"kind": "report"}}`; or `every_ms`; `overlap`, `missed` |
-//! | `POST /v1/schedules/{name}/run`, `pause`, `resume` | submit the task at once; stop and continue |
-//! | `GET /v1/limits?after=&limit=`, `GET\|PUT\|DELETE /v1/limits/{name}` | limits by name: `{"at_once": 5}`, `{"starts": 100, "per_ms": 60000}`, or both |
-//! | `GET /v1/kinds?after=&limit=` | kinds of task, with their state and the numbers of their unfinished tasks |
-//! | `POST /v1/kinds/{kind}/pause`, `drain`, `resume` | start no attempt of a kind; accept no new tasks; end both |
-//! | `GET /v1/events?after=120-1&wait=30s` | what has happened in the cluster, in causal order; `watch`: as server-sent events |
-//! | `GET /v1/members` | the nodes that gossip sees, with their sessions; `watch`: changes of the sessions as events |
-//! | `GET /v1/status` | master, epoch and lease, read atomically; commit, applied, state hash, voters |
-//! | `GET\|PUT\|DELETE /v1/kv/{key}` | keys; `If-Match: REVISION`, `If-None-Match: *`, `X-Revision`, `ETag`; `?session=s42`, `?ttl=30s`, `?seq` |
-//! | `GET /v1/kv?prefix=&after=&limit=` | keys in order; `keys_only` |
-//! | `GET /v1/kv?watch&prefix=&from=`, `GET /v1/kv/{prefix}?watch` | changes as server-sent events; `snapshot` first; `wait=30s`: once, as JSON |
-//! | `POST /v1/txn` | `{"when": [], "then": [], "or_else": []}`: read and write several keys in one step |
-//! | `POST /v1/sessions` | open a session: `{"ttl_ms": 6000, "label": ""}`; the client must renew it; the default `ttl_ms` survives a slow failover |
-//! | `GET /v1/sessions?after=&limit=`, `GET\|PUT\|DELETE /v1/sessions/{id}` | list or show; renew (`valid_for_ms`); end |
-//! | `POST /v1/locks/{name}` | claim for a session: `{"session": "s42", "wait_ms": 5000}`; `"stay": true` keeps waiting after the answer |
-//! | `GET /v1/locks/{name}?after=REVISION&wait=30s` | the holders, after a change; next page: `after_fence=`; `?watch`, `?watch=changes`: server-sent events |
-//! | `GET\|PUT\|DELETE /v1/locks/{name}/claims/{claim}` | state (`?wait=30s`; with `held-by=s42`, at its end); value; release (`?session=s42`) |
-//! | `POST /v1/once/{name}/claims/{claim}/settle?session=s42` | record the outcome of a once, or remove the item of a queue |
-//! | the same for `elections` (`/campaign`, `/leader`), `semaphores`, `groups`, `barriers`, `once`, `queues` (`/items`) | |
-//! | `GET /v1/rights?kind=&after=&limit=` | the rights that are in use |
-//! | `GET\|POST\|DELETE /v1/counters/{name}` | a counter; `{"by": 1}` adds, and `Idempotency-Key` prevents a second addition |
-//! | `GET\|PUT /v1/quota` | the memory that all kept data may take, and how much is taken; `{"quota_bytes": 4294967296}` sets it |
-//! | `GET\|POST /v1/tokens`, `DELETE /v1/tokens/{name}` | list, create and revoke tokens: `{"name": "grafana", "role": "observer", "prefix": "", "ttl_ms": 60000}` |
-//! | `GET /v1/backup` | the data of the cluster after one log entry, as a file; `tenure backup` checks and restores it |
-//! | `GET /v1/roster` | the voters, the requested changes, and the reason if the next step must wait |
-//! | `POST /v1/nodes/{node}/promote`, `demote`, `remove` | request a change of the voters |
-//! | `POST /v1/nodes/{node}/drain?wait=30s`, `undrain` | the worker of the node gets no attempts, even after a restart; it gets them again |
-//! | `POST /v1/join-tokens` | a token with which a worker joins without the secret: `{"role": "worker", "ttl_ms": 600000}` |
-//! | `GET /v1/master` | the master, its epoch, and its HTTP address |
-//! | `POST /v1/master/transfer` | transfer the leadership; `{"to": NODE}` selects the target |
-//! | `POST /v1/found` | create the cluster without the addresses in `without` |
-//! | `GET /v1/masters` | the masters that the asked node has seen since its start, with the gaps between them |
-//! | `GET /v1/access` | the role and the prefix of the client |
-//! | `GET /livez`, `/readyz`, `/metrics` | health (`?verbose`) and metrics |
-//! | `GET /ui` | the page for browsers |
-//! | `GET /` | a short overview; a browser is sent to `/ui` |
+//! `openapi/operations.rs` lists all routes with their parameters, and a node serves that list at `/openapi.json`.
 //!
 //! Every `GET` of cluster data accepts `?stale`: the asked node then answers from its own state, even without a quorum.
 //! Such an answer is marked (`stale`, `X-Stale`).
@@ -67,8 +9,8 @@
 //! answers. It forwards the requests that need the master.
 //!
 //! Where a client needs a token, it sends `Authorization: Bearer TOKEN`. Without a valid one, the answer is 401. If the
-//! token does not allow a request, the answer is 403 and names the role that does. `/livez`, `/readyz` and the files of
-//! the page need no token.
+//! token does not allow a request, the answer is 403 and names the role that does. `/livez`, `/readyz`, `/openapi.json`
+//! and the files of the page need no token.
 //!
 //! `router` names the handler of each route. The types of its requests and answers are in the file of the same name in
 //! `types`.
@@ -131,6 +73,7 @@ mod listening;
 mod masters;
 pub mod metrics;
 mod newcomers;
+mod openapi;
 mod origins;
 mod page;
 mod pauses;
@@ -307,6 +250,7 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
         .route("/", get(cluster::about))
         .route("/ui", get(page::index))
         .route("/ui/{file}", get(page::file))
+        .route(openapi::PATH, get(openapi::show))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .route("/metrics", get(metrics::show))

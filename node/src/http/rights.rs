@@ -38,7 +38,7 @@ use crate::recipes::claim::{ClaimHandle, ClaimRequest, Patience, forget as forge
 use crate::recipes::watch::{changed_page, page};
 
 /// The first path segment of each kind of right.
-const KINDS: [(&str, RightKind); 7] = [
+pub(super) const KINDS: [(&str, RightKind); 7] = [
     ("locks", RightKind::Lock),
     ("elections", RightKind::Election),
     ("semaphores", RightKind::Semaphore),

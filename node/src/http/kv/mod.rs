@@ -7,6 +7,7 @@
 //! * A write with `If-None-Match: *` succeeds only if the key does not exist.
 //! * A read with `If-None-Match: REVISION` returns 304 if the key has not changed.
 
+mod history;
 pub(super) mod txn;
 mod watch;
 
@@ -57,11 +58,14 @@ pub(super) async fn read(
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Answer {
-    let query = Query::parse(query.as_deref(), &["watch", "from", "snapshot", "wait"])?;
+    let query = Query::parse(query.as_deref(), &["watch", "from", "snapshot", "wait", "history"])?;
     if query.flag("watch") {
         return watch::watch(&state, &key, &query, &headers).await;
     }
     let value = state.answer(state.client(&headers).kv().get(&key)).await?.ok_or_else(|| missing(&key))?;
+    if query.flag("history") {
+        return Ok(Json(state.answer(history::read(&state.client(&headers), &key, &value)).await?).into_response());
+    }
     let wants_json =
         headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"application/json"));
     let (modified, created) = (value.modified, value.created);

@@ -69,12 +69,16 @@ async fn once(state: &HttpState, prefix: &str, from: Option<Revision>, wait: Dur
         }
         Err(error) => return Err(error.into()),
     };
-    let changes = told.into_iter().map(|change| match change.what {
-        KeyEvent::Put(value) => KeyChange::from(document(&change.key, &value, true)),
-        KeyEvent::Deleted(why) => gone(&change.key, why, change.revision),
-    });
-    let changes: Vec<_> = changes.collect();
+    let changes: Vec<_> = told.iter().map(change).collect();
     Ok(Json(KeyChanges { schema: Schema, changes, next: next.0 }).into_response())
+}
+
+/// Returns a change in the form of the answers.
+pub(super) fn change(change: &state::KeyChange) -> KeyChange {
+    match &change.what {
+        KeyEvent::Put(value) => KeyChange::from(document(&change.key, value, true)),
+        KeyEvent::Deleted(why) => gone(&change.key, *why, change.revision),
+    }
 }
 
 /// Waits for changes after the revision `next`, and moves `next` to the last revision that a node has searched. A node

@@ -6,6 +6,9 @@ import { button, field, h, section, span, table } from "./dom.js";
 /** Maximum number of keys that one view reads. */
 const PAGE = 500;
 
+/** Maximum number of characters of a value in the history. */
+const SHOWN = 200;
+
 /** @type {import("./app.js").View} */
 export async function keys(context) {
   const { query, now } = context;
@@ -104,5 +107,23 @@ async function editor({ now, act, go }, name, labels) {
       : "There is no such key yet."),
     form, h("div", { class: "row" }, canEdit && h("button", { form: "editor" }, key ? "Save" : "Create"),
       button("Read again", reopen),
-      key && may("submitter") && button("Delete", remove, `Delete ${name}`)));
+      key && may("submitter") && button("Delete", remove, `Delete ${name}`)),
+    key && await history(path));
+}
+
+/**
+ * Returns the recent changes of a key.
+ * @param {string} path
+ */
+async function history(path) {
+  const { changes, is_cut: isCut } = await read(`${path}?history`);
+  const rows = changes.map((/** @type {any} */ change) => [
+    String(change.revision),
+    change.deleted ?? (change.created === change.revision ? "created" : "written"),
+    change.value?.length > SHOWN ? `${change.value.slice(0, SHOWN)}…` : change.value ?? "–",
+  ]);
+  return [
+    h("h3", {}, "History"), table(["Revision", "Change", "Value"], rows, ""),
+    isCut && h("p", { class: "dim" }, "Earlier changes are not shown."),
+  ];
 }

@@ -7,6 +7,7 @@ mod dead_tasks;
 mod events;
 mod keys;
 mod limits;
+mod openapi;
 mod page;
 mod pauses;
 mod rights;
@@ -373,6 +374,11 @@ fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection:
     let server = Server::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
     let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
     Fixture { toy, http_workers, task_logs, server, cluster, _service_thread: service_thread }
+}
+
+/// Returns a request after which the connection is closed.
+fn asks(line: &str, headers: &str) -> String {
+    format!("{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n")
 }
 
 /// Returns a node whose cluster is `toy`.

@@ -2,11 +2,6 @@
 
 use super::*;
 
-/// Returns a request after which the connection is closed.
-fn asks(line: &str, headers: &str) -> String {
-    format!("{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n")
-}
-
 #[tokio::test]
 async fn only_a_browser_is_sent_to_the_page() {
     for needs_token in [false, true] {

@@ -11,6 +11,7 @@ use super::Schema;
 
 /// The answer of `GET /v1/status`: the cluster, as the node that answers sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Status {
     /// The name and version of this document.
@@ -83,6 +84,7 @@ pub struct Status {
 
 /// A secret, and the nodes that know it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Secret {
     /// The public name of the secret. It says nothing about the secret itself.
@@ -97,6 +99,7 @@ pub struct Secret {
 
 /// The progress of a snapshot that a node receives.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Fetching {
     /// The id of the node that sends the snapshot.
@@ -111,6 +114,7 @@ pub struct Fetching {
 
 /// The reason why a node knows no working master.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WaitsFor {
     /// The reason.
@@ -123,6 +127,7 @@ pub struct WaitsFor {
 
 /// A condition that must hold before a node is ready.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Unready {
     /// The name of the condition, as in `/readyz?verbose`.
@@ -137,6 +142,7 @@ pub struct Unready {
 
 /// The numbers of tasks and other objects in the data that a node has applied.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Counts {
     /// Tasks that wait for a worker.
@@ -173,6 +179,7 @@ pub struct Counts {
 
 /// The answer of `GET /v1/master`: the master, as the node that answers knows it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Master {
     /// The name and version of this document.
@@ -191,6 +198,7 @@ pub struct Master {
 
 /// The answer of `GET /v1/masters`: the newest masters that the node that answers has seen since its start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Masters {
     /// The name and version of this document.
@@ -203,6 +211,7 @@ pub struct Masters {
 
 /// The time during which one master worked without an interruption.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PastMaster {
     /// The id of the master.
@@ -219,6 +228,7 @@ pub struct PastMaster {
 
 /// The answer of `GET /v1/members`, and the event `snapshot` of `GET /v1/members?watch`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Members<T = Member> {
     /// The name and version of this document.
@@ -232,6 +242,7 @@ pub struct Members<T = Member> {
 
 /// A node, as gossip sees it, with its session. The events of `GET /v1/members?watch` contain only the session.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Member {
     /// The id of the node.
@@ -284,6 +295,7 @@ pub struct Member {
 
 /// A kind of task that fails on one node and succeeds on others. The node gets few tasks of this kind.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Failing {
     /// The kind of task.
@@ -300,6 +312,7 @@ pub struct Failing {
 /// The answer of `GET /v1/quota` and `PUT /v1/quota`. The quota limits the memory that tasks, keys, rights and counters
 /// may take together on every node that holds them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Quota {
     /// The name and version of this document.
@@ -316,6 +329,7 @@ pub struct Quota {
 
 /// The body of `PUT /v1/quota`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewQuota {
     /// The new quota, from 64 MiB to 1 TiB.

@@ -8,6 +8,7 @@ use super::Schema;
 
 /// The dead tasks to replay or to drop: either those in `tasks`, or all that meet the other conditions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedDeadTasks {
     /// The ids of the tasks, at most 1000.
@@ -35,6 +36,7 @@ pub struct WantedDeadTasks {
 
 /// The tasks that replay dead tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ReplayedTasks {
     /// The schema of this document.
@@ -47,6 +49,7 @@ pub struct ReplayedTasks {
 
 /// A dead task with its replay.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ReplayedTask {
     /// The id of the dead task.
@@ -59,6 +62,7 @@ pub struct ReplayedTask {
 
 /// The removal of the records of dead tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DroppedTasks {
     /// The schema of this document.

@@ -25,6 +25,21 @@ impl<'de> Deserialize<'de> for Schema {
     }
 }
 
+#[cfg(test)]
+impl schemars::JsonSchema for Schema {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Schema".into()
+    }
+
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({"type": "string", "const": SCHEMA})
+    }
+}
+
 /// An answer together with the JSON that a node sent. A node of a later release may send fields that `T` does not have,
 /// and `-o json` prints them, too.
 #[derive(Clone, Debug, Default, PartialEq)]

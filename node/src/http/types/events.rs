@@ -6,6 +6,7 @@ use super::Schema;
 
 /// An event of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClusterEvent {
     /// The place in the log, such as `120-1`. The order of the ids is that of the events.
@@ -28,6 +29,7 @@ pub struct ClusterEvent {
 
 /// Events in their order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClusterEvents<T = ClusterEvent> {
     /// The schema of this document.
@@ -44,6 +46,7 @@ pub struct ClusterEvents<T = ClusterEvent> {
 
 /// The data of the events `gap` and `progress` of a stream: a place in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct EventPlace {
     /// The place. After `gap`, events up to here may be missing. After `progress`, all events up to here were sent.

@@ -8,6 +8,7 @@ use super::{Schema, TaskState, millis};
 
 /// An explanation of a task, as an answer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ExplainedTask {
     /// The schema of this document.
@@ -19,6 +20,7 @@ pub struct ExplainedTask {
 
 /// The reasons why a task is in its present state, and why it had more than one attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Explanation {
     /// The id of the task, such as `t42`.
@@ -44,6 +46,7 @@ pub struct Explanation {
 
 /// One reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Reason {
     /// The kind of the reason, for programs.
@@ -110,6 +113,7 @@ words! {
 /// The limits on further attempts of a task, and how much of them is used. Failures of the task and deaths of its
 /// workers have separate limits. An attempt that was handed back counts for neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Budget {
     /// The number of failed attempts that are followed by another one.

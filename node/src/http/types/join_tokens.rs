@@ -6,6 +6,7 @@ use super::Schema;
 
 /// The body of `POST /v1/join-tokens`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedJoinToken {
     /// The role of the node that joins. Only `worker` is possible.
@@ -16,6 +17,7 @@ pub struct WantedJoinToken {
 
 /// The answer of `POST /v1/join-tokens`.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JoinToken {
     /// The name and version of this document.

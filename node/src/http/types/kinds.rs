@@ -18,6 +18,7 @@ words! {
 
 /// A kind of task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Kind {
     /// The name of the kind.
@@ -35,6 +36,7 @@ pub struct Kind {
 /// One page of the kinds that live nodes run, or that have unfinished tasks, or are paused, in the order of their
 /// names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Kinds<T = Kind> {
     /// The schema of this document.
@@ -47,6 +49,7 @@ pub struct Kinds<T = Kind> {
 
 /// A node whose worker was drained, or gets tasks again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DrainedNode {
     /// The schema of this document.
@@ -66,6 +69,7 @@ pub struct DrainedNode {
 
 /// A kind after a change of its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ChangedKind {
     /// The schema of this document.

@@ -6,6 +6,7 @@ use super::{Encoding, Schema, decoded};
 
 /// A key with its value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Key {
     /// The name and version of the document. Absent in lists and events.
@@ -33,6 +34,7 @@ pub struct Key {
 
 /// A page of keys, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Keys<T = Key> {
     /// The name and version of the document.
@@ -47,6 +49,7 @@ pub struct Keys<T = Key> {
 
 /// The answer to a write or a deletion of a key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WrittenKey {
     /// The name and version of the document.
@@ -59,6 +62,7 @@ pub struct WrittenKey {
 
 /// A change of a key: its new value, or the reason why it was removed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct KeyChange {
     /// The key.
@@ -99,6 +103,7 @@ words! {
 
 /// The changes of the watched keys after a revision, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct KeyChanges<T = KeyChange> {
     /// The name and version of the document.
@@ -111,6 +116,7 @@ pub struct KeyChanges<T = KeyChange> {
 
 /// The data of the events `progress`, `resync` and `snapshot-end` of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WatchedRevision {
     /// The revision up to which the preceding events are complete.
@@ -119,6 +125,7 @@ pub struct WatchedRevision {
 
 /// A request to read and write several keys in one step.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Transaction {
     /// The conditions.
@@ -132,6 +139,7 @@ pub struct Transaction {
 /// A condition of a transaction: `session`, or `held` and `fence`, or `key` and one of `revision`, `absent`, `present`
 /// and `value`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct TransactionCondition {
     /// The key that is checked.
@@ -163,6 +171,7 @@ pub struct TransactionCondition {
 
 /// A step of a transaction. It has exactly one of `get`, `put` and `delete`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct TransactionStep {
     /// The key to read.
@@ -197,6 +206,7 @@ pub struct TransactionStep {
 
 /// The answer to a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TransactionAnswer<T = Option<StepResult>> {
     /// The name and version of the document.
@@ -211,6 +221,7 @@ pub struct TransactionAnswer<T = Option<StepResult>> {
 
 /// The result of one step of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct StepResult {
     /// The key that was written. With `seq`, it ends with the revision.
@@ -237,6 +248,19 @@ pub struct StepResult {
     /// The cluster time at which the key that was read is removed, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
+}
+
+/// The recent changes of one key, as far as the asked node remembers them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct KeyHistory {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The changes, newest first. The first one is the write of the present value.
+    pub changes: Vec<KeyChange>,
+    /// True if there may have been earlier changes.
+    pub is_cut: bool,
 }
 
 impl Key {

@@ -6,6 +6,7 @@ use super::Schema;
 
 /// Sets a limit: `PUT /v1/limits/{name}`. At least one of its parts is given.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewLimit {
     /// The number of tasks that run at the same time.
@@ -21,6 +22,7 @@ pub struct NewLimit {
 
 /// A limit and its use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Limit {
     /// The schema of this document.
@@ -48,6 +50,7 @@ pub struct Limit {
 
 /// One page of the list of limits, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Limits<T = Limit> {
     /// The schema of this document.

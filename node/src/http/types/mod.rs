@@ -1,4 +1,5 @@
 //! The requests and answers of the HTTP interface. The node, the command line and the tests use the same types.
+//! They and their comments are also the source of `/openapi.json`.
 //!
 //! # Invariants
 //!

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The progress of an attempt, as its handler or program has reported it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TaskProgress {
     /// The part of the work that is done, from 0 to 1, if it is known.

@@ -6,6 +6,7 @@ use super::{Encoding, Schema, decoded};
 
 /// Claims a right for a session, for example with `POST /v1/locks/{name}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewClaim {
     /// Id of the session, such as `s42`. The claim ends with it.
@@ -38,6 +39,7 @@ pub struct NewClaim {
 
 /// A claim on a right, with its state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Claim {
     /// Name and version of the format.
@@ -104,6 +106,7 @@ words! {
 
 /// A right with a page of its holders.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Right<H = Holder> {
     /// Name and version of the format.
@@ -138,6 +141,7 @@ impl<H> Right<H> {
 
 /// A holder of a right.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Holder {
     /// Id of the claim, such as `c42`.
@@ -172,6 +176,7 @@ impl Holder {
 
 /// The differences from an earlier state of a right: the event `changed` of `?watch=changes`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RightChanges<H = Holder> {
     /// Name and version of the format.
@@ -200,6 +205,7 @@ pub struct RightChanges<H = Holder> {
 
 /// A page of the rights that are in use, ordered by kind and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Rights<T = RightRow> {
     /// Name and version of the format.
@@ -210,6 +216,7 @@ pub struct Rights<T = RightRow> {
 
 /// A right in a list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RightRow {
     /// Kind and name of the right, such as `lock stock`.
@@ -258,6 +265,7 @@ words! {
 
 /// A change of a right or counter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Changed {
     /// Name and version of the format.
@@ -271,6 +279,7 @@ pub struct Changed {
 
 /// Adds an item to a queue: `POST /v1/queues/{name}/items`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewItem {
     /// The item.
@@ -285,6 +294,7 @@ pub struct NewItem {
 
 /// Adds to a counter: `POST /v1/counters/{name}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Addition {
     /// The number to add. It may be negative.
@@ -296,6 +306,7 @@ pub struct Addition {
 
 /// A counter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Counter {
     /// Name and version of the format.

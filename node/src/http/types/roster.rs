@@ -6,6 +6,7 @@ use super::Schema;
 
 /// The answer of `GET /v1/roster` and of a change of the voters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RosterStatus {
     /// The name and version of this document.
@@ -32,6 +33,7 @@ pub struct RosterStatus {
 
 /// A node in the list of voters or in a similar list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Seat {
     /// The id of the node.
@@ -47,6 +49,7 @@ pub struct Seat {
 
 /// The body of `POST /v1/master/transfer`. It may be empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TransferTarget {
     /// The name or id of the new master. By default, it is the voter that holds most of the log.
@@ -56,6 +59,7 @@ pub struct TransferTarget {
 
 /// The answer of `POST /v1/master/transfer`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Transferred {
     /// The name and version of this document.
@@ -72,6 +76,7 @@ pub struct Transferred {
 
 /// The body of `POST /v1/found`: create the cluster although some addresses will not answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Without {
     /// The addresses of the join list that will not answer.
@@ -80,6 +85,7 @@ pub struct Without {
 
 /// The answer of `POST /v1/found`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Founded {
     /// The name and version of this document.

@@ -7,6 +7,7 @@ use super::tasks::NewTask;
 
 /// Adds a schedule or replaces it: `PUT /v1/schedules/{name}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSchedule {
     /// The dates as a cron expression, for example `0 2 * * *`.
@@ -54,6 +55,7 @@ words! {
 
 /// A schedule. Its dates look like `2026-12-24T02:00:00+01:00`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Schedule {
     /// The schema of this document.
@@ -89,6 +91,7 @@ pub struct Schedule {
 
 /// One page of the list of schedules, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Schedules<T = Schedule> {
     /// The schema of this document.
@@ -101,6 +104,7 @@ pub struct Schedules<T = Schedule> {
 
 /// The task that a schedule has submitted on request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct StartedTask {
     /// The schema of this document.

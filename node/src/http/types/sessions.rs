@@ -6,6 +6,7 @@ use super::Schema;
 
 /// Opens a session: `POST /v1/sessions`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSession {
     /// Time to live without a renewal, in milliseconds. The default survives a slow failover of the cluster.
@@ -18,6 +19,7 @@ pub struct NewSession {
 
 /// A session that was just opened.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct OpenedSession {
     /// Name and version of the format.
@@ -34,6 +36,7 @@ pub struct OpenedSession {
 
 /// A session of a client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Session {
     /// Name and version of the format.
@@ -75,6 +78,7 @@ words! {
 
 /// A page of the sessions, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Sessions<T = Session> {
     /// Name and version of the format.
@@ -85,6 +89,7 @@ pub struct Sessions<T = Session> {
 
 /// A session that was just ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct EndedSession {
     /// Name and version of the format.

@@ -10,6 +10,7 @@ use super::{Budget, Encoding, Schema, TaskProgress, decoded};
 
 /// A task to record.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewTask {
     /// The kind of the task, which decides which handler runs it.
@@ -100,6 +101,7 @@ words! {
 
 /// Tasks to record together: either all of them are recorded, or none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewTasks {
     /// The tasks, at least 1 and at most 1000.
@@ -108,6 +110,7 @@ pub struct NewTasks {
 
 /// A task that was recorded, or found by its once key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Recorded {
     /// The schema of this document.
@@ -125,6 +128,7 @@ pub struct Recorded {
 
 /// The recorded tasks of a batch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RecordedTasks {
     /// The schema of this document.
@@ -135,6 +139,7 @@ pub struct RecordedTasks {
 
 /// One task of a batch. It was recorded, or found by its once key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RecordedTask {
     /// The id of the task, such as `t42`.
@@ -145,6 +150,7 @@ pub struct RecordedTask {
 
 /// The cancellation of a task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CancelTask {
     /// The reason, which is shown with the task.
@@ -154,6 +160,7 @@ pub struct CancelTask {
 
 /// The waiting tasks to remove. All given conditions must hold.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PurgeTasks {
     /// Only tasks of this kind.
@@ -178,6 +185,7 @@ pub struct PurgeTasks {
 
 /// The removal of waiting tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PurgedTasks {
     /// The schema of this document.
@@ -190,6 +198,7 @@ pub struct PurgedTasks {
 
 /// A task with its history. All times are in milliseconds of the cluster's clock, which stands still without a master.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Task {
     /// The schema of this document.
@@ -295,6 +304,7 @@ words! {
 
 /// An event in the history of a task.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TaskEvent {
     /// The time of the event.
@@ -355,6 +365,7 @@ words! {
 
 /// One page of a list of tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Tasks<T = Task> {
     /// The schema of this document.
@@ -367,6 +378,7 @@ pub struct Tasks<T = Task> {
 
 /// Those of the requested tasks that have ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct EndedTasks<T = Task> {
     /// The schema of this document.

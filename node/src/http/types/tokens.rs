@@ -8,6 +8,7 @@ use super::Schema;
 
 /// Creates a token: `POST /v1/tokens`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
     /// Name of the token, with which it is listed and revoked.
@@ -24,6 +25,7 @@ pub struct NewToken {
 
 /// A token that was just created. Its `Debug` output does not contain the token.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct CreatedToken {
     /// Name and version of the format.
@@ -36,6 +38,7 @@ pub struct CreatedToken {
 
 /// A token, without the secret text.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Token {
     /// Name of the token.
@@ -50,6 +53,7 @@ pub struct Token {
 
 /// All tokens, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Tokens<T = Token> {
     /// Name and version of the format.
@@ -60,6 +64,7 @@ pub struct Tokens<T = Token> {
 
 /// The permissions of the client that asks: `GET /v1/access`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct OwnAccess {
     /// Name and version of the format.
@@ -74,6 +79,7 @@ pub struct OwnAccess {
 
 /// A token that was just revoked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RevokedToken {
     /// Name and version of the format.

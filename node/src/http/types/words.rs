@@ -2,11 +2,11 @@
 
 /// Defines an enum whose variants are words in JSON. A word of another release is kept in the variant `Other`.
 macro_rules! words {
-    ($(#[$about:meta])* $name:ident { $($(#[$meaning:meta])* $variant:ident = $word:literal,)+ }) => {
-        $(#[$about])*
+    ($(#[doc = $about:literal])* $name:ident { $($(#[doc = $meaning:literal])* $variant:ident = $word:literal,)+ }) => {
+        $(#[doc = $about])*
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name {
-            $($(#[$meaning])* $variant,)+
+            $($(#[doc = $meaning])* $variant,)+
             /// A word that this release does not know.
             Other(String),
         }
@@ -49,6 +49,19 @@ macro_rules! words {
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.serialize_str(self.as_str())
+            }
+        }
+
+        #[cfg(test)]
+        impl schemars::JsonSchema for $name {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                let meanings = [$(format!("* `{}`:{}", $word, concat!($($meaning),*))),+].join("\n");
+                let description = format!("{}\n\n{meanings}", concat!($($about),*).trim());
+                schemars::json_schema!({"type": "string", "enum": Self::WORDS, "description": description})
             }
         }
 

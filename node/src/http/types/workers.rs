@@ -7,6 +7,7 @@ use super::{Encoding, Schema, TaskProgress, TaskState};
 
 /// A program that runs tasks of these kinds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewWorker {
     /// The kinds of task.
@@ -21,6 +22,7 @@ pub struct NewWorker {
 
 /// A program that has registered.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RegisteredWorker {
     /// The schema of this document.
@@ -35,6 +37,7 @@ pub struct RegisteredWorker {
 
 /// A worker's request for attempts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PollTasks {
     /// The maximum number of attempts. The default is 1.
@@ -51,6 +54,7 @@ pub struct PollTasks {
 
 /// Attempts for a worker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PolledTasks {
     /// The schema of this document.
@@ -63,6 +67,7 @@ pub struct PolledTasks {
 
 /// An attempt for a worker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PolledTask {
     /// The id of the task, such as `t42`.
@@ -94,6 +99,7 @@ pub struct PolledTask {
 
 /// An earlier attempt, which ended without a result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PreviousAttempt {
     /// The number of the attempt, counted from 1.
@@ -131,6 +137,7 @@ words! {
 
 /// A sign of life of a worker.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerHeartbeat {
     /// The fences of all attempts that the worker has.
@@ -145,6 +152,7 @@ pub struct WorkerHeartbeat {
 
 /// The progress of one of a worker's attempts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AttemptProgress {
     /// The fence of the attempt.
@@ -167,6 +175,7 @@ impl AttemptProgress {
 
 /// The answer to a sign of life.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WorkerOrders {
     /// The schema of this document.
@@ -178,6 +187,7 @@ pub struct WorkerOrders {
 
 /// The result of an attempt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CompleteAttempt {
     /// The id of the attempt, such as `t42#1`.
@@ -197,6 +207,7 @@ pub struct CompleteAttempt {
 
 /// The failure of an attempt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FailAttempt {
     /// The id of the attempt, such as `t42#1`.
@@ -218,6 +229,7 @@ pub struct FailAttempt {
 
 /// The answer to a result that was recorded.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RecordedAttempt {
     /// The schema of this document.
@@ -230,6 +242,7 @@ pub struct RecordedAttempt {
 
 /// The state with which the next attempt continues, if this one is lost or fails.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewCheckpoint {
     /// The fence of the attempt.
@@ -243,6 +256,7 @@ pub struct NewCheckpoint {
 
 /// A task that runs only if an attempt ends without a result, and then undoes a side effect.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewUndo {
     /// The fence of the attempt.
@@ -259,6 +273,7 @@ pub struct NewUndo {
 
 /// Output of an attempt while it runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewOutput {
     /// The fence of the attempt.
@@ -275,6 +290,7 @@ pub struct NewOutput {
 
 /// The answer to a request that changes only the worker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ChangedWorker {
     /// The schema of this document.
