@@ -178,6 +178,8 @@ deliberate_bugs! {
     TicksTwice,
     /// Forgets the tick that is due when a schedule changes and keeps its dates (D11).
     ChangeLosesTicks,
+    /// Lets a task of a schedule start beside an earlier one that is not the last (D11).
+    ScheduleOverlaps,
     /// Releases a task that needs the result of another one when that one has failed (D10).
     FailureReleases,
     /// Takes no permit back when an attempt or a task ends (D13).

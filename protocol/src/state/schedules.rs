@@ -8,6 +8,7 @@
 //!
 //! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick than
 //!   the expected one changes nothing.
+//! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`].
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -59,7 +60,7 @@ pub enum Timing {
 /// The effect of a tick while the task of an earlier one has not ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Overlap {
-    /// The tick submits no task.
+    /// The tick submits no task. Missed ticks that are made up for together run one after the other.
     #[default]
     Skip,
     /// The task starts when the earlier one has ended.
@@ -103,7 +104,8 @@ pub enum ScheduleOperation {
         /// Its next tick.
         next: UnixTime,
     },
-    /// Submits the task of a schedule at once. Answered with [`Answer::Submitted`].
+    /// Submits the task of a schedule at once. It runs beside no other one, unless the schedule allows that. Answered
+    /// with [`Answer::Submitted`].
     Run(String),
     /// Submits the tasks of ticks that are due. Answered with [`Answer::Submitted`], or with [`Refused::Conflict`] if the
     /// schedule expects another tick.
@@ -253,10 +255,14 @@ impl ScheduleOperation {
 }
 
 impl Schedule {
-    /// Returns the plan of the next task, which starts when the task `after` has ended.
-    fn plan(&self, after: Option<TaskId>) -> TaskPlan {
-        let after = after.into_iter().collect();
-        TaskPlan { after, any_end: true, limits: self.limits.clone(), ..TaskPlan::default() }
+    /// Returns the plan of the next task of the schedule `name`, which starts when the task `after` has ended.
+    fn plan(&self, name: &str, after: Option<TaskId>) -> TaskPlan {
+        let mut limits = self.limits.clone();
+        // Only the last task is remembered. An earlier one may still run, if the last one was cancelled or run by hand.
+        if self.overlap != Overlap::Parallel && !is_on(Bug::ScheduleOverlaps) {
+            limits.one_per.get_or_insert_with(|| format!("schedule/{name}"));
+        }
+        TaskPlan { after: after.into_iter().collect(), any_end: true, limits, ..TaskPlan::default() }
     }
 
     fn size(&self) -> usize {
@@ -323,17 +329,23 @@ impl ScheduleRecord {
     }
 
     /// Submits the task of a tick. Returns `None` if the tick is skipped: an earlier task has not ended, or the kind
-    /// accepts no new tasks.
-    fn submit(&mut self, spec: TaskSpec, to: &mut Submitter<'_, '_>) -> Result<Option<Submitted>, Refused> {
+    /// accepts no new tasks. `overlap` is the effect of such an earlier task.
+    fn submit(
+        &mut self,
+        name: &str,
+        spec: TaskSpec,
+        overlap: Overlap,
+        to: &mut Submitter<'_, '_>,
+    ) -> Result<Option<Submitted>, Refused> {
         if to.pauses.is_draining(&spec.kind) {
             return Ok(None);
         }
-        let after = match (self.schedule.overlap, self.running(to.tasks)) {
+        let after = match (overlap, self.running(to.tasks)) {
             (Overlap::Skip, Some(_)) => return Ok(None),
             (Overlap::Queue, Some(task)) => Some(task),
             (Overlap::Parallel, Some(_)) | (_, None) => None,
         };
-        let submitted = to.submit(spec, self.schedule.plan(after))?;
+        let submitted = to.submit(spec, self.schedule.plan(name, after))?;
         self.last_task = Some(submitted.task);
         Ok(Some(submitted))
     }
@@ -368,7 +380,7 @@ impl Schedules {
             })?,
             ScheduleOperation::Run(name) => {
                 let mut record = self.record(name)?;
-                let submitted = to.submit(record.schedule.task.clone(), record.schedule.plan(None))?;
+                let submitted = to.submit(record.schedule.task.clone(), record.schedule.plan(name, None))?;
                 // Later ticks take care of the task that still runs.
                 if record.running(to.tasks).is_none() {
                     record.last_task = Some(submitted.task);
@@ -428,7 +440,12 @@ impl Schedules {
         let mut submitted = Vec::new();
         for (place, &tick) in ticks.iter().enumerate() {
             let once_key = Some(format!("schedule/{name}/{tick}")).filter(|_| !ticks_twice);
-            match record.submit(TaskSpec { once_key, ..record.schedule.task.clone() }, to) {
+            let overlap = match record.schedule.overlap {
+                // The earlier task is that of another missed tick, and has had no time to run.
+                Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
+                overlap => overlap,
+            };
+            match record.submit(name, TaskSpec { once_key, ..record.schedule.task.clone() }, overlap, to) {
                 Ok(Some(task)) => submitted.push(task),
                 Ok(None) => record.skipped += 1,
                 // The cluster has become full. This tick and those after it remain due.

@@ -62,6 +62,7 @@ fn options(bug: Bug, seed: u64) -> Options {
         Bug::StartsEarly
         | Bug::TicksTwice
         | Bug::ChangeLosesTicks
+        | Bug::ScheduleOverlaps
         | Bug::FailureReleases
         | Bug::KeepsPermits
         | Bug::CountsRunningOnly

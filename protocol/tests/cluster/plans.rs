@@ -5,8 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * A generator of its own decides which seeds have plans, and how many calls make them. All other seeds have the run that
-//!   they had without.
+//! * A generator of its own decides how many calls make plans. The calls begin when the cluster understands them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,14 +51,19 @@ pub struct Ticks {
     submitted: BTreeSet<(String, UnixTime)>,
     /// The dates and the next tick of each schedule.
     next: BTreeMap<String, (Timing, UnixTime)>,
+    /// The names of the paused schedules.
+    paused: BTreeSet<String>,
 }
 
 impl Options {
-    /// Draws the plans of `seed`. Most seeds have none.
+    /// Draws the plans of `seed`. Each seed has some, unless it is about slow disks alone, and a quarter has many.
     pub fn draw_plans(self, seed: u64) -> Self {
         let mut dice = Dice(seed ^ 0x91a5_91a5_91a5_91a5);
-        if self.has_only_slow_disks || !dice.happens(250) {
+        if self.has_only_slow_disks {
             return self;
+        }
+        if !dice.happens(250) {
+            return Self { plans: 50, ..self };
         }
         let speaks = if dice.happens(700) { Version::NEWEST } else { self.speaks };
         Self { plans: dice.pick(&[100, 300]), speaks, ..self }
@@ -87,6 +91,7 @@ impl World {
             _ if is_full => None,
             15..60 => Some(history.planned(who, date, dice)),
             60..70 => Some(history.order(who, Operation::SetDate(date))),
+            70..76 => history.steer(who, date, &check.oracle, dice),
             _ => history.tick(who, date, &check.oracle, dice),
         }
     }
@@ -158,8 +163,8 @@ impl History {
             };
             // Without a payload, its tasks are not taken for those of a client.
             let (task, missed) = (TaskSpec::new(KINDS[0], ""), dice.pick(&[Missed::Once, Missed::Skip, Missed::All]));
-            let limits = TaskLimits::default();
-            let schedule = Box::new(Schedule { timing, task, overlap: Overlap::Parallel, missed, limits });
+            let (overlap, limits) = (overlap_of(&name), TaskLimits::default());
+            let schedule = Box::new(Schedule { timing, task, overlap, missed, limits });
             let next = UnixTime(date.0 + first_ms);
             return Some(self.order(who, Operation::Schedule(ScheduleOperation::Set { name, schedule, next })));
         }
@@ -168,6 +173,22 @@ impl History {
         let proposal = old.or_else(due)?;
         self.proposed = Some(proposal.clone());
         Some(self.order(who, Operation::Schedule(proposal)))
+    }
+
+    /// Draws an order of an operator for one of the schedules.
+    fn steer(&mut self, who: (usize, u64), date: UnixTime, oracle: &Oracle, dice: &mut Dice) -> Option<Call> {
+        let Answer::Schedules(all) = oracle.state.query(&Query::Schedules { after: None, limit: 100 }) else {
+            return None;
+        };
+        let schedule = all.get(dice.between(0, all.len().checked_sub(1)? as u64) as usize)?;
+        let name = schedule.name.clone();
+        let operation = match dice.between(0, 9) {
+            0 => ScheduleOperation::Remove(name),
+            1..6 => ScheduleOperation::Run(name),
+            _ if schedule.is_paused => ScheduleOperation::Resume { name, next: UnixTime(date.0 + 1_000) },
+            _ => ScheduleOperation::Pause(name),
+        };
+        Some(self.order(who, Operation::Schedule(operation)))
     }
 
     /// Registers an operation whose answer tells nothing but that it was executed.
@@ -182,8 +203,16 @@ impl Planned {
     /// Returns the plan of a task that this command has recorded at this time. `place` is that of the task in the
     /// submission.
     pub fn of(command: &Command, place: usize, now: ClusterTime) -> Option<Self> {
-        let Command::Client { operation: Operation::SubmitPlanned { plans, .. }, .. } = command else { return None };
-        let TaskPlan { start, deadline, after, any_end, limits } = plans.get(&(place as u32))?.clone();
+        let Command::Client { operation, .. } = command else { return None };
+        let TaskPlan { start, deadline, after, any_end, limits } = match operation {
+            Operation::SubmitPlanned { plans, .. } => plans.get(&(place as u32))?.clone(),
+            // One task of such a schedule runs at a time.
+            Operation::Schedule(operation) if overlap_of(operation.name()) != Overlap::Parallel => {
+                let limits = TaskLimits { one_per: Some(operation.name().to_owned()), ..TaskLimits::default() };
+                TaskPlan { limits, ..TaskPlan::default() }
+            }
+            _ => return None,
+        };
         // Dates can be corrected, also backwards. So they promise nothing here.
         let time = |when: Option<When>| match when {
             Some(When::In(span)) => Some(now + span),
@@ -253,6 +282,26 @@ impl Oracle {
                     next => Err(format!("D11 the next tick of {name} is {next:?}, and {expected} must not be lost")),
                 }
             }
+            (ScheduleOperation::Pause(name), Answer::Ok) if !is_repeated => {
+                self.ticks.paused.insert(name.clone());
+                Ok(())
+            }
+            (ScheduleOperation::Resume { name, next }, Answer::Ok) if !is_repeated => {
+                if let Some((_, expected)) = self.ticks.next.get_mut(name).filter(|_| self.ticks.paused.remove(name)) {
+                    *expected = *next;
+                }
+                Ok(())
+            }
+            (ScheduleOperation::Remove(name), Answer::Ok) if !is_repeated => {
+                self.ticks.next.remove(name);
+                self.ticks.paused.remove(name);
+                Ok(())
+            }
+            (ScheduleOperation::Tick { name, .. }, Answer::Submitted(_))
+                if !is_repeated && self.ticks.paused.contains(name) =>
+            {
+                Err(format!("D11 {name} is paused, and took a tick"))
+            }
             (ScheduleOperation::Tick { name, ticks, next, .. }, Answer::Submitted(tasks)) => {
                 let submitted = changes.iter().filter(|change| matches!(change, ClusterChange::Submitted(_))).count();
                 // If the cluster becomes full, the last ticks remain due.
@@ -264,7 +313,7 @@ impl Oracle {
                     ));
                 }
                 if let Some((_, expected)) = self.ticks.next.get_mut(name).filter(|_| !is_repeated) {
-                    // Without any task, the kind is draining, and all ticks are skipped.
+                    // Without any task, the kind is draining or an earlier task runs, and all ticks are skipped.
                     *expected = if tasks.is_empty() { *next } else { *ticks.get(tasks.len()).unwrap_or(next) };
                 }
                 Ok(())
@@ -272,6 +321,11 @@ impl Oracle {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the overlap of a schedule. It follows from the name, so it never changes.
+fn overlap_of(name: &str) -> Overlap {
+    [Overlap::Skip, Overlap::Queue, Overlap::Parallel][name.bytes().map(usize::from).sum::<usize>() % 3]
 }
 
 /// The date at the beginning of each run.

@@ -90,6 +90,26 @@ fn a_tick_skips_waits_or_runs_beside_a_task_that_has_not_ended() {
 }
 
 #[test]
+fn missed_ticks_run_one_after_the_other_if_overlaps_are_skipped() {
+    let mut world = world(Overlap::Skip, Missed::All);
+    assert_eq!(follow(&mut world, tick(4)).len(), 5);
+    assert_eq!((view(&world).skipped, world.state.waiting_tasks().len()), (0, 1));
+    assert!(follow(&mut world, tick(6)).is_empty(), "these have not ended");
+}
+
+#[test]
+fn no_task_starts_beside_one_that_is_not_the_last() {
+    let mut world = world(Overlap::Queue, Missed::Once);
+    follow(&mut world, FIRST);
+    let second = follow(&mut world, tick(1))[0];
+    world.client(Operation::Cancel { task: second, reason: String::new() });
+    follow(&mut world, tick(2));
+    order(&mut world, ScheduleOperation::Run("report".into()));
+    world.expire();
+    assert_eq!((world.summary().pending, world.state.waiting_tasks().len()), (3, 1));
+}
+
+#[test]
 fn missed_ticks_submit_one_task_none_or_all() {
     for (missed, tasks) in [(Missed::Once, 1), (Missed::Skip, 0), (Missed::All, 5)] {
         let mut world = world(Overlap::Parallel, missed);
