@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use jiff::tz::TimeZone;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
 use tenure::builtin::exec::Exec;
 use tenure::parse;
 
@@ -10,7 +13,7 @@ use tenure::parse;
 pub(super) struct Job {
     /// The number of its line.
     pub(super) line: usize,
-    /// A name, made from the command. No other job of the file has it.
+    /// A name, made from the line. Only equal lines have equal names.
     pub(super) name: String,
     /// The cron expression.
     pub(super) cron: String,
@@ -39,10 +42,10 @@ pub(super) fn read(text: &str) -> Crontab {
             variables.insert(name, value);
             continue;
         }
-        match job(text, &variables) {
+        let zone = variables.get("CRON_TZ").cloned();
+        match zone.as_deref().map_or(Ok(()), check_zone).and_then(|()| job(text, &variables)) {
             Ok((cron, exec)) => {
-                let name = name_of(&exec, &crontab.jobs);
-                let zone = variables.get("CRON_TZ").cloned();
+                let name = name_of(&cron, zone.as_deref(), &exec);
                 crontab.jobs.push(Job { line, name, cron, zone, exec });
             }
             Err(why) => crontab.problems.push(format!("line {line}: {why}")),
@@ -111,16 +114,21 @@ fn command(text: &str) -> (String, Option<String>) {
     (command.trim_end().to_owned(), stdin.map(|input| input + "\n"))
 }
 
-/// Returns a name for the schedule of a command: that of its program, and a number if another job has it.
-fn name_of(exec: &Exec, others: &[Job]) -> String {
+fn check_zone(zone: &str) -> Result<(), String> {
+    TimeZone::get(zone).map(drop).map_err(|_| format!("`CRON_TZ={}` is not a time zone", zone.escape_debug()))
+}
+
+/// Returns the name for the schedule of a job: that of its program, and a hash of the job. So another job with the same
+/// program never replaces it, whatever the file and its place in it.
+fn name_of(cron: &str, zone: Option<&str>, exec: &Exec) -> String {
     let command = exec.command.last().map_or("", String::as_str);
     let program = command.split_whitespace().find(|word| !word.contains('=')).unwrap_or_default();
     let program = program.rsplit('/').next().unwrap_or_default();
-    let program: String = program.chars().filter(|c| c.is_alphanumeric() || "-_.".contains(*c)).collect();
-    let program = if program.is_empty() { "crontab".to_owned() } else { program };
-    let mut names = std::iter::once(program.clone()).chain((2..).map(|number| format!("{program}-{number}")));
-    let is_free = |name: &String| others.iter().all(|job| job.name != *name);
-    names.find(is_free).unwrap_or_default()
+    let program: String = program.chars().filter(|c| c.is_alphanumeric() || "-_.".contains(*c)).take(40).collect();
+    let program = if program.is_empty() { "crontab" } else { &program };
+    // Variables such as PATH are left out, so that a change of them replaces the schedule.
+    let hash = Sha256::digest(json!([cron, zone, command, exec.stdin, exec.env.get("HOME")]).to_string());
+    format!("{program}-{:02x}{:02x}{:02x}", hash[0], hash[1], hash[2])
 }
 
 #[cfg(test)]
@@ -146,14 +154,15 @@ CRON_TZ=Europe/Berlin
     #[test]
     fn a_crontab_is_read_as_people_have_it() {
         let Crontab { jobs, problems } = read(CRONTAB);
-        let shown = |job: &Job| (job.line, job.name.clone(), job.cron.clone(), job.zone.clone());
+        let shown =
+            |job: &Job| (job.line, job.name[..job.name.len() - 7].to_owned(), job.cron.clone(), job.zone.clone());
         let berlin = Some("Europe/Berlin".to_owned());
         assert_eq!(
             jobs.iter().map(shown).collect::<Vec<_>>(),
             [
                 (8, "tar".into(), "0 5 * * 1".into(), None),
                 (9, "sync.sh".into(), "*/10 8-18 * jan-mar Mon-Fri".into(), None),
-                (11, "sync.sh-2".into(), "@daily".into(), berlin),
+                (11, "sync.sh".into(), "@daily".into(), berlin),
             ]
         );
         assert_eq!(jobs[0].exec.command, ["/bin/bash", "-c", "tar -zcf /var/backups/home.tgz /home/"]);
@@ -168,6 +177,22 @@ CRON_TZ=Europe/Berlin
         for (problem, beginning) in problems.iter().zip(expected) {
             assert!(problem.starts_with(beginning), "{problem}");
         }
+    }
+
+    #[test]
+    fn a_name_depends_on_the_job_and_not_on_its_place() {
+        let names = |text| read(text).jobs.into_iter().map(|job| job.name).collect::<Vec<_>>();
+        let both = names("@daily cd /a && ./backup\n@daily cd /b && ./report");
+        assert_ne!(both[0], both[1]);
+        assert_eq!(names("PATH=/bin\n@daily cd /b && ./report"), both[1..]);
+    }
+
+    #[test]
+    fn a_misspelt_time_zone_is_found_before_anything_is_added() {
+        assert_eq!(
+            read("CRON_TZ=Europe/Berln\n@daily date").problems,
+            ["line 2: `CRON_TZ=Europe/Berln` is not a time zone"]
+        );
     }
 
     #[test]

@@ -61,7 +61,8 @@ pub(super) enum Verb {
     },
     /// Add a schedule for each line of a crontab, as `crontab -l` prints it
     ///
-    /// The schedules have the names of their programs. If a line is invalid, nothing is added.
+    /// A schedule has the name of its program and a hash of its line, so the same file can be imported again. If a line
+    /// is invalid, nothing is added.
     Import {
         /// The file, or `-` for stdin
         file: PathBuf,
