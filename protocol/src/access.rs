@@ -282,6 +282,7 @@ impl Judge<'_> {
             Query::Watch(watch) => self.need(Observer, Scope::Name(&watch.prefix)),
             Query::Events(events) => self.need(Observer, Scope::Name(&events.prefix)),
             Query::Right { right, .. }
+| Query::Waiters(right)
             | Query::AwaitRight { right, .. }
             | Query::Claim { right, .. }
             | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),

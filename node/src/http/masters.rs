@@ -49,10 +49,13 @@ pub(super) async fn list(State(state): State<HttpState>) -> Result<Json<Masters>
     Ok(Json(Masters { schema: Schema, masters, watched_ms: ago(state.masters.begin) }))
 }
 
-/// Records the masters until the node stops.
+/// Records the masters and the times of revisions until the node stops.
 pub(super) async fn watch(state: HttpState) {
     loop {
         let status = state.node.status().await;
+        if let Some(status) = &status {
+            state.revision_times.lock().unwrap_or_else(PoisonError::into_inner).note(Instant::now(), status.revision);
+        }
         let master =
             status.filter(|status| status.master_fresh).and_then(|status| Some((status.leader?, status.epoch)));
         state.masters.note(Instant::now(), master);

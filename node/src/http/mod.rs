@@ -29,7 +29,7 @@
 //!   encoding: `utf-8`, or `base64` for bytes that are not text.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
@@ -84,6 +84,7 @@ pub(crate) mod protection;
 mod query;
 mod quota;
 mod refusals;
+mod revision_times;
 mod right_watch;
 mod rights;
 mod roster;
@@ -115,6 +116,7 @@ pub(crate) struct HttpState {
     right_readers: right_watch::Readers,
     /// The masters that this node has seen.
     masters: Arc<masters::Record>,
+    revision_times: Arc<Mutex<revision_times::RevisionTimes>>,
     /// True if no other machine can read the answers: they are encrypted, or stay on this machine.
     is_private: bool,
     /// The secret with which this node asks other nodes.
@@ -160,6 +162,7 @@ impl Server {
             stopping: stopping.clone(),
             right_readers: right_watch::Readers::default(),
             masters: Arc::default(),
+            revision_times: Arc::default(),
             is_private: address.ip().is_loopback() || protection.https.is_some(),
             keyring,
         };

@@ -9,6 +9,7 @@
 //! * One answer or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a right has more
 //!   holders, its stream ends with a problem.
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -21,6 +22,7 @@ use protocol::state::{
     Add, Answer as Said, ClaimState, CounterOperation, Grant, Mode, Operation, Query as Question, RightId, RightKind,
     RightLine, RightOperation, RightView,
 };
+use protocol::version::Version;
 use protocol::{ClaimId, Fence, Revision, SessionId};
 
 use super::HttpState;
@@ -30,8 +32,9 @@ use super::query::Query;
 use super::right_watch::{self, Form};
 use super::types::{
     self, Addition, Changed, Claim, Counter, Encoding, Holder, NewClaim, NewItem, Right, RightRow, Rights, Schema,
-    encoded, given,
+    Waiter, encoded, given, millis,
 };
+use crate::client::Client;
 use crate::client::unexpected;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::recipes::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, long, release, written};
@@ -146,7 +149,7 @@ async fn list(
 }
 
 async fn show(State(state): State<HttpState>, right: RightId, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
-    let query = Query::parse(query.as_deref(), &["after", "after_fence", "wait", "watch"])?;
+    let query = Query::parse(query.as_deref(), &["after", "after_fence", "wait", "watch", "waiters"])?;
     if let Some(form) = Form::asked(&query)? {
         return right_watch::respond(&state, right, &headers, form);
     }
@@ -170,7 +173,24 @@ async fn show(State(state): State<HttpState>, right: RightId, RawQuery(query): R
         }
         _ => state.answer(first).await?,
     };
-    Ok(Json(right_answer(&right, view)).into_response())
+    let mut answer = right_answer(&right, view);
+    if query.flag("waiters") && answer.waiting > 0 && client.require(Version::LARGE_BACKLOG).await.is_ok() {
+        answer.waiters = waiters(&state, &client, right).await?;
+    }
+    Ok(Json(answer).into_response())
+}
+
+/// Returns the first claims that wait for a right.
+async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
+    let said = state.answer(client.read(Question::Waiters(right))).await?;
+    let Said::Waiters(claims) = said else { return Err(unexpected(&said).into()) };
+    let times = state.revision_times.lock().unwrap_or_else(PoisonError::into_inner);
+    let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
+        claim: claim.to_string(),
+        session: session.to_string(),
+        waited_ms: times.of(claim.0).map_or(0, |since| millis(since.elapsed())),
+    };
+    Ok(claims.into_iter().map(waiter).collect())
 }
 
 async fn follow(
@@ -328,6 +348,7 @@ pub(super) fn right_answer(right: &RightId, view: RightView) -> Right {
         holders: view.holders.into_iter().map(Holder::from).collect(),
         more: view.has_more,
         waiting: view.waiting,
+        waiters: Vec::new(),
         items: view.items,
         outcome,
         outcome_encoding,

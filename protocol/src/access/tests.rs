@@ -209,13 +209,14 @@ fn a_prefix_holds_for_every_name_of_a_request() {
             reads(Query::List(List { prefix: name.into(), ..List::default() })),
             reads(Query::AwaitRight { right: right(name), after: Revision(0) }),
             reads(Query::Claim { right: right(name), claim: ClaimId(1) }),
+            reads(Query::Waiters(right(name))),
             reads(Query::FindTasks {
                 filter: TaskFilter { kind: Some(name.into()), ..TaskFilter::default() },
                 range: TaskRange::Before(None),
                 limit: 1,
             }),
         ];
-        assert_eq!(allowed, [is_covered; 14], "{name}");
+        assert_eq!(allowed, [is_covered; 15], "{name}");
     }
     assert!(!reads(Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(None), limit: 1 }));
 }

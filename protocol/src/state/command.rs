@@ -545,6 +545,9 @@ pub enum Query {
     /// The last events of the cluster. A replica answers with [`Answer::Events`]. The state cannot answer, because it does
     /// not store past changes. Since [`Version::LARGE_BACKLOG`].
     Events(EventsAfter),
+    /// The first claims that wait for a right, in their order. Answered with [`Answer::Waiters`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Waiters(RightId),
 }
 
 impl Query {
@@ -671,6 +674,8 @@ pub enum Answer {
     Pauses(PauseView),
     /// Some events.
     Events(Box<EventPage>),
+    /// Some claims that wait, each with its session.
+    Waiters(Vec<(ClaimId, SessionId)>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -360,6 +360,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
             check_size(after.as_ref().map_or(0, String::len), MAX_KIND)
         }
         Query::Right { right, .. }
+        | Query::Waiters(right)
         | Query::AwaitRight { right, .. }
         | Query::AwaitClaim { right, .. }
         | Query::Claim { right, .. } => check_size(right.name.len(), MAX_KEY),

@@ -241,6 +241,7 @@ impl State {
             Query::Describe { tasks, with_input } => self.tasks.describe(tasks, *with_input),
             Query::Room => Answer::Room(self.room()),
             Query::Right { right, after } => Answer::Right(Box::new(self.rights.view(right, *after))),
+            Query::Waiters(right) => Answer::Waiters(self.rights.waiters(right)),
             Query::Rights { after, limit } => Answer::Rights(self.rights.page(after.as_ref(), *limit)),
             Query::AwaitRight { right, .. } => Answer::Right(Box::new(self.rights.view(right, Fence(0)))),
             Query::Claim { right, claim } | Query::AwaitClaim { right, claim } => {

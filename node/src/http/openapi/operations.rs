@@ -243,6 +243,7 @@ fn shown(operation: &mut Operation<'_>) {
         .query("after", Number, "With `wait`: the answer comes when the right has changed after this revision.")
         .query("wait", Duration, "The time to wait for a change, at most two minutes.")
         .query("after_fence", Number, "The page of holders begins after this fence.")
+        .query("waiters", Flag, "Also the first 1,000 claims that wait.")
         .query("watch", Word(&["true", "changes"]), "A stream of the whole right, or of its changes.")
         .answer::<Right>(200, "The right, with a page of its holders.")
         .events("With `watch`: the events `right` (`Right`), `changed` (`RightChanges`), and `problem`.")

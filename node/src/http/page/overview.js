@@ -5,11 +5,9 @@ import { badge, h, s, section, span, table } from "./dom.js";
 
 /** @type {{at: number, results: number}[]} The number of results, once per refresh. */
 const samples = [];
-/** Time that the chart of the throughput shows, in milliseconds. */
-const RATE_SPAN = 120_000;
 /** The node looks for the master in intervals, so it does not know how long shorter gaps were, in milliseconds. */
 const PRECISION = 400;
-/** The selectable times for the chart of the masters, in milliseconds. */
+/** The selectable times for the timeline, in milliseconds. */
 const SPANS = [60_000, 600_000, 3_600_000];
 
 /** The fields of a node. */
@@ -28,6 +26,7 @@ export async function overview({ status, members, query }) {
   const hasQuorum = 2 * voters > status.voters.length;
   const wanted = Number(query.get("span"));
   const width = SPANS.includes(wanted) ? wanted : SPANS[1];
+  const shown = Math.min(width, Math.max(watched, 10_000));
   const card = (/** @type {string} */ name, /** @type {import("./dom.js").Parts} */ value, note = "") =>
     h("div", {}, h("dt", {}, name), h("dd", {}, value, h("small", {}, note)));
   const count = (/** @type {string} */ state, /** @type {number | undefined} */ number) =>
@@ -45,10 +44,9 @@ export async function overview({ status, members, query }) {
       card("Running", count("assigned", tasks.assigned), "tasks"),
       card("Failed", count("failed", tasks.failed), "tasks, still listed")),
     h("section", {},
-      h("div", { class: "row" }, h("h2", {}, "Masters"), SPANS.map(chip)),
-      timeline(masters, Math.min(width, Math.max(watched, 10_000))),
+      h("div", { class: "row" }, h("h2", {}, "Masters and results"), SPANS.map(chip)),
+      timeline(masters, shown), chart(shown),
       h("details", {}, h("summary", {}, "As a table"), terms(masters))),
-    h("section", {}, chart()),
     section("Nodes", table(NODE, members.map((member) => [
       member.label, member.role === "master" ? badge("master") : member.role, badge(member.state), member.http ?? "–",
       member.rtt_ms ? `${member.rtt_ms.toFixed(1)} ms` : "–",
@@ -64,7 +62,7 @@ export async function overview({ status, members, query }) {
 function rate(results) {
   const now = Date.now();
   if (results !== undefined) samples.push({ at: now, results });
-  while (samples.length && samples[0].at < now - RATE_SPAN) samples.shift();
+  while (samples.length && samples[0].at < now - Math.max(...SPANS)) samples.shift();
   const first = samples.find((sample) => sample.at >= now - 10_000);
   const last = samples.at(-1);
   if (!first || !last || last.at === first.at) return 0;
@@ -72,12 +70,15 @@ function rate(results) {
   return Math.max(0, last.results - first.results) / ((last.at - first.at) / 1000);
 }
 
-/** Returns the throughput since the page was opened. */
-function chart() {
+/**
+ * Returns the throughput since the page was opened, on the scale of the masters.
+ * @param {number} width in milliseconds
+ */
+function chart(width) {
   const now = Date.now();
-  const width = Math.min(RATE_SPAN, Math.max(now - (samples[0]?.at ?? now), 20_000));
-  const bars = samples.slice(1).map((sample, place) => {
-    const before = samples[place];
+  const recent = samples.filter((sample) => sample.at >= now - width);
+  const bars = recent.slice(1).map((sample, place) => {
+    const before = recent[place];
     const seconds = Math.max(0.001, (sample.at - before.at) / 1000);
     return { from: before.at, until: sample.at, rate: Math.max(0, sample.results - before.results) / seconds };
   });
@@ -86,11 +87,10 @@ function chart() {
     class: "rate", x: `${100 - ((now - bar.from) / width) * 100}%`, y: `${100 - (bar.rate / top) * 90}%`,
     width: `${((bar.until - bar.from) / width) * 100}%`, height: `${(bar.rate / top) * 90}%`,
   }));
-  const label = `Results per second, at most ${top.toFixed(1)}`;
+  const label = `Results per second while this view was open, at most ${top.toFixed(1)}`;
   return [
-    h("div", { class: "row" }, h("h2", {}, "Throughput"), h("span", { class: "dim" }, label)),
     s("svg", { class: "chart", height: 80, role: "img", "aria-label": label }, rects),
-    axis(width),
+    axis(width), h("p", { class: "dim" }, label),
   ];
 }
 
@@ -124,10 +124,7 @@ function timeline(masters, width) {
     if (isGap) bar(end, until, "gap", `✕ ${span(end - until)}`, `${span(end - until)} without a master`);
   });
   const label = `Masters of the last ${span(width)}. The table below has the same data.`;
-  return [
-    s("svg", { class: "chart", height: 44, role: "img", "aria-label": label }, bars),
-    axis(width),
-  ];
+  return s("svg", { class: "chart", height: 44, role: "img", "aria-label": label }, bars);
 }
 
 /** @param {any[]} masters */

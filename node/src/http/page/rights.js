@@ -1,7 +1,10 @@
 // Locks, elections and the other rights: who holds them, with which fence, and who waits.
 
 import { enc, read } from "./api.js";
-import { h, section, table } from "./dom.js";
+import { h, section, span, table } from "./dom.js";
+
+/** Maximum number of waiting claims that are shown. */
+const WAITERS = 100;
 
 /** @type {Record<string, string>} The path of each kind. */
 const PATHS = {
@@ -40,10 +43,12 @@ export async function rights({ query }) {
 
 /** @param {string} kind @param {string} name @param {(id: string) => string} who */
 async function holders(kind, name, who) {
-  const right = await read(`/v1/${PATHS[kind]}/${enc(name)}`);
+  const right = await read(`/v1/${PATHS[kind]}/${enc(name)}?waiters`);
   return section(`${kind} ${name}`,
     table(["Holder", "Fence", "Claim", "Value"], right.holders.map((/** @type {any} */ holder) =>
       [who(holder.session), holder.fence, holder.claim, holder.value || "–"]), "No client holds it."),
-    h("p", {}, `${right.waiting} claims wait.`),
+    table(["Waits", "For at least", "Claim"], (right.waiters ?? []).slice(0, WAITERS).map((/** @type {any} */ waiter) =>
+      [who(waiter.session), span(waiter.waited_ms), waiter.claim]), `${right.waiting} claims wait.`),
+    right.waiting > WAITERS && h("p", {}, `${right.waiting} claims wait in all.`),
     right.outcome !== undefined && h("pre", {}, right.outcome));
 }

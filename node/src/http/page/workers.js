@@ -17,8 +17,9 @@ const ENDS = {
 
 /** @type {import("./app.js").View} */
 export async function workers({ members, now, act }) {
-  const lists = ["/v1/tasks?newest&limit=300", "/v1/tasks?state=assigned&newest&limit=300"];
-  const pages = await Promise.all(lists.map((path) => read(path)));
+  // Behind a backlog, the newest tasks are all still waiting. So each group of states has a list of its own.
+  const states = ["pending", "assigned", "done,failed,cancelled,lost"];
+  const pages = await Promise.all(states.map((state) => read(`/v1/tasks?state=${state}&newest&limit=200`)));
   const tasks = new Map(pages.flatMap((page) => page.tasks).map((task) => [task.id, task]));
   /** @type {Map<string, Run[]>} */
   const runs = new Map();
@@ -30,7 +31,7 @@ export async function workers({ members, now, act }) {
   const nodes = members.filter((member) => member.slots !== undefined);
   return [
     h("h1", {}, "Workers"),
-    h("p", { class: "dim" }, "Attempts of the last minute: ▶ runs, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled."),
+    h("p", { class: "dim" }, "The newest attempts of the last minute: ▶ runs, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled."),
     nodes.length === 0 && h("p", {}, "No node runs tasks at the moment."),
     nodes.map((member) => worker(member, runs.get(member.node) ?? [], now, act)),
   ].flat();

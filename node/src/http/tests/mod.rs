@@ -19,7 +19,6 @@ mod tasks;
 mod workers;
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use actors::KeptSession;

@@ -121,6 +121,9 @@ pub struct Right<H = Holder> {
     pub more: bool,
     /// Number of claims that wait.
     pub waiting: u64,
+    /// The first of these claims, in their order. Only if the request asks for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waiters: Vec<Waiter>,
     /// Number of items in a queue that no client holds.
     pub items: u64,
     /// If settled: the outcome.
@@ -129,6 +132,19 @@ pub struct Right<H = Holder> {
     /// Encoding of the outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome_encoding: Option<Encoding>,
+}
+
+/// A claim that waits for a right.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Waiter {
+    /// The id of the claim, such as `c42`.
+    pub claim: String,
+    /// The id of its session, such as `s42`.
+    pub session: String,
+    /// The least time for which it has waited. The node that answers counts from the moment at which it saw the claim.
+    pub waited_ms: u64,
 }
 
 impl<H> Right<H> {

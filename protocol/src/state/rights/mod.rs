@@ -337,6 +337,12 @@ impl Rights {
         self.records.get(right).map_or_else(RightView::default, |record| record.view(after))
     }
 
+    /// Returns the first claims that wait for a right, each with its session.
+    pub(super) fn waiters(&self, right: &RightId) -> Vec<(ClaimId, SessionId)> {
+        let Some(record) = self.records.get(right) else { return Vec::new() };
+        record.waiting().take(MAX_PAGE).filter_map(|id| Some((id, record.claim(id)?.session))).collect()
+    }
+
     /// Returns a page of the rights that are in use, in order.
     pub(super) fn page(&self, after: Option<&RightId>, limit: u32) -> Vec<RightLine> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
