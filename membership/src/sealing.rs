@@ -3,25 +3,24 @@
 //! A node with a secret encrypts every datagram, and accepts only those of nodes with the same secret. All others are
 //! dropped before anything of them is decoded or answered.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use protocol::NodeId;
-use security::{Keyring, Seal, Unsealed, is_sealed};
+use security::{Keyring, Seal, Unsealed, Warnings, is_sealed};
 use tracing::warn;
 
 /// Encrypts and decrypts datagrams, if this node has a secret.
 pub(crate) struct Sealing {
     seal: Option<Seal>,
     dropped: u64,
-    /// The senders that were logged, with the reason.
-    told: BTreeSet<(IpAddr, String)>,
+    warnings: Warnings,
 }
 
 impl Sealing {
     pub(crate) fn new(keyring: Option<Arc<Keyring>>, node: NodeId) -> Self {
-        Self { seal: keyring.map(|keyring| Seal::new(keyring, node.0)), dropped: 0, told: BTreeSet::new() }
+        Self { seal: keyring.map(|keyring| Seal::new(keyring, node.0)), dropped: 0, warnings: Warnings::default() }
     }
 
     /// Returns the datagram as it is sent.
@@ -39,16 +38,13 @@ impl Sealing {
             None => return Some(datagram),
             Some(seal) => match seal.open(datagram) {
                 Ok(datagram) => return Some(datagram),
-                Err(why @ (Unsealed::Open | Unsealed::OtherSecret(_))) => why.to_string(),
-                // On a bad network, these are no fault of the sender.
-                Err(Unsealed::Forged | Unsealed::Repeated) => {
-                    self.dropped += 1;
-                    return None;
-                }
+                Err(why) => why.to_string(),
             },
         };
         self.dropped += 1;
-        if self.told.len() < TOLD_MAX && self.told.insert((from.ip(), why.clone())) {
+        // The name of the secret comes in parentheses. Anyone can forge it, so another name is no new reason.
+        let reason = why.split(" (").next().unwrap_or_default();
+        if self.warnings.is_new(Instant::now(), from.ip(), reason) {
             // Logs of this crate are normally hidden, so this line has another target.
             warn!(target: "security", %from, %why, "gossip is dropped");
         }
@@ -60,6 +56,3 @@ impl Sealing {
         self.dropped
     }
 }
-
-/// Maximum number of senders that are logged. Senders can be forged, and must not fill the log.
-const TOLD_MAX: usize = 64;

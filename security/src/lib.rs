@@ -24,6 +24,7 @@ mod seal;
 mod secret;
 mod tls;
 mod token;
+mod warnings;
 mod worker;
 
 pub use file::{FileError, is_secret_text};
@@ -35,4 +36,5 @@ pub use seal::{OVERHEAD, Seal, Unsealed, is_sealed};
 pub use secret::{BadSecret, Secret};
 pub use tls::{Name, Stream, Tls, distrust, unix_time};
 pub use token::Token;
+pub use warnings::Warnings;
 pub use worker::{BadCredentials, Grant, KeyPair, worker_id};

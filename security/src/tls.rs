@@ -26,6 +26,7 @@ use tokio_rustls::rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::time_provider::TimeProvider;
 use tokio_rustls::rustls::version::TLS13;
@@ -234,6 +235,7 @@ pub(crate) fn refusal(given: &Given, at: u64) -> Option<String> {
     match verify(given, at) {
         Ok(()) => None,
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => Some("another authority issued it".into()),
+        Err(Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. })) => Some(format!("it {PURPOSE}")),
         Err(Error::InvalidCertificate(why)) => Some(why.to_string()),
         Err(error) => Some(error.to_string()),
     }
@@ -243,9 +245,16 @@ fn verify(given: &Given, at: u64) -> Result<(), Error> {
     let mut roots = RootCertStore::empty();
     given.authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
     let (own, others) = given.own.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-    let (own, now) = (ParsedCertificate::try_from(own)?, UnixTime::since_unix_epoch(Duration::from_secs(at)));
-    let algorithms = provider().signature_verification_algorithms;
-    verify_server_cert_signed_by_trust_anchor(&own, &roots, others, now, algorithms.all)
+    let (now, algorithms) =
+        (UnixTime::since_unix_epoch(Duration::from_secs(at)), provider().signature_verification_algorithms);
+    verify_server_cert_signed_by_trust_anchor(&ParsedCertificate::try_from(own)?, &roots, others, now, algorithms.all)?;
+    client_verifier(Arc::new(roots))?.verify_client_cert(own, others, now).map(drop)
+}
+
+/// Returns the check for the certificates of processes that dial.
+fn client_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    let builder = WebPkiClientVerifier::builder_with_provider(roots, provider()).clear_root_hint_subjects();
+    builder.build().map_err(|error| Error::General(error.to_string()))
 }
 
 /// Returns the settings for both sides of a handshake.
@@ -260,13 +269,9 @@ fn configs(
     let provider = provider();
     let algorithms = provider.signature_verification_algorithms;
 
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .clear_root_hint_subjects()
-        .build()
-        .map_err(|error| Error::General(error.to_string()))?;
     let mut server = ServerConfig::builder_with_details(provider.clone(), Arc::new(clock))
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(client_verifier(roots.clone())?)
         .with_single_cert(own.chain.clone(), own.key.clone_key())?;
     server.send_tls13_tickets = 0;
 
@@ -296,7 +301,17 @@ pub fn distrust(error: &io::Error) -> Option<String> {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "its certificate comes from another secret, or from another cluster name".to_owned()
         }
-        Error::InvalidCertificate(error) => format!("its certificate is not valid ({error}); check the clocks"),
+        // The words of rustls contain the present time, so each attempt would look like a new reason.
+        Error::InvalidCertificate(CertificateError::ExpiredContext { .. }) => {
+            "its certificate has expired; check the clocks".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }) => {
+            "its certificate is not valid yet; check the clocks".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => {
+            format!("its certificate {PURPOSE}")
+        }
+        Error::InvalidCertificate(error) => format!("its certificate is not valid ({error})"),
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
             "it has another secret, or another cluster name".to_owned()
         }
@@ -379,6 +394,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
 /// The beginning of every name.
 const SCHEME: &str = "tenure://";
 
+/// The problem of a certificate that is only for servers or only for clients.
+const PURPOSE: &str = "needs both extended key usages, serverAuth and clientAuth";
+
 /// Maximum number of characters that an error shows of a name.
 const NAME_SHOWN: usize = 200;
 
@@ -398,7 +416,7 @@ pub(crate) const CLOCK_ERROR: u64 = 3600;
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex, split};
 
     use super::*;
     use crate::keyring::Files;
@@ -507,6 +525,66 @@ mod tests {
             let (server, client) = meet(&own, &derived).await;
             assert!(server.is_err() && client.is_err());
         }
+    }
+
+    fn photos(clock: fn() -> u64) -> Tls {
+        let folder = tempfile::tempdir().unwrap();
+        Tls::new(keyring("photos", file(folder.path(), "secret", &[FIXED])), member(1), clock)
+    }
+
+    #[tokio::test]
+    async fn the_reason_for_a_wrong_date_is_the_same_at_every_attempt() {
+        let now = photos(unix_time);
+        let (behind, ahead) = (photos(|| unix_time() - 2 * VALID), photos(|| unix_time() + 2 * CLOCK_ERROR));
+        assert_eq!(why(meet(&behind, &now).await.1), "its certificate has expired; check the clocks");
+        assert_eq!(why(meet(&ahead, &now).await.1), "its certificate is not valid yet; check the clocks");
+    }
+
+    #[tokio::test]
+    async fn a_caller_without_a_certificate_or_with_an_older_protocol_is_refused() {
+        let server = photos(unix_time);
+        let mut roots = RootCertStore::empty();
+        roots.add(server.keyring.keys().first().authority.as_ref().unwrap().certificate()).unwrap();
+        let verifier = Verifier { roots: Arc::new(roots), algorithms: provider().signature_verification_algorithms };
+        let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).unwrap();
+        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
+        let (near, far) = duplex(64 * 1024);
+        let connect = TlsConnector::from(Arc::new(config)).connect("photos".try_into().unwrap(), far);
+        assert!(why(tokio::join!(server.accept(near), connect).0).contains("no certificates"));
+
+        // A hello of TLS 1.2: no session, one cipher suite, no compression, and one kind of signature.
+        let rest = [0, 0, 2, 0xc0, 0x2b, 1, 0, 0, 8, 0, 13, 0, 4, 0, 2, 8, 7];
+        let hello = [&[0x16, 3, 1, 0, 55, 1, 0, 0, 51, 3, 3][..], &[7; 32], &rest].concat();
+        let (near, mut far) = duplex(64 * 1024);
+        far.write_all(&hello).await.unwrap();
+        assert!(why(server.accept(near).await).contains("incompatible"));
+    }
+
+    #[tokio::test]
+    async fn a_recorded_or_reflected_handshake_is_refused() {
+        let tls = photos(unix_time);
+        let ((server, to_server), (client, to_client)) = (duplex(64 * 1024), duplex(64 * 1024));
+        let mut recorded = Vec::new();
+        let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (split(to_client), split(to_server));
+        let record = async {
+            let mut part = [0; 1024];
+            while let Ok(count @ 1..) = from_client.read(&mut part).await {
+                recorded.extend_from_slice(&part[..count]);
+                to_server.write_all(&part[..count]).await.unwrap();
+            }
+        };
+        tokio::select! {
+            met = async { tokio::try_join!(tls.accept(server), tls.connect(client)) } => assert!(met.is_ok()),
+            _ = async { tokio::join!(record, tokio::io::copy(&mut from_server, &mut to_client)) } => unreachable!(),
+        }
+        let (server, mut again) = duplex(64 * 1024);
+        again.write_all(&recorded).await.unwrap();
+        assert!(why(tls.accept(server).await).contains("decrypt"));
+
+        let (client, mirror) = duplex(64 * 1024);
+        let (mut from, mut to) = split(mirror);
+        let (met, _) = tokio::join!(tls.connect(client), tokio::io::copy(&mut from, &mut to));
+        assert!(why(met).contains("unexpected"));
     }
 
     #[test]

@@ -12,9 +12,9 @@
 //! * If two nodes dial each other at once, both keep the link that the greater NodeId dialled. A half-open link, which
 //!   only one side still has, is replaced by a new one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::{ClusterId, NodeId};
 use ractor::ActorRef;
-use security::{Keyring, Name, Tls, audit, unix_time};
+use security::{Keyring, Name, Tls, Warnings, audit, unix_time};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -113,7 +113,7 @@ struct Shared {
     /// Says which workers may have links. Unset if this process does not know.
     gate: OnceLock<Gate>,
     /// The callers that were logged because they got no link, with the reason.
-    turned_away: Mutex<BTreeSet<(IpAddr, String)>>,
+    turned_away: Mutex<Warnings>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
     suspects: Mutex<evidence::Suspects>,
     /// Counts the changes that may give the diallers something to do.
@@ -314,8 +314,8 @@ impl Shared {
     /// Logs the reason why a caller got no link, once for each address and reason.
     fn turned_away(&self, from: SocketAddr, why: String) {
         audit::record(&audit::Event::CallerRefused { address: from.to_string(), reason: why.clone() });
-        let mut told = self.turned_away.lock().expect("nobody panics under this lock");
-        if told.len() < TOLD_MAX && told.insert((from.ip(), why.clone())) {
+        let mut warnings = self.turned_away.lock().expect("nobody panics under this lock");
+        if warnings.is_new(std::time::Instant::now(), from.ip(), &why) {
             tracing::warn!(%from, %why, "no link with a caller");
         }
     }
@@ -363,9 +363,6 @@ async fn warn_for_ever() {
         tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }
-
-/// Maximum number of callers that are logged. Hostile ones must not fill the log.
-const TOLD_MAX: usize = 256;
 
 /// Limit for waiting until the peers have closed their links.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -1,0 +1,52 @@
+//! A limit on the warnings about refused processes, so that they cannot fill a log.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// The warnings that were logged, each with its address and reason.
+#[derive(Debug, Default)]
+pub struct Warnings {
+    logged: BTreeSet<(IpAddr, String)>,
+    /// The time of the first of them.
+    since: Option<Instant>,
+}
+
+impl Warnings {
+    /// Returns true if this warning is new, and not one of too many. A full list begins again after ten minutes, so
+    /// forged senders cannot hide a real mistake for long.
+    pub fn is_new(&mut self, now: Instant, from: IpAddr, why: &str) -> bool {
+        if self.logged.len() >= WARNINGS_MAX {
+            if self.since.is_some_and(|since| now < since + SILENCE) {
+                return false;
+            }
+            *self = Self::default();
+        }
+        self.since.get_or_insert(now);
+        self.logged.insert((from, why.to_owned()))
+    }
+
+    /// Returns the reasons that were logged.
+    pub fn reasons(&self) -> impl Iterator<Item = &str> {
+        self.logged.iter().map(|(_, why)| why.as_str())
+    }
+}
+
+/// Maximum number of warnings within [`SILENCE`].
+const WARNINGS_MAX: usize = 256;
+
+const SILENCE: Duration = Duration::from_secs(600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_warnings_hides_others_only_for_a_while() {
+        let (mut warnings, now, from) = (Warnings::default(), Instant::now(), IpAddr::from([127, 0, 0, 1]));
+        assert_eq!([(); 2].map(|()| warnings.is_new(now, from, "twice")), [true, false]);
+        let logged = (0..1_000).filter(|number| warnings.is_new(now, from, &number.to_string())).count();
+        assert_eq!(logged, WARNINGS_MAX - 1);
+        assert!(warnings.is_new(now + SILENCE, from, "a real mistake"));
+    }
+}
