@@ -23,9 +23,9 @@ use tenure::parse;
 
 use crate::exit::Exit;
 use crate::frame::Frame;
-use crate::node::starting;
 use crate::output::{Format, Output, Paint};
 use crate::signals::interrupted;
+use crate::start_command::starting;
 use crate::value::cell;
 
 /// The verbs under `backup`.

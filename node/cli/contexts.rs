@@ -1,4 +1,4 @@
-//! `tenure context`: saved contexts. Each has the nodes of a cluster and the credentials for them, so that other verbs
+//! Saved contexts. Each has the nodes of a cluster and the credentials for them, so that other verbs
 //! need no flags.
 //!
 //! All contexts are in one file, `context.toml`. The contexts of clusters on this machine, which need no credentials,
@@ -17,47 +17,21 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tempfile::NamedTempFile;
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::http::client::{Cluster, Credentials};
+use tenure::http::client::Credentials;
 
 use crate::context::set;
-use crate::credentials::{self, SecretArgs};
-use crate::exit::Exit;
-use crate::frame::Frame;
-
-/// The verbs under `context`.
-#[derive(Debug, clap::Subcommand)]
-pub(super) enum Verb {
-    /// Save a context, or replace the one with this name
-    ///
-    /// --node names its nodes, --token-file its token, and --ca the authority of its certificates. --secret replaces the
-    /// last two. The first context is chosen at once.
-    Add {
-        /// Name of the context
-        name: String,
-        #[command(flatten)]
-        secret: SecretArgs,
-    },
-    /// Choose the context for all commands that name no nodes, or choose none
-    Use {
-        /// Name of the context [default: none]
-        name: Option<String>,
-    },
-    /// List the contexts
-    #[command(alias = "list")]
-    Ls,
-}
+use crate::credentials;
 
 /// The content of the file. It contains tokens, so it has no `Debug` output.
 #[derive(Default, Serialize, Deserialize)]
-struct Contexts {
+pub(crate) struct Contexts {
     /// The name of the chosen context.
     #[serde(skip_serializing_if = "Option::is_none")]
-    current: Option<String>,
+    pub(crate) current: Option<String>,
     #[serde(default)]
-    contexts: BTreeMap<String, SavedContext>,
+    pub(crate) contexts: BTreeMap<String, SavedContext>,
 }
 
 /// The nodes of a cluster, and the credentials for them.
@@ -65,40 +39,16 @@ struct Contexts {
 pub(crate) struct SavedContext {
     pub(crate) nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    token: Option<String>,
+    pub(crate) token: Option<String>,
     /// The authorities of the nodes, in PEM format.
     #[serde(skip_serializing_if = "Option::is_none")]
-    authority: Option<String>,
+    pub(crate) authority: Option<String>,
     /// The path of the file with the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
-    secret: Option<PathBuf>,
+    pub(crate) secret: Option<PathBuf>,
     /// The cluster's name, for the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
-    cluster: Option<String>,
-}
-
-pub(super) fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let path = path()?;
-    let mut all = Contexts::read(&path)?;
-    match verb {
-        Verb::Add { name, secret } => {
-            let context = SavedContext::new(frame, secret)?;
-            // Finds mistakes in the credentials now and not with the next command.
-            context.credentials()?;
-            all.current.get_or_insert_with(|| name.clone());
-            all.contexts.insert(name, context);
-            all.write(&path)?;
-        }
-        Verb::Use { name } => {
-            if let Some(name) = &name {
-                all.get(name)?;
-            }
-            all.current = name;
-            all.write(&path)?;
-        }
-        Verb::Ls => all.show(frame),
-    }
-    Ok(Exit::OK)
+    pub(crate) cluster: Option<String>,
 }
 
 /// Returns the context with this name, or the chosen one if there is no name.
@@ -111,7 +61,7 @@ pub(crate) fn find(name: Option<&str>) -> Result<Option<SavedContext>, Diagnosti
 }
 
 impl Contexts {
-    fn read(path: &Path) -> Result<Self, Diagnostic> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Diagnostic> {
         let unusable = |why: &str| Diagnostic::new(Code::Config, format!("cannot use {}: {why}", path.display()));
         let mode = match fs::metadata(path) {
             Ok(file) => file.mode(),
@@ -132,7 +82,7 @@ impl Contexts {
         })
     }
 
-    fn write(&self, path: &Path) -> Result<(), Diagnostic> {
+    pub(crate) fn write(&self, path: &Path) -> Result<(), Diagnostic> {
         let text = toml::to_string_pretty(self).expect("contexts have a text");
         let folder = path.parent().unwrap_or(Path::new("."));
         let write = || -> io::Result<()> {
@@ -147,7 +97,7 @@ impl Contexts {
         write().map_err(|error| Diagnostic::new(Code::Config, format!("cannot write {}: {error}", path.display())))
     }
 
-    fn get(&self, name: &str) -> Result<&SavedContext, Diagnostic> {
+    pub(crate) fn get(&self, name: &str) -> Result<&SavedContext, Diagnostic> {
         self.contexts.get(name).ok_or_else(|| unknown(name))
     }
 
@@ -155,49 +105,9 @@ impl Contexts {
         let Some(name) = name.map(str::to_owned).or(self.current) else { return Ok(None) };
         self.contexts.remove(&name).map(Some).ok_or_else(|| unknown(&name))
     }
-
-    fn show(&self, frame: &Frame) {
-        let row = |(name, context): (&String, &SavedContext)| {
-            let is_current = self.current.as_ref() == Some(name);
-            json!({
-                "name": name, "is_current": is_current, "nodes": context.nodes, "credentials": context.kind(),
-            })
-        };
-        let rows: Vec<_> = self.contexts.iter().map(row).collect();
-        let text = |row: &serde_json::Value, field: &str| row[field].as_str().unwrap_or_default().to_owned();
-        let mut list = frame.output.list("contexts", &["CONTEXT", "CHOSEN", "NODES", "CREDENTIALS"]);
-        list.page(
-            &rows,
-            |row| row["name"].as_str().unwrap_or_default(),
-            |row| {
-                let chosen = if row["is_current"] == true { "yes" } else { "-" };
-                let nodes = self.contexts[&text(row, "name")].nodes.join(",");
-                vec![text(row, "name"), chosen.to_owned(), nodes, text(row, "credentials")]
-            },
-        );
-        list.end(json!({}));
-    }
 }
 
 impl SavedContext {
-    /// Returns a context with the nodes and the credentials that the user has given.
-    fn new(frame: &Frame, secret: SecretArgs) -> Result<Self, Diagnostic> {
-        let nodes = frame.listed_nodes();
-        if nodes.is_empty() {
-            return Err(Diagnostic::new(Code::Usage, "a context needs nodes").hint("add --node HOST:PORT"));
-        }
-        Cluster::checked(nodes.clone(), "--node")?;
-        let token = frame.credentials.token()?.filter(|_| secret.secret.is_none());
-        let token = token.map(|token| token.as_str().to_owned());
-        let authority = frame.credentials.authority()?.map(|(text, _)| text);
-        let SecretArgs { secret, cluster } = secret;
-        let secret = secret.map(std::path::absolute).transpose().map_err(|error| {
-            Diagnostic::new(Code::Config, format!("the path of the secret cannot be used: {error}"))
-        })?;
-        let cluster = secret.is_some().then_some(cluster);
-        Ok(Self { nodes, token, authority, secret, cluster })
-    }
-
     /// Returns the credentials for the nodes.
     pub(crate) fn credentials(&self) -> Result<Credentials, Diagnostic> {
         let mut credentials = Credentials::default();
@@ -213,7 +123,7 @@ impl SavedContext {
         }
     }
 
-    fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match (&self.secret, &self.token) {
             (Some(_), _) => "secret",
             (None, Some(_)) => "token",
@@ -229,7 +139,7 @@ fn unknown(name: &str) -> Diagnostic {
 
 /// Returns the path of the file: `context.toml` in `TENURE_CONTEXT`, or in `tenure` in `XDG_CONFIG_HOME`, or in
 /// `.config/tenure` in the home folder.
-fn path() -> Result<PathBuf, Diagnostic> {
+pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
     let home = || std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
     let folder = set("TENURE_CONTEXT")
         .or_else(|| set("XDG_CONFIG_HOME").map(|config| config.join("tenure")))

@@ -32,6 +32,7 @@ mod backup;
 mod bench;
 mod config;
 mod context;
+mod context_verb;
 mod contexts;
 mod credentials;
 mod dead_tasks;
@@ -72,10 +73,12 @@ mod schedule;
 mod secret;
 mod session;
 mod signals;
+mod start_command;
 mod status;
 mod submit;
 mod task;
 mod task_logs;
+mod task_verb;
 mod terminal;
 mod token;
 mod top;
@@ -164,7 +167,7 @@ enum Verb {
     Submit(submit::Args),
     /// Show tasks and their output, wait for them, cancel them, remove those that wait, replay those that failed
     #[command(subcommand)]
-    Task(task::Verb),
+    Task(task_verb::Verb),
     /// Say why a task waits, and why it ran more than once
     Explain {
         /// The task
@@ -239,7 +242,7 @@ enum Verb {
     Token(token::Verb),
     /// Save the nodes of a cluster and the credentials for them, so that other commands need no flags
     #[command(subcommand)]
-    Context(contexts::Verb),
+    Context(context_verb::Verb),
     /// Print a completion script for a shell
     Completions {
         /// The shell
@@ -393,7 +396,7 @@ async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Events(args) => events::run(args, frame).await,
         Verb::Members(args) => members::run(args, frame).await,
         Verb::Submit(args) => submit::run(args, frame).await,
-        Verb::Task(verb) => task::run(verb, frame).await,
+        Verb::Task(verb) => task_verb::run(verb, frame).await,
         Verb::Explain { task } => explain::run(task, frame).await,
         Verb::Kind(verb) => kind::run(verb, frame).await,
         Verb::Schedule(verb) => schedule::run(verb, frame).await,
@@ -416,7 +419,7 @@ async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Right(verb) => rights::right(verb, frame).await,
         Verb::Counter(verb) => rights::counter(verb, frame).await,
         Verb::Token(verb) => token::run(verb, frame).await,
-        Verb::Context(verb) => contexts::run(verb, frame),
+        Verb::Context(verb) => context_verb::run(verb, frame),
         Verb::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "tenure", &mut script);

@@ -20,8 +20,8 @@ use tenure::{parse, short};
 
 use crate::exit::Exit;
 use crate::frame::Frame;
-use crate::node;
 use crate::output::{Format, Output, Paint};
+use crate::start_command::starting;
 
 /// Flags of `node recover`.
 #[derive(Debug, clap::Args)]
@@ -81,7 +81,7 @@ pub(super) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         }
     }
     output.note("Next:");
-    output.note(format!("  {}", node::starting(&found.name, &args.data)));
+    output.note(format!("  {}", starting(&found.name, &args.data)));
     if target > 1 {
         output.note(format!(
             "  then start {} new nodes together, with empty data folders and --join ADDRESS: they become voters",

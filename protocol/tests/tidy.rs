@@ -1,7 +1,7 @@
 //! Checks of the code structure that the compiler does not make: the dependencies between the packages, and the parts
 //! of the standard library that `protocol` must not use.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -137,6 +137,28 @@ fn no_file_of_the_binary_imports_from_main() {
     assert_eq!(found, [""; 0], "name the module");
     let exported = read(&folder.join("main.rs")).lines().filter(|line| line.starts_with("pub")).count();
     assert_eq!(exported, 0, "`main.rs` exports nothing");
+}
+
+#[test]
+fn the_modules_of_the_binary_import_each_other_in_no_circle() {
+    let folder = root().join("node/cli");
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for path in sources(&folder) {
+        let top = path.strip_prefix(&folder).expect("it lies there").iter().next().expect("it has a name");
+        let module = top.to_string_lossy().trim_end_matches(".rs").to_owned();
+        let text = read(&path);
+        let code = text.lines().map(|line| line.split("//").next().unwrap_or_default());
+        let paths = code.flat_map(|line| line.split("crate::").skip(1));
+        let names = paths.flat_map(|rest| rest.strip_prefix('{').map_or(vec![rest], |list| list.split(", ").collect()));
+        let names = names.map(|path| path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>());
+        imports.entry(module.clone()).or_default().extend(names.filter(|name| *name != module));
+    }
+    // Only a circle, and the modules that import one of its parts, outlast this.
+    while let Some(leaf) = imports.iter().find(|(_, used)| used.iter().all(|name| !imports.contains_key(name))) {
+        let name = leaf.0.clone();
+        imports.remove(&name);
+    }
+    assert_eq!(imports, BTreeMap::new());
 }
 
 /// Returns the name of the module that a line declares, if it declares one.
