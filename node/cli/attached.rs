@@ -2,7 +2,7 @@
 //!
 //! [`tenure::attached`] is the part of the nodes: they cancel the tasks when the session has ended.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure::attached;
 use tenure::diagnostic::Diagnostic;
@@ -11,6 +11,7 @@ use tenure::http::types::{Task, TaskState};
 use tokio::sync::Mutex;
 
 use crate::held_session::HeldSession;
+use crate::retry::retrying;
 
 /// The session of a client that waits for tasks. If it is dropped without [`Presence::end`], the session expires.
 pub(crate) struct Presence {
@@ -47,16 +48,7 @@ impl Presence {
         {
             return Ok(opened.prefix.clone());
         }
-        let begin = Instant::now();
-        let held = loop {
-            match HeldSession::open(&self.cluster, Some(TTL), self.label).await {
-                Ok(held) => break held,
-                Err(error) if error.code.is_retryable() && begin.elapsed() < self.patience => {
-                    tokio::time::sleep(PAUSE).await;
-                }
-                Err(error) => return Err(error),
-            }
-        };
+        let held = retrying(self.patience, || HeldSession::open(&self.cluster, Some(TTL), self.label)).await?;
         let prefix = attached::prefix(held.id());
         *session = Some(Opened { held: Some(held), prefix: prefix.clone() });
         Ok(prefix)
@@ -90,5 +82,3 @@ pub(crate) fn is_given_up(task: &Task) -> bool {
 /// task may run for a minute without a client that prints its result. A node on the same machine notices the end of
 /// the client process at once.
 const TTL: Duration = Duration::from_secs(60);
-
-const PAUSE: Duration = Duration::from_millis(200);

@@ -67,6 +67,7 @@ mod printable;
 mod process_table;
 mod quota;
 mod recover;
+mod retry;
 mod rights;
 mod roster;
 mod schedule;

@@ -36,6 +36,7 @@ use crate::drain;
 use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::Output;
+use crate::retry::{PAUSE, retrying};
 use crate::roster::Whom;
 use crate::signals::interrupted;
 
@@ -140,15 +141,7 @@ impl Link {
 
     /// Sends a request again until it has an answer, at most for as long as this process may be silent.
     async fn deliver<T: DeserializeOwned>(&self, verb: &str, body: &impl Serialize) -> Result<T, Diagnostic> {
-        let begin = Instant::now();
-        loop {
-            match self.ask(verb, body, Duration::ZERO).await {
-                Err(error) if error.code.is_retryable() && begin.elapsed() < self.ttl => {
-                    tokio::time::sleep(PAUSE).await;
-                }
-                result => return result,
-            }
-        }
+        retrying(self.ttl, || self.ask(verb, body, Duration::ZERO)).await
     }
 }
 
@@ -413,9 +406,6 @@ async fn save(link: &Link, fence: u64, path: &Path, known: &mut Vec<u8>) {
         *known = written;
     }
 }
-
-/// Pause before a request is sent again.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// Time that a program has to end after it was told to. The node waits a little longer.
 const LAST_WORDS: Duration = Duration::from_millis(1_500);
