@@ -9,6 +9,7 @@ use tenure::http::types::{Document, DrainedNode};
 use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::Format;
+use crate::retry::PAUSE;
 
 /// Drains the worker of a node, and waits until it runs no more tasks.
 pub(super) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
@@ -72,6 +73,3 @@ fn tasks(count: u32) -> String {
 
 /// The longest wait of one request.
 const STEP: Duration = Duration::from_secs(10);
-
-/// Pause before a request is sent again.
-const PAUSE: Duration = Duration::from_millis(200);

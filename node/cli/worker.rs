@@ -10,7 +10,8 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, Write as _};
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -92,7 +93,7 @@ async fn exec(ExecArgs { kind, slots, ttl, command }: ExecArgs, frame: &Frame) -
     let mut is_known = false;
     loop {
         let link = tokio::select! {
-            link = Link::open(&cluster, &new) => link,
+            link = Link::open(&cluster, &new, &frame.output) => link,
             _ = interrupted() => return Ok(Exit::OK),
         };
         match link {
@@ -117,15 +118,16 @@ struct Link {
     node: String,
     path: String,
     ttl: Duration,
+    output: Output,
 }
 
 impl Link {
-    async fn open(cluster: &Cluster, new: &NewWorker) -> Result<Self, Diagnostic> {
+    async fn open(cluster: &Cluster, new: &NewWorker, output: &Output) -> Result<Self, Diagnostic> {
         // If the answer is lost, the node removes the silent worker after its time to live.
         let reply = cluster.send(Request::post("/v1/workers").json(new).repeatable()).await?;
         let RegisteredWorker { worker, ttl_ms, .. } = reply.json()?;
         let (path, ttl) = (format!("/v1/workers/{worker}"), Duration::from_millis(ttl_ms));
-        Ok(Self { cluster: cluster.clone(), node: reply.node, path, ttl })
+        Ok(Self { cluster: cluster.clone(), node: reply.node, path, ttl, output: output.clone() })
     }
 
     /// Sends a request whose good answer may take as long as `wait`.
@@ -395,9 +397,20 @@ fn checkpoint_file(known: &[u8]) -> io::Result<NamedTempFile> {
 
 /// Stores the checkpoint if the program has changed it. The next call tries again if this fails.
 async fn save(link: &Link, fence: u64, path: &Path, known: &mut Vec<u8>) {
-    let is_small = std::fs::metadata(path).is_ok_and(|about| about.is_file() && about.len() <= CHECKPOINT_MAX);
-    let Some(written) = is_small.then(|| std::fs::read(path).ok()).flatten() else { return };
-    if written == *known {
+    let mut written = Vec::new();
+    let is_file = std::fs::metadata(path).is_ok_and(|about| about.is_file());
+    let is_read =
+        is_file && File::open(path).and_then(|file| file.take(CHECKPOINT_MAX + 1).read_to_end(&mut written)).is_ok();
+    // A program empties the file before it writes the next checkpoint.
+    if !is_read || written.is_empty() || written == *known {
+        return;
+    }
+    if written.len() as u64 > CHECKPOINT_MAX {
+        if known.len() as u64 <= CHECKPOINT_MAX {
+            link.output
+                .note(format!("a checkpoint is not stored: it has more than {CHECKPOINT_MAX} bytes (fence {fence})"));
+        }
+        *known = written;
         return;
     }
     let (checkpoint, checkpoint_encoding) = encoded(&written);
