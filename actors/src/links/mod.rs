@@ -276,6 +276,14 @@ pub enum Refusal {
     /// An operator has removed the worker.
     #[error("an operator has removed this worker from the cluster")]
     Removed,
+    /// The hellos of the two sides have different versions.
+    #[error("one side speaks version {older} of the link protocol, and the other one version {newer}")]
+    OtherVersion {
+        /// The lower version.
+        older: u8,
+        /// The higher version.
+        newer: u8,
+    },
 }
 
 /// The reason why a message was not sent.

@@ -99,7 +99,10 @@ impl Hello {
     /// Returns the reason why a link between `self` and `theirs` is impossible, if there is one.
     pub(super) fn refusal(&self, theirs: &Self, cookie: &str) -> Option<Refusal> {
         if theirs.version != VERSION {
-            return Some(Refusal::Version);
+            return Some(Refusal::OtherVersion {
+                older: VERSION.min(theirs.version),
+                newer: VERSION.max(theirs.version),
+            });
         }
         if theirs.cluster_name != self.cluster_name {
             return Some(Refusal::OtherName { theirs: theirs.cluster_name.clone() });

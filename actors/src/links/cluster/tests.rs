@@ -409,6 +409,14 @@ async fn another_name_or_founding_or_node_is_refused_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_hello_of_a_later_version_is_refused_with_both_versions() {
+    let (a, _inbox) = start(identity(1)).await;
+    let ours = a.shared.hello();
+    let why = ours.refusal(&Hello { version: 9, ..ours.clone() }, "").expect("it is refused").to_string();
+    assert!(why.contains("version 2") && why.contains("version 9"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn something_else_behind_an_address_is_refused_and_never_linked() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("loopback can be listened on");
     let addr = listener.local_addr().expect("it is bound");
