@@ -49,6 +49,8 @@ mod stories;
 mod support;
 mod task_logs;
 mod tokens;
+#[cfg(feature = "otel")]
+mod traces;
 mod traffic;
 mod upgrade;
 mod workers;

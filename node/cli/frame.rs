@@ -36,7 +36,7 @@ impl Frame {
     /// If an address is invalid, or if the context or the credentials cannot be used.
     pub(crate) fn cluster(&self) -> Result<Cluster, Diagnostic> {
         let (cluster, saved) = self.find()?;
-        let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale);
+        let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale).in_trace();
         Ok(match self.timeout {
             Some(timeout) => cluster.timeout(timeout),
             None => cluster,

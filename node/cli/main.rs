@@ -83,6 +83,7 @@ mod task_verb;
 mod terminal;
 mod token;
 mod top;
+mod traces;
 mod value;
 mod words;
 mod worker;

@@ -16,6 +16,7 @@ use crate::frame::Frame;
 use crate::notify::Notifier;
 use crate::roster::NodeVerb;
 use crate::signals::{arrival, closed, hangup, has_terminal};
+use crate::traces::Export;
 
 /// A verb of `node`, or the flags of a node to run.
 #[derive(Debug, clap::Args)]
@@ -175,7 +176,8 @@ async fn start(args: StartArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut signals = Signals::new(reads_again)?;
     // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
     let mut hangups = if reads_again { signal(SignalKind::hangup()).ok() } else { None };
-    let start = builder(args).start();
+    let traces = Export::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
+    let start = traces.of(builder(args)).start();
     let node = tokio::select! {
         node = start => node.map_err(|error| error.diagnostic().clone())?,
         exit = signals.next() => return Ok(exit),
@@ -217,6 +219,7 @@ async fn start(args: StartArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
         () = node.shutdown(drain) => tracing::info!("stopped"),
         exit = signals.next() => return Ok(exit),
     }
+    traces.end();
     Ok(exit)
 }
 

@@ -69,6 +69,7 @@ pub struct Builder {
     needs_token: bool,
     http_socket: Option<PathBuf>,
     task_logs: task_logs::Limits,
+    is_tracing: bool,
 }
 
 /// The way in which commands are started. A wrapped command ends with this process.
@@ -108,6 +109,7 @@ impl Builder {
             needs_token: false,
             http_socket: None,
             task_logs: task_logs::Limits::default(),
+            is_tracing: false,
         }
     }
 
@@ -510,6 +512,25 @@ impl Builder {
         self
     }
 
+    /// Adds the attempts on this node to the OpenTelemetry traces of their tasks. This costs one read per attempt.
+    ///
+    /// The spans go to the global tracer provider, which the application installs. A submission joins the current span of
+    /// its caller, with or without this setting. In a handler, the current span is that of the attempt.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").traces().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "otel")]
+    #[must_use]
+    pub fn traces(mut self) -> Self {
+        self.is_tracing = true;
+        self
+    }
+
     /// Makes clients of [`Builder::http`] use a token on loopback, too. So other users of this machine have no access. This
     /// needs [`Builder::secret_file`], because these users could otherwise connect like another node.
     ///
@@ -683,6 +704,7 @@ impl Builder {
             compaction: self.compaction,
             build: self.build,
             task_logs: self.task_logs,
+            is_tracing: self.is_tracing,
         })
     }
 

@@ -34,6 +34,7 @@ use crate::search::{Purge, Purged, Wanted, purge, search};
 use crate::session::Session;
 use crate::submit::{Handle, Submit};
 use crate::task::TaskHandler;
+use crate::traces::SubmitSpan;
 
 /// A client of the cluster. Cheap to clone.
 ///
@@ -212,13 +213,7 @@ impl Client {
 
     /// Records tasks that fit into one log entry, all or none.
     pub(crate) async fn submit_part(&self, tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
-        if tasks.iter().any(|task| task.tenant().is_some()) {
-            self.require(Version::LARGE_BACKLOG).await?;
-        }
-        match self.write(Operation::Submit(tasks)).await? {
-            Answer::Submitted(submitted) => Ok(submitted),
-            other => Err(unexpected(&other)),
-        }
+        self.submit_planned_part(tasks, BTreeMap::new()).await
     }
 
     /// Records tasks that wait for a time or for other tasks, or have a deadline. All are recorded or none, up to 8,192
@@ -252,17 +247,21 @@ impl Client {
     /// Does the same for tasks whose plans are listed by their places.
     pub(crate) async fn submit_planned_part(
         &self,
-        tasks: Vec<TaskSpec>,
+        mut tasks: Vec<TaskSpec>,
         plans: BTreeMap<u32, TaskPlan>,
     ) -> Result<Vec<Submitted>, Error> {
-        if plans.is_empty() {
-            return self.submit_part(tasks).await;
+        if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
+            self.require(Version::LARGE_BACKLOG).await?;
         }
-        self.require(Version::LARGE_BACKLOG).await?;
-        match self.write(Operation::SubmitPlanned { tasks, plans }).await? {
+        let span = SubmitSpan::begin(self, &mut tasks).await;
+        let operation =
+            if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } };
+        let result = self.write(operation).await.and_then(|answer| match answer {
             Answer::Submitted(submitted) => Ok(submitted),
             other => Err(unexpected(&other)),
-        }
+        });
+        span.end(&result);
+        result
     }
 
     /// Returns the plan of a task, if it has one that is not fulfilled. The caller has checked the version of the

@@ -39,6 +39,7 @@ use crate::http_workers::HttpWorkers;
 use crate::reports::Reports;
 use crate::task::{Ending, RawHandler, TaskCx, TaskError};
 use crate::task_logs::TaskLogs;
+use crate::traces::AttemptSpan;
 
 /// The handlers of a node and its running attempts.
 pub(crate) struct Handlers {
@@ -55,6 +56,8 @@ pub(crate) struct Handlers {
     http_workers: Option<Arc<HttpWorkers>>,
     /// Stores the output of the attempts.
     logs: Option<TaskLogs>,
+    /// True if attempts are added to the traces of their tasks.
+    is_tracing: bool,
 }
 
 /// The client for the handlers. It is set when the node is running, and attempts wait for it.
@@ -75,7 +78,18 @@ impl Handlers {
     /// Creates the executor. Handlers run on `runtime`.
     pub(crate) fn new(cluster: String, by_kind: BTreeMap<String, Arc<dyn RawHandler>>, runtime: Handle) -> Self {
         let (running, cancel, client) = (Arc::default(), CancellationToken::new(), Arc::new(SetOnce::new()));
-        Self { cluster, by_kind, runtime, running, cancel, client, attachments: None, http_workers: None, logs: None }
+        Self {
+            cluster,
+            by_kind,
+            runtime,
+            running,
+            cancel,
+            client,
+            attachments: None,
+            http_workers: None,
+            logs: None,
+            is_tracing: false,
+        }
     }
 
     /// Enables tasks that end with their client.
@@ -93,6 +107,12 @@ impl Handlers {
     /// Stores the output of the attempts here.
     pub(crate) fn logging_to(mut self, logs: TaskLogs) -> Self {
         self.logs = Some(logs);
+        self
+    }
+
+    /// Adds attempts to the traces of their tasks, or not.
+    pub(crate) fn tracing(mut self, is_tracing: bool) -> Self {
+        self.is_tracing = is_tracing;
         self
     }
 
@@ -118,15 +138,24 @@ impl Handlers {
         let entry = Entry { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
         let owner = run.grant.once_key.as_deref().and_then(attached_to).zip(attachments.clone());
-        let (cluster, client) = (self.cluster.clone(), Arc::clone(&self.client));
+        let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
         let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
         let reports = Reports::new(log.unwrap_or_default());
         let until_end = reports.until_end();
         self.runtime.spawn(async move {
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
-            let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports);
-            let work = attend(handler, &cx, run.grant.payload, run.grant.timeout, at_once);
+            let span = if is_tracing {
+                // An attempt that loses its right meanwhile must not begin.
+                let Some(span) = cancel.run_until_cancelled(Box::pin(AttemptSpan::begin(&client, &run))).await else {
+                    return;
+                };
+                span
+            } else {
+                AttemptSpan::default()
+            };
+            let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports).in_trace(span.traceparent());
+            let work = span.around(attend(handler, &cx, run.grant.payload, run.grant.timeout, at_once));
             let end = match owner {
                 Some((session, attachments)) => attachments.run((session, cx.task()), cx.cancelled(), work).await,
                 None => Some(work.await),
@@ -134,6 +163,7 @@ impl Handlers {
             drop(entry);
             // The log is complete when the cluster learns of the end.
             drop(until_end);
+            span.end(cx.client(), end.as_ref().and_then(End::outcome));
             match (end, attachments) {
                 (Some(End::Reported(outcome)), _) => finish(outcome),
                 (Some(End::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), output),
@@ -230,6 +260,15 @@ enum End {
     Reported(Outcome),
     /// The attempt lost its right to run before. This is its output so far.
     Stopped(Bytes),
+}
+
+impl End {
+    fn outcome(&self) -> Option<&Outcome> {
+        match self {
+            Self::Reported(outcome) => Some(outcome),
+            Self::Stopped(_) => None,
+        }
+    }
 }
 
 /// Removes the attempt from the table when it is dropped.

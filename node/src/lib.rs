@@ -55,6 +55,8 @@
 //! The feature `cli` is on by default. It adds the command line `tenure`, which an application does not need. To leave
 //! it out, set `default-features = false`.
 //!
+//! The feature `otel` makes one OpenTelemetry trace of each task, from its submission to its result: see `Builder::traces`.
+//!
 //! # Errors
 //!
 //! | error | meaning | reaction |
@@ -144,6 +146,7 @@ mod task_logs;
 pub mod testing;
 mod timekeeper;
 mod tokens;
+mod traces;
 mod waiting;
 
 pub use builder::Builder;

@@ -116,6 +116,7 @@ pub(crate) struct Plan {
     pub(crate) compaction: Compaction,
     pub(crate) build: Build,
     pub(crate) task_logs: task_logs::Limits,
+    pub(crate) is_tracing: bool,
 }
 
 /// The state of a node that its HTTP server can read.
@@ -160,7 +161,7 @@ impl Node {
         let runtime = tokio::runtime::Handle::current();
         let (attachments, orders) = Attachments::new();
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
-        let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime);
+        let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
         let log_folder = match &plan.storage {
             Storage::Folder(folder) => Some(folder.join("task-logs")),
             Storage::Memory => None,

@@ -168,6 +168,8 @@ pub struct TaskCx {
     effects: Arc<Effects>,
     client: Client,
     reports: Reports,
+    /// The span of the attempt, if its task has a trace.
+    traceparent: Option<String>,
     /// The runtime on which the handler was started.
     runtime: Option<Handle>,
 }
@@ -226,13 +228,31 @@ impl TaskCx {
         let once_key = grant.once_key.clone().unwrap_or_else(|| format!("{cluster}/{}", grant.attempt.task));
         let ending = ending.into();
         let (effects, reports, runtime) = (Arc::default(), Reports::default(), Handle::try_current().ok());
-        Self { attempt: grant.attempt, fence: grant.fence, once_key, ending, effects, client, reports, runtime }
+        Self {
+            attempt: grant.attempt,
+            fence: grant.fence,
+            once_key,
+            ending,
+            effects,
+            client,
+            reports,
+            traceparent: None,
+            runtime,
+        }
     }
 
     /// Sets the place for the reports of the attempt. Without it, its log is dropped.
     pub(crate) fn reporting_to(mut self, reports: Reports) -> Self {
         self.reports = reports;
         self
+    }
+
+    pub(crate) fn in_trace(self, traceparent: Option<String>) -> Self {
+        Self { traceparent, ..self }
+    }
+
+    pub(crate) fn traceparent(&self) -> Option<&str> {
+        self.traceparent.as_deref()
     }
 
     pub(crate) fn reports(&self) -> &Reports {

@@ -81,9 +81,11 @@ impl Command {
                 ..
             }
             | Self::RegisterWorker { .. } => Version::LARGE_BACKLOG,
-            // An older master would look for a worker with the label that stores the tenant.
+            // An older master would look for a worker with the label that stores the tenant or the trace.
             Self::Client { operation: Operation::Submit(tasks), .. }
-                if tasks.iter().any(|task| task.needs.contains_key(TaskSpec::TENANT)) =>
+                if tasks.iter().any(|task| {
+                    task.needs.contains_key(TaskSpec::TENANT) || task.needs.contains_key(TaskSpec::TRACE)
+                }) =>
             {
                 Version::LARGE_BACKLOG
             }

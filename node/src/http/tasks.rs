@@ -32,6 +32,7 @@ use crate::explanation::{self, Facts};
 use crate::parse;
 use crate::reports;
 use crate::search::{self, Found, Purge, Purged};
+use crate::traces;
 
 pub(super) async fn submit(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let mut task: NewTask = parsed(body)?;
@@ -240,7 +241,8 @@ impl HttpState {
         plans: BTreeMap<u32, TaskPlan>,
     ) -> Result<Vec<Submitted>, Diagnostic> {
         let client = self.client(headers);
-        match client.submit_planned_part(specs, plans).await {
+        let traceparent = headers.get(traces::HEADER).and_then(|value| value.to_str().ok());
+        match traces::within(traceparent, client.submit_planned_part(specs, plans)).await {
             Err(Error::Busy) => Err(client.explain(Error::Busy).await),
             result => self.answer(std::future::ready(result)).await,
         }

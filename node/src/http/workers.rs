@@ -259,6 +259,7 @@ async fn polled(attempt: Outside) -> PolledTask {
         payload_encoding,
         once_key: cx.once_key().to_owned(),
         timeout_ms: millis(timeout),
+        traceparent: cx.traceparent().map(str::to_owned),
         ..PolledTask::default()
     };
     if let Some(previous) = cx.previous().await {

@@ -30,6 +30,7 @@ use crate::effects::Effects;
 use crate::http::types::{Encoding, PreviousAttempt, TaskProgress, given};
 use crate::task::{RawHandler, TaskCx, TaskError};
 use crate::task_logs::AttemptLog;
+use crate::traces;
 
 /// The handler of `exec` tasks.
 pub(crate) struct ExecHandler {
@@ -113,7 +114,7 @@ impl ExecHandler {
     pub(super) fn command(
         &self,
         order: &Order,
-        about: [(&str, String); 4],
+        about: impl IntoIterator<Item = (&'static str, String)>,
         previous: Option<&PreviousAttempt>,
         files: &Files,
     ) -> Result<Command, TaskError> {
@@ -210,6 +211,7 @@ impl RawHandler for ExecHandler {
                 ("TENURE_FENCE", cx.fence().to_string()),
                 ("TENURE_ONCE_KEY", cx.once_key().to_owned()),
             ];
+            let about = about.into_iter().chain(cx.traceparent().map(|span| (traces::VARIABLE, span.to_owned())));
             let previous = cx.previous().await.as_ref().map(PreviousAttempt::from);
             let command = self.command(&order, about, previous.as_ref(), &files)?;
             let stop = async {

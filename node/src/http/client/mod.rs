@@ -30,6 +30,7 @@ use serde::de::DeserializeOwned;
 
 use super::types::{Document, Task};
 use crate::diagnostic::{Code, Diagnostic};
+use crate::traces;
 use connector::Connector;
 pub use credentials::Credentials;
 pub use download::Download;
@@ -47,6 +48,7 @@ pub struct Cluster {
     is_patient: bool,
     is_stale: bool,
     silence: Option<Silence>,
+    traceparent: Option<HeaderValue>,
 }
 
 /// A request, not yet bound to a node.
@@ -103,7 +105,15 @@ impl Cluster {
             is_patient: false,
             is_stale: false,
             silence: None,
+            traceparent: None,
         }
+    }
+
+    /// Lets submissions join the trace that the environment of this process names, if it names one.
+    #[must_use]
+    pub fn in_trace(mut self) -> Self {
+        self.traceparent = std::env::var(traces::VARIABLE).ok().and_then(|span| span.try_into().ok());
+        self
     }
 
     /// Sends these credentials. If they have an authority, nodes on other machines are asked with HTTPS.
@@ -342,6 +352,9 @@ impl Cluster {
         let mut message = self.checked_for_reads(request)?.to_http(&origin, share)?;
         if let Some(value) = self.credentials.header(message.uri()) {
             message.headers_mut().insert(header::AUTHORIZATION, value);
+        }
+        if let Some(span) = &self.traceparent {
+            message.headers_mut().insert(traces::HEADER, span.clone());
         }
         Ok(message)
     }

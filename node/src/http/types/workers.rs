@@ -95,6 +95,9 @@ pub struct PolledTask {
     /// The previous attempt, if one may have begun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<PreviousAttempt>,
+    /// The span of the attempt (W3C Trace Context), if the task has a trace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traceparent: Option<String>,
 }
 
 /// An earlier attempt, which ended without a result.

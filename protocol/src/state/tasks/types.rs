@@ -32,8 +32,8 @@ pub struct TaskSpec {
     ///
     /// [`limits::MIN_KEEP`]: crate::state::limits::MIN_KEEP
     pub keep: Duration,
-    /// Labels that a worker must have to run this task. The label [`Self::TENANT`] names the tenant instead, and no
-    /// worker needs it.
+    /// Labels that a worker must have to run this task. No worker needs the labels [`Self::TENANT`] and
+    /// [`Self::TRACE`].
     pub needs: BTreeMap<String, String>,
 }
 
@@ -58,6 +58,9 @@ impl TaskSpec {
 
     /// The name of the label that stores the tenant, because the encoding of this type never changes.
     pub const TENANT: &str = "tenure.tenant";
+
+    /// The name of the label that stores the trace of the submission, as the header `traceparent` has it.
+    pub const TRACE: &str = "tenure.trace";
 
     /// Returns the tenant of the task, if it has one. Ready tasks of equal priority are taken in turns between tenants.
     #[must_use]

@@ -71,6 +71,7 @@ impl Need {
     #[must_use]
     pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
         let mut labels = needs;
+        labels.remove(TaskSpec::TRACE);
         let tenant = labels.remove(TaskSpec::TENANT).unwrap_or_default();
         Self { kind, labels, is_last_try, tenant }
     }
@@ -283,6 +284,11 @@ mod tests {
     fn spec(kind: &str, needs: &[(&str, &str)]) -> TaskSpec {
         let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         TaskSpec { needs, ..TaskSpec::new(kind, "") }
+    }
+
+    #[test]
+    fn no_worker_needs_the_trace_of_a_task() {
+        assert_eq!(Need::of(&spec("a", &[(TaskSpec::TRACE, "00-1-2-01")])), Need::of(&spec("a", &[])));
     }
 
     #[test]
