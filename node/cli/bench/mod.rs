@@ -24,6 +24,7 @@ mod netns;
 pub mod primitives;
 mod rig;
 mod secure;
+mod strangers;
 mod target;
 mod tasks;
 mod usage;
@@ -58,7 +59,8 @@ pub struct Args {
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(backlog::WAITING))]
     waiting: u32,
-    /// With `failover`: run every node in a network namespace of its own, and break the network; needs root
+    /// With `failover` and `secure`: run every node in a network namespace of its own; `failover` breaks the network.
+    /// Needs root
     #[arg(long)]
     netns: bool,
 }
@@ -82,7 +84,9 @@ pub enum Name {
     Decisions,
     /// Keys and tasks with encrypted traffic between nodes, beside the same without encryption
     Secure,
-    /// All of them except `backlog` and `decisions`, which need much memory, and `secure`, which takes minutes
+    /// Writes to a cluster with a secret, while its nodes refuse invalid gossip and silent connections
+    Strangers,
+    /// All of them except `backlog` and `decisions`, which need much memory, and `secure` and `strangers`, which take minutes
     All,
 }
 
@@ -103,15 +107,21 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Runs on threads of its own. They handle Ctrl-C themselves, because they must remove their networks.
 async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    if args.name != Name::Failover || frame.names_nodes() {
+    if !matches!(args.name, Name::Failover | Name::Secure) || frame.names_nodes() {
         return Err(Diagnostic::new(
             Code::Usage,
-            "--netns works only with the benchmark `failover`, and not with --node",
+            "--netns works only with the benchmarks `failover` and `secure`, and not with --node",
         )
         .hint("run `tenure bench failover --netns`"));
     }
     let output = frame.output.clone();
-    let measured = tokio::task::spawn_blocking(move || netns::measure(args.rounds, &output)).await;
+    let measure = move || match args.name {
+        Name::Secure => {
+            netns::inside(3, async |network| secure::measure(args.rounds, args.length, Some(network), &output).await)
+        }
+        _ => netns::measure(args.rounds, &output),
+    };
+    let measured = tokio::task::spawn_blocking(measure).await;
     match measured.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?? {
         Ok(figures) => Ok(show(&figures, &frame.output)),
         Err(exit) => Ok(exit),
@@ -149,7 +159,10 @@ async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         figures.extend(primitives::measure(args.rounds, args.length, &frame.output).await?);
     }
     if args.name == Name::Secure {
-        figures.extend(secure::measure(args.rounds, args.length, &frame.output).await?);
+        figures.extend(secure::measure(args.rounds, args.length, None, &frame.output).await?);
+    }
+    if args.name == Name::Strangers {
+        figures.extend(strangers::measure(args.rounds, args.length, &frame.output).await?);
     }
     if args.name == Name::Backlog {
         let mut rig = Rig::start(SLOTS_FEW).await?;

@@ -40,24 +40,31 @@ pub(super) fn measure(rounds: u32, output: &Output) -> Result<Result<Vec<Figure>
     let mut figures = Vec::new();
     let parts: [(u8, Part); 2] = [(3, Part::Three), (5, Part::Five)];
     for (nodes, part) in parts {
-        let network = Arc::new(Network::new(nodes)?);
-        // All threads of this runtime are created inside of the network.
-        let measured = network.inside(|| -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
-            let runtime = tokio::runtime::Runtime::new()
-                .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start a runtime: {error}")))?;
-            runtime.block_on(async {
-                tokio::select! {
-                    figures = part.measure(&network, rounds, output) => figures.map(Ok),
-                    exit = interrupted() => Ok(Err(exit)),
-                }
-            })
-        });
-        match measured?? {
+        match inside(nodes, async |network| part.measure(network, rounds, output).await)? {
             Ok(more) => figures.extend(more),
             Err(exit) => return Ok(Err(exit)),
         }
     }
     Ok(Ok(figures))
+}
+
+/// Measures inside of a new network for so many nodes. If the process was interrupted, returns its exit code instead.
+pub(super) fn inside(
+    nodes: u8,
+    measure: impl AsyncFnOnce(&Arc<Network>) -> Result<Vec<Figure>, Diagnostic> + Send,
+) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
+    let network = Arc::new(Network::new(nodes)?);
+    // All threads of this runtime are created inside of the network.
+    network.inside(|| {
+        let runtime = tokio::runtime::Runtime::new()
+            .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start a runtime: {error}")))?;
+        runtime.block_on(async {
+            tokio::select! {
+                figures = measure(&network) => figures.map(Ok),
+                exit = interrupted() => Ok(Err(exit)),
+            }
+        })
+    })?
 }
 
 /// A part of the benchmark that needs a cluster of its own.

@@ -29,12 +29,22 @@ impl Rig {
         Ok(Self { client, processes: Some(processes) })
     }
 
-    /// Starts the same cluster with the secret in this file, which [`Rig::client_of`] does not know.
-    pub(super) async fn with_secret(slots: u32, file: &Path) -> Result<Self, Diagnostic> {
+    /// Starts the same cluster, perhaps with the secret in a file, and perhaps on a network. The caller must be inside of
+    /// that network. [`Rig::client_of`] does not know the secret.
+    pub(super) async fn with(
+        slots: u32,
+        secret: Option<&Path>,
+        network: Option<Arc<Network>>,
+    ) -> Result<Self, Diagnostic> {
         let mut settings = settings(slots)?;
-        settings.flags = vec![format!("--secret={}", file.display())];
+        settings.flags = secret.iter().map(|file| format!("--secret={}", file.display())).collect();
+        settings.network = network;
         let processes = Processes::start(settings, PATIENCE).await?;
-        let client = Client::connect_with_secret(of_client(CLUSTER, &processes.links(), false), file).await;
+        let of_client = of_client(CLUSTER, &processes.links(), processes.is_on_network());
+        let client = match secret {
+            Some(file) => Client::connect_with_secret(of_client, file).await,
+            None => Client::connect_with(of_client).await,
+        };
         let client = client.map_err(|error| error.diagnostic().clone())?.timeout(PATIENCE);
         Ok(Self { client, processes: Some(processes) })
     }

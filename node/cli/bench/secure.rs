@@ -11,10 +11,13 @@
 //! * Both modes are measured in each round, in changing order. So a machine that becomes slower or faster meanwhile
 //!   affects both.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use tempfile::TempDir;
 use tenure::diagnostic::{Code, Diagnostic};
+use tenure::processes::Network;
 
 use super::figure::{Figure, median};
 use super::rig::Rig;
@@ -29,8 +32,13 @@ struct Mode<'a> {
     figures: Vec<Figure>,
 }
 
-/// Measures all figures. Each round starts one cluster per mode.
-pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+/// Measures all figures. Each round starts one cluster per mode, on loopback or on this network.
+pub(super) async fn measure(
+    rounds: u32,
+    length: Duration,
+    network: Option<&Arc<Network>>,
+    output: &Output,
+) -> Result<Vec<Figure>, Diagnostic> {
     if std::env::var_os("TENURE_SECRET_FILE").is_some() {
         return Err(Diagnostic::new(
             Code::Usage,
@@ -38,15 +46,12 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
         )
         .hint("run `env -u TENURE_SECRET_FILE tenure bench secure`"));
     }
-    let folder = tempfile::tempdir()
-        .map_err(|error| Diagnostic::new(Code::Config, format!("cannot create a temporary folder: {error}")))?;
-    let file = folder.path().join("bench.secret");
-    secret::create(&file)?;
+    let (_folder, file) = new_secret()?;
     let mut modes =
         [("open", None), ("encrypted", Some(&*file))].map(|(name, secret)| Mode { name, secret, figures: Vec::new() });
     for round in 1..=rounds {
         for mode in &mut modes {
-            mode.figures.extend(loads(mode.secret, length).await?);
+            mode.figures.extend(loads(&Rig::with(SLOTS_MANY, mode.secret, network.cloned()).await?, length).await?);
             output.note(format!("secure.{} {round}/{rounds}", mode.name));
         }
         modes.reverse();
@@ -55,15 +60,19 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
     Ok(COMPARED.into_iter().flat_map(|(name, unit)| compare(name, unit, &modes)).collect())
 }
 
-/// Measures a new cluster.
-async fn loads(secret: Option<&Path>, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
-    let rig = match secret {
-        Some(file) => Rig::with_secret(SLOTS_MANY, file).await?,
-        None => Rig::start(SLOTS_MANY).await?,
-    };
-    let mut figures = kv::writes(&rig, 1, length).await?;
-    figures.extend(kv::writes(&rig, 128, length).await?);
-    figures.extend(tasks::single(&rig, 256, length).await?);
+/// Creates the file of a secret in a temporary folder.
+pub(super) fn new_secret() -> Result<(TempDir, PathBuf), Diagnostic> {
+    let folder = tempfile::tempdir()
+        .map_err(|error| Diagnostic::new(Code::Config, format!("cannot create a temporary folder: {error}")))?;
+    let file = folder.path().join("bench.secret");
+    secret::create(&file)?;
+    Ok((folder, file))
+}
+
+async fn loads(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = kv::writes(rig, 1, length).await?;
+    figures.extend(kv::writes(rig, 128, length).await?);
+    figures.extend(tasks::single(rig, 256, length).await?);
     Ok(figures)
 }
 

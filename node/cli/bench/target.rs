@@ -107,6 +107,12 @@ const TARGETS: [(&str, Target); 61] = [
     ("secure.kv.write_1.p50.ratio", AtMost(1.15)),
     ("secure.kv.write_128.per_s.ratio", AtLeast(0.85)),
     ("secure.tasks.256.per_s.ratio", AtLeast(0.85)),
+    ("strangers.write.p50.ratio", AtMost(2.0)),
+    ("strangers.write.p99.ratio", AtMost(2.0)),
+    ("strangers.epochs", AtMost(0.0)),
+    ("strangers.rss_growth", AtMost(32.0)),
+    ("strangers.closed.max", AtMost(5000.0)),
+    ("strangers.rejoin.median", AtMost(1000.0)),
 ];
 
 #[cfg(test)]
