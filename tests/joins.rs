@@ -12,8 +12,9 @@ use protocol::version::Version;
 use security::Secret;
 use tenure::http::types::{NewTask, TaskState};
 
-use crate::command_line::{err, out};
-use crate::support::{Running, TestCluster, command, shell, tenure};
+use crate::command_line::{ask, err, out};
+use crate::secrets;
+use crate::support::{Clients, PATIENCE, Running, TestCluster, command, shell, tenure};
 
 /// A machine that does not have the secret.
 struct Machine {
@@ -97,7 +98,7 @@ fn a_worker_without_the_secret_works_until_it_is_removed() {
     ends(&cluster, worker);
     ends(&cluster, machine.start(&[]));
 
-    for event in ["token-created", "worker-admitted", "caller-refused", "role-requested"] {
+    for event in ["node-joined", "node-left", "token-created", "worker-admitted", "caller-refused", "role-requested"] {
         assert!(text(&audit).contains(&format!(r#""event":"{event}""#)), "{event}: {}", text(&audit));
     }
     let secret = text(&secret).trim_end().parse::<Secret>().expect("it is one").to_text();
@@ -105,6 +106,40 @@ fn a_worker_without_the_secret_works_until_it_is_removed() {
         let log = text(&log);
         assert!(!log.contains(&token[20..80]) && !log.contains(&secret[20..50]), "{log}");
     }
+}
+
+#[test]
+fn a_worker_renews_its_certificate_under_load_when_the_secret_is_replaced() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (file, old, new) = (folder.path().join("test.secret"), secrets::secret(), secrets::secret());
+    secrets::write(&file, &[&old]);
+    let cluster = TestCluster::with(|settings| {
+        settings.flags = vec![format!("--secret={}", file.display())];
+        settings.profile = "wan".into();
+    });
+    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the cluster version does not rise");
+    let machine = Machine { folder: folder.path().to_owned() };
+    let token = folder.path().join("worker.token");
+    std::fs::write(&token, out(&ask(&cluster, &["join-token", "new"]))).expect("the folder is there");
+    let worker = machine.start(&["--profile=wan", &format!("--join-token={}", token.display())]);
+    run_there(&cluster);
+
+    let (before, clients) = (cluster.master_after(0), Clients::with_timeout(&cluster, PATIENCE));
+    let renewals = || text(&machine.log()).matches("this worker was renewed").count();
+    for step in [&[&*old, &*new][..], &[&new, &old], &[&new]] {
+        let earlier = renewals();
+        secrets::replace(&cluster, &file, step);
+        cluster.until("the worker renews its certificate", || renewals() > earlier);
+        run_there(&cluster);
+    }
+    assert_eq!((cluster.master_after(0), clients.failures()), (before, Vec::new()));
+    clients.check(&cluster);
+
+    // New connections use the last certificate.
+    worker.signal(Signal::SIGTERM);
+    ends(&cluster, worker);
+    let _worker = machine.start(&["--profile=wan"]);
+    run_there(&cluster);
 }
 
 #[test]

@@ -11,17 +11,32 @@ use nix::unistd::Pid;
 use security::Secret;
 use tenure::http::types::TaskState;
 
-use crate::command_line::{err, out};
-use crate::support::{Clients, PATIENCE, Running, TestCluster, command, tenure};
+use crate::command_line::{ask, err, out};
+use crate::support::{Clients, PATIENCE, Running, TestCluster, command, skipped, tenure};
 
-fn secret() -> String {
+pub fn secret() -> String {
     Secret::generate().to_text().to_string()
 }
 
 /// Writes a file with secrets that only its owner can read.
-fn write(path: &Path, secrets: &[&str]) {
+pub fn write(path: &Path, secrets: &[&str]) {
     std::fs::write(path, secrets.join("\n")).expect("the folder is there");
     set_permissions(path, Permissions::from_mode(0o600)).expect("it is ours");
+}
+
+/// Gives the three nodes other secrets, and waits until they know that of each other.
+pub fn replace(cluster: &TestCluster, file: &Path, secrets: &[&str]) {
+    write(file, secrets);
+    for place in 0..3 {
+        let pid = cluster.processes.pid(place).expect("it runs");
+        kill(Pid::from_raw(pid.try_into().expect("process numbers are small")), Signal::SIGHUP).expect("it runs");
+    }
+    cluster.until("all nodes know all secrets", || {
+        (0..3).all(|place| {
+            let known = cluster.status(place).map_or_else(Vec::new, |status| status.secrets);
+            known.len() == secrets.len() && known.iter().all(|secret| secret.known_by >= 3)
+        })
+    });
 }
 
 fn mode(path: &Path) -> u32 {
@@ -31,12 +46,12 @@ fn mode(path: &Path) -> u32 {
 #[test]
 fn three_nodes_elect_work_and_replace_their_secret_under_load() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let file = folder.path().join("test.secret");
+    let (file, audit) = (folder.path().join("test.secret"), folder.path().join("audit.log"));
     let (first, second) = (secret(), secret());
     let (old, new) = (first.as_str(), second.as_str());
     write(&file, &[old]);
     let mut cluster = TestCluster::with(|settings| {
-        settings.flags = vec![format!("--secret={}", file.display())];
+        settings.flags = vec![format!("--secret={}", file.display()), format!("--audit-log={}", audit.display())];
         // A busy machine must not cause an election.
         settings.profile = "wan".into();
     });
@@ -47,17 +62,7 @@ fn three_nodes_elect_work_and_replace_their_secret_under_load() {
     let clients = Clients::start(&cluster);
     clients.go_on(&cluster, 60);
     for secrets in [&[old, new][..], &[new, old], &[new]] {
-        write(&file, secrets);
-        for place in 0..3 {
-            let pid = cluster.processes.pid(place).expect("it runs");
-            kill(Pid::from_raw(pid.try_into().expect("process numbers are small")), Signal::SIGHUP).expect("it runs");
-        }
-        cluster.until("all nodes know all secrets", || {
-            (0..3).all(|place| {
-                let known = cluster.status(place).map_or_else(Vec::new, |status| status.secrets);
-                known.len() == secrets.len() && known.iter().all(|secret| secret.known_by == 3)
-            })
-        });
+        replace(&cluster, &file, secrets);
         clients.go_on(&cluster, 60);
     }
     assert_eq!(cluster.master_after(0), before, "no election was necessary");
@@ -67,6 +72,37 @@ fn three_nodes_elect_work_and_replace_their_secret_under_load() {
     // New connections use the new secret alone.
     cluster.processes.restart((before.0 + 1) % 3).expect("it starts again");
     cluster.ready();
+
+    assert!(ask(&cluster, &["node", "demote", cluster.processes.label((before.0 + 1) % 3)]).status.success());
+    for event in ["secrets-changed", "voters-changed"] {
+        cluster.until(event, || std::fs::read_to_string(&audit).is_ok_and(|log| log.contains(event)));
+    }
+}
+
+#[test]
+fn nodes_use_the_certificates_of_an_organisation_if_they_are_for_both_sides() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    write(&folder.path().join("secret"), &[&secret()]);
+    let script = |usage: &str| {
+        let new = "openssl req -x509 -newkey ed25519 -nodes";
+        format!(
+            "{new} -subj /CN=authority -keyout ca.key -out ca && {new} -subj /CN=node -keyout key -out cert -CA ca \
+             -CAkey ca.key -addext basicConstraints=CA:FALSE -addext extendedKeyUsage={usage}"
+        )
+    };
+    let issue = |usage| Command::new("sh").args(["-c", &script(usage)]).current_dir(&folder).output();
+    let files = [("secret", "secret"), ("tls-cert", "cert"), ("tls-key", "key"), ("tls-ca", "ca")];
+    let flags = files.map(|(flag, file)| format!("--{flag}={}", folder.path().join(file).display()));
+    if !issue("serverAuth").is_ok_and(|issued| issued.status.success()) {
+        return skipped("`openssl` 3 is needed");
+    }
+    let doctor = [&["doctor", "--listen=127.0.0.1:0", "--http=127.0.0.1:0"], &flags.each_ref().map(String::as_str)[..]];
+    let findings = out(&tenure(&doctor.concat(), folder.path()));
+    assert!(findings.contains("clientAuth"), "{findings}");
+
+    assert!(issue("serverAuth,clientAuth").expect("it has run before").status.success());
+    let cluster = TestCluster::with(|settings| settings.flags = flags.into());
+    cluster.put("linked", "yes").expect("a quorum is here");
 }
 
 #[test]

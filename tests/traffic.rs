@@ -97,7 +97,8 @@ fn repeated_and_garbled_gossip_changes_nothing() {
             cluster.put("meanwhile", "served").expect("a quorum is here");
         }
         // The first three bytes mark encrypted gossip. The next four name the secret.
-        check_refusals(cluster, &[("it is not encrypted", 1), ("it is encrypted with another secret", 4)]);
+        let causes = ["it is not encrypted", "it is encrypted with another secret", "it was damaged or forged"];
+        check_refusals(cluster, &causes.map(|cause| (cause, 1)));
         until_members(cluster, &["n1", "n2", "n3"]);
         assert_eq!(cluster.master_after(0), before, "no election was necessary");
     });
@@ -125,9 +126,9 @@ fn strangers_and_silent_connections_keep_no_node_from_joining() {
     assert_eq!(cluster.ended(&task).state, TaskState::Done, "the new node works");
 
     let causes = [
-        // Gossip of the open stranger, and of the two with other keys.
+        // Gossip of the open stranger, and of the two with other keys, which have the same address.
         ("it is not encrypted", 1),
-        ("it is encrypted with another secret", 2),
+        ("it is encrypted with another secret", 1),
         // Connections. Those of the two strangers with other keys have the same cause and the same address.
         ("it does not encrypt", 1),
         ("it has another secret", 1),

@@ -3,6 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::state::WorkerList;
 use protocol::{NodeId, wire};
@@ -174,6 +175,33 @@ async fn links_stay_while_the_secret_is_replaced() {
 
     a.send(NodeId(2), Class::Data, Bytes::from_static(b"still here")).unwrap();
     assert_eq!(message(&mut inbox_b).await, "still here");
+    assert!(a.peers().contains(&link), "the first link is still there");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_outlasts_its_certificates_and_new_links_get_new_ones() {
+    static DAYS: AtomicU64 = AtomicU64::new(0);
+    let (_folder, _, keys) = photos();
+    let ageing = async |node| {
+        let clock = || unix_time() + DAYS.load(Ordering::SeqCst) * 24 * 3600;
+        start(
+            identity(node),
+            Some(Arc::new(Tls::new(keys.clone(), Name::new("photos", NodeId(node), "member"), clock))),
+        )
+        .await
+    };
+    let ((a, mut inbox_a), (b, mut inbox_b)) = (ageing(1).await, ageing(2).await);
+    a.set_targets(vec![target(&b)]);
+    let link = up(&mut inbox_a).await;
+    up(&mut inbox_b).await;
+    for node in 3..6 {
+        DAYS.fetch_add(2, Ordering::SeqCst);
+        let (newcomer, mut inbox) = ageing(node).await;
+        newcomer.set_targets(vec![target(&a)]);
+        up(&mut inbox).await;
+        a.send(NodeId(2), Class::Data, Bytes::from_static(b"still here")).unwrap();
+        assert_eq!(message(&mut inbox_b).await, "still here");
+    }
     assert!(a.peers().contains(&link), "the first link is still there");
 }
 
