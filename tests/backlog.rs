@@ -1,11 +1,12 @@
 //! Tests of the commands for clusters with many waiting tasks: the quota, and the removal of tasks.
 
+use futures_util::future::join_all;
 use protocol::version::Version;
 use serde_json::Value;
-use tenure::Purge;
+use tenure::{Error, Purge, TaskSpec};
 
 use crate::command_line::{ask, err, out};
-use crate::support::TestCluster;
+use crate::support::{PATIENCE, TestCluster};
 
 #[test]
 fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
@@ -42,4 +43,24 @@ fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
     assert_eq!(cluster.wait(library.quota()).expect("it is known").quota.0, 1 << 30);
     submit();
     assert_eq!(cluster.wait(library.purge_tasks(Purge::default())), Ok(1));
+}
+
+#[test]
+fn a_long_list_is_recorded_in_parts_until_the_cluster_is_full() {
+    let cluster = TestCluster::with(|settings| settings.profile = "wan".into());
+    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the cluster version does not rise");
+    let (library, before) = (cluster.library().timeout(PATIENCE), cluster.master_after(0));
+    // No node runs tasks of this kind.
+    let tasks = |count, size| vec![TaskSpec::new("later", vec![b'x'; size]); count];
+    let recorded = cluster.wait(library.submit_all(tasks(10_000, 10))).expect("there is room");
+    assert!(recorded.len() == 10_000 && recorded.is_sorted_by_key(|one| one.task));
+    let single = (0..5_000).map(|_| library.submit_raw("later", "").into_future());
+    assert!(cluster.wait(join_all(single)).iter().all(Result::is_ok));
+    assert_eq!(cluster.master_after(0), before, "the submissions caused no election");
+
+    cluster.wait(library.set_quota(64 << 20)).expect("it is set");
+    match cluster.wait(library.submit_all(tasks(200, 500_000))) {
+        Err(Error::Partly { recorded, .. }) => assert!((50..200).contains(&recorded.len()), "{}", recorded.len()),
+        other => panic!("{:?}", other.map(|recorded| recorded.len())),
+    }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use serde_json::json;
 use tenure::http::client::Cluster;
 use tenure::http::types::{Counter, NewTask, NewTasks, RecordedTasks, Task, TaskEventKind, TaskState, Tasks};
 use tokio::time::interval;
@@ -29,7 +30,7 @@ fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers
     println!("TENURE_LIFE_SEED={seed}");
     let mut random = SmallRng::seed_from_u64(seed);
     let mut cluster = start("lan");
-    succeed(&cluster, &["limit", "set", "few", "--at-once", "3"]);
+    succeed(&cluster, &["limit", "set", "few", "--at-once", "3", "--per-second", &STARTS.to_string()]);
     let tick = format!("{} > \"$TENURE_EFFECTS\"", add("ticks"));
     let every = ["schedule", "add", "tick", "--every", "1s", "--overlap", "parallel", "--missed", "all"];
     succeed(&cluster, &[&every[..], &["--", "sh", "-c", &tick]].concat());
@@ -171,6 +172,17 @@ fn check_limits(tasks: &BTreeMap<String, NewTask>, ended: &BTreeMap<String, Task
         most_at_once(tasks.iter().filter(|(_, new)| is_meant(new)).map(|(id, _)| &ended[id]))
     };
     assert!(most(&|new| !new.limits.is_empty()) <= 3, "the limit was exceeded");
+    let limited = tasks.iter().filter(|(_, new)| !new.limits.is_empty()).flat_map(|(id, _)| &ended[id].history);
+    let mut starts: Vec<u64> =
+        limited.filter(|line| line.event == TaskEventKind::Assigned).map(|line| line.at_ms).collect();
+    starts.sort_unstable();
+    // The time of a rate begins with a start, and the next one with the first start after it.
+    let mut rest = &starts[..];
+    while let Some(first) = rest.first() {
+        let count = rest.partition_point(|start| *start < first + 1_000);
+        assert!(count <= STARTS, "the rate was exceeded: {:?}", &rest[..count]);
+        rest = &rest[count..];
+    }
     let keys: BTreeSet<&String> = tasks.values().filter_map(|new| new.one_per.as_ref()).collect();
     for key in keys {
         assert!(most(&|new| new.one_per.as_ref() == Some(key)) <= 1, "tasks of {key} ran at the same time");
@@ -224,13 +236,14 @@ fn a_rolling_restart_of_drained_nodes_repeats_no_attempt() {
     }
 }
 
-/// Submits 200 short tasks per second, and returns their ids.
+/// Submits 200 tasks per second, and returns their ids. After a delay, it catches up. Four of the tasks run at any time.
 async fn submit_all_the_time(cluster: Cluster, is_over: Arc<AtomicBool>, submitted: Arc<AtomicUsize>) -> Vec<String> {
-    let (mut ids, mut turns) = (Vec::new(), interval(Duration::from_millis(5)));
+    let (mut ids, mut turns) = (Vec::new(), interval(Duration::from_millis(50)));
     while !is_over.load(Ordering::SeqCst) {
         turns.tick().await;
-        let once_key = Some(format!("short-{}", ids.len()));
-        let batch = NewTasks { tasks: vec![NewTask { once_key, ..NewTask::new("tenure.echo", &1) }] };
+        let short = NewTask::new("tenure.sleep", &json!({"ms": 20}));
+        let keyed = |number| NewTask { once_key: Some(format!("short-{number}")), ..short.clone() };
+        let batch = NewTasks { tasks: (ids.len()..).take(10).map(keyed).collect() };
         let recorded: RecordedTasks = cluster.post("/v1/tasks:batch", &batch).await.expect("it is recorded");
         ids.extend(recorded.tasks.into_iter().map(|task| task.id));
         submitted.store(ids.len(), Ordering::SeqCst);
@@ -249,6 +262,9 @@ const ROUNDS: usize = 10;
 
 /// Number of tasks that are submitted in a round.
 const BATCH: usize = 200;
+
+/// Number of starts per second that the limit allows.
+const STARTS: usize = 20;
 
 /// The kind of the tasks with checkpoints.
 const STEPS: &str = "steps";

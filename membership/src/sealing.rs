@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use protocol::NodeId;
-use security::{Keyring, Seal, Unsealed, Warnings, is_sealed};
+use security::{Keyring, Seal, Warnings, is_sealed};
 use tracing::warn;
 
 /// Encrypts and decrypts datagrams, if this node has a secret.

@@ -525,7 +525,6 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "otel")]
-    #[must_use]
     pub fn traces(mut self) -> Self {
         self.is_tracing = true;
         self

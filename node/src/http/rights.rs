@@ -175,7 +175,7 @@ async fn show(State(state): State<HttpState>, right: RightId, RawQuery(query): R
     };
     let mut answer = right_answer(&right, view);
     if query.flag("waiters") && answer.waiting > 0 && client.require(Version::LARGE_BACKLOG).await.is_ok() {
-        answer.waiters = waiters(&state, &client, right).await?;
+        answer.waiters = waiters(&state, &client, right.clone()).await?;
     }
     Ok(Json(answer).into_response())
 }

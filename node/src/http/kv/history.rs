@@ -21,8 +21,8 @@ pub(super) async fn read(client: &Client, key: &str, present: &Value) -> Result<
     while after < present.modified {
         match client.changes(key, after, client.patience()).await {
             Ok(page) => {
-                let is_meant = |change: &&protocol::state::KeyChange| change.key == key;
-                let own = page.changes.iter().filter(is_meant).filter(|change| change.revision < present.modified);
+                let own =
+                    page.changes.iter().filter(|change| &*change.key == key && change.revision < present.modified);
                 earlier.extend(own.map(watch::change));
                 after = page.next;
             }

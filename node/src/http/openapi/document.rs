@@ -260,7 +260,7 @@ fn problem() -> Value {
         "title": field(json!("string"), "The code in words."),
         "status": field(json!("integer"), "The HTTP status."),
         "detail": field(json!("string"), "The message for people."),
-        "code": {"type": "string", "enum": CODES.map(Code::as_str), "description": "The kind of error, for programs."},
+        "code": {"type": "string", "enum": CODES.map(Code::as_str).to_vec(), "description": "The kind of error, for programs."},
         "causes": {"type": "array", "items": {"type": "string"}, "description": "Details of the message."},
         "hint": field(json!(["string", "null"]), "A remedy."),
         "retryable": field(json!("boolean"), "True if the request was not executed, and may succeed later."),

@@ -228,7 +228,7 @@ pub struct PastMaster {
 
 /// The answer of `GET /v1/members`, and the event `snapshot` of `GET /v1/members?watch`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Members<T = Member> {
     /// The name and version of this document.

@@ -29,7 +29,7 @@ pub struct ClusterEvent {
 
 /// Events in their order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct ClusterEvents<T = ClusterEvent> {
     /// The schema of this document.

@@ -36,7 +36,7 @@ pub struct Kind {
 /// One page of the kinds that live nodes run, or that have unfinished tasks, or are paused, in the order of their
 /// names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Kinds<T = Kind> {
     /// The schema of this document.

@@ -34,7 +34,7 @@ pub struct Key {
 
 /// A page of keys, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Keys<T = Key> {
     /// The name and version of the document.
@@ -103,7 +103,7 @@ words! {
 
 /// The changes of the watched keys after a revision, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct KeyChanges<T = KeyChange> {
     /// The name and version of the document.
@@ -206,7 +206,7 @@ pub struct TransactionStep {
 
 /// The answer to a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct TransactionAnswer<T = Option<StepResult>> {
     /// The name and version of the document.

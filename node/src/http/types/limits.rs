@@ -50,7 +50,7 @@ pub struct Limit {
 
 /// One page of the list of limits, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Limits<T = Limit> {
     /// The schema of this document.

@@ -106,7 +106,7 @@ words! {
 
 /// A right with a page of its holders.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "H: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Right<H = Holder> {
     /// Name and version of the format.
@@ -192,7 +192,7 @@ impl Holder {
 
 /// The differences from an earlier state of a right: the event `changed` of `?watch=changes`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "H: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct RightChanges<H = Holder> {
     /// Name and version of the format.
@@ -221,7 +221,7 @@ pub struct RightChanges<H = Holder> {
 
 /// A page of the rights that are in use, ordered by kind and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Rights<T = RightRow> {
     /// Name and version of the format.

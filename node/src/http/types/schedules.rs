@@ -91,7 +91,7 @@ pub struct Schedule {
 
 /// One page of the list of schedules, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Schedules<T = Schedule> {
     /// The schema of this document.

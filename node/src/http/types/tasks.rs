@@ -365,7 +365,7 @@ words! {
 
 /// One page of a list of tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Tasks<T = Task> {
     /// The schema of this document.
@@ -378,7 +378,7 @@ pub struct Tasks<T = Task> {
 
 /// Those of the requested tasks that have ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct EndedTasks<T = Task> {
     /// The schema of this document.
