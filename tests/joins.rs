@@ -45,8 +45,9 @@ fn text(path: &Path) -> String {
 /// Runs a task that only the worker can run.
 fn run_there(cluster: &TestCluster) {
     let needs = [("place".to_owned(), "edge".to_owned())].into();
-    let task = cluster.submit(NewTask { needs, queue: true, ..shell("true") });
+    let task = cluster.submit(NewTask { needs, queue: true, ..shell("echo there") });
     assert_eq!(cluster.ended(&task).state, TaskState::Done);
+    cluster.until("a member reads its output", || out(&ask(cluster, &["task", "logs", &task])) == "there");
 }
 
 /// Waits until a node has ended by itself, without an error.

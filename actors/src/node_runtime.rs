@@ -218,6 +218,12 @@ impl NodeRuntime {
         Probe { replica: self.parts.replica.clone() }
     }
 
+    /// Returns the exchange of the output of attempts with other nodes, if the transport has one.
+    #[must_use]
+    pub fn output(&self) -> Option<cluster::Output> {
+        self.parts.outbound.links().output()
+    }
+
     /// Returns a handle to the store, for checks that the disk still answers.
     #[must_use]
     pub fn store(&self) -> StoreHandle {

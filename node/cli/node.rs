@@ -1,6 +1,6 @@
 //! `tenure node`: runs one node until it is told to stop. The verbs under it are in [`roster`](crate::roster).
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use protocol::effects::Role;

@@ -37,6 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use actors::links::cluster::Output;
 use actors::{
     ClientHandle, Clock, Done, Executor, KeptSession, Mastership, MemberUpdate, NodeRuntime, Notes, Probe, Settings,
     Storage, Transport,
@@ -133,6 +134,7 @@ struct Inside {
     keyring: Option<Arc<Keyring>>,
     http_workers: Arc<HttpWorkers>,
     task_logs: TaskLogs,
+    output: Option<Output>,
 }
 
 impl Node {
@@ -302,6 +304,14 @@ impl Node {
         let is_leaving = AtomicBool::new(false);
         let (probe, mastership, readiness) =
             (node_runtime.probe(), node_runtime.mastership(), Readiness::new(Some(node_runtime.store())));
+        let output = node_runtime.output();
+        if let Some(output) = &output {
+            let logs = task_logs.clone();
+            output.serve(move |asked| {
+                let logs = logs.clone();
+                async move { logs.read(asked.attempt, asked.offset, asked.wait).await }
+            });
+        }
         let inside = Arc::new(Inside {
             identity,
             client,
@@ -315,6 +325,7 @@ impl Node {
             keyring: plan.keyring.clone(),
             http_workers,
             task_logs,
+            output,
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
         service_thread.handle().spawn(waiting::say(Arc::downgrade(&node)));
@@ -656,6 +667,10 @@ impl NodeAccess for Inside {
 
     fn http_workers(&self) -> &Arc<HttpWorkers> {
         &self.http_workers
+    }
+
+    fn output(&self) -> Option<&Output> {
+        self.output.as_ref()
     }
 
     fn task_logs(&self) -> &TaskLogs {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::links::cluster::Output;
 use futures_util::future::BoxFuture;
 use protocol::effects::Part;
 use protocol::replica::{Figures, Status};
@@ -51,6 +52,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn http_workers(&self) -> &Arc<HttpWorkers>;
     /// Returns the output of the attempts that ran on this node.
     fn task_logs(&self) -> &TaskLogs;
+    /// Returns the exchange of such output with other nodes, if this node has one.
+    fn output(&self) -> Option<&Output> {
+        None
+    }
     /// Returns true if the node is shutting down.
     fn is_leaving(&self) -> bool;
     /// Creates the cluster without these addresses of the join list, if this node is the one that waits to create it.

@@ -74,6 +74,11 @@ pub trait Links: Send + Sync + 'static {
     /// Returns the numbers of dropped messages since the start.
     fn counts(&self) -> Counts;
 
+    /// Returns the exchange of the output of attempts. Links in memory have none.
+    fn output(&self) -> Option<cluster::Output> {
+        None
+    }
+
     /// Closes all links gracefully. Waits for a limited time until the peers have received everything. The inbox ends
     /// after the last event.
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;

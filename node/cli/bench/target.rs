@@ -43,7 +43,7 @@ use Target::{AtLeast, AtMost};
 
 /// All targets. Times are in milliseconds, those of decisions in microseconds, rates per second, memory in MiB, and processor time in percent of one
 /// processor.
-const TARGETS: [(&str, Target); 61] = [
+const TARGETS: [(&str, Target); 67] = [
     ("kv.write_1.p50", AtMost(0.5)),
     ("kv.write_128.per_s", AtLeast(20_000.0)),
     ("kv.write_512.per_s", AtLeast(30_000.0)),

@@ -78,7 +78,6 @@ mod origins;
 mod page;
 mod pauses;
 mod payloads;
-mod peers;
 mod problem;
 pub(crate) mod protection;
 mod query;
@@ -119,8 +118,6 @@ pub(crate) struct HttpState {
     revision_times: Arc<Mutex<revision_times::RevisionTimes>>,
     /// True if no other machine can read the answers: they are encrypted, or stay on this machine.
     is_private: bool,
-    /// The secret with which this node asks other nodes.
-    keyring: Option<Arc<Keyring>>,
 }
 
 /// A running HTTP server.
@@ -151,7 +148,7 @@ impl Server {
     ) -> Result<Self, StartError> {
         settings.listener.set_nonblocking(true).map_err(start::thread)?;
         let address = settings.listener.local_addr().map_err(start::thread)?;
-        let protection = settings.protection(address.ip(), &node, keyring.clone()).map_err(StartError::new)?;
+        let protection = settings.protection(address.ip(), &node, keyring).map_err(StartError::new)?;
         let socket = settings.socket.as_deref().map(Socket::bind).transpose().map_err(StartError::new)?;
         let stopping = CancellationToken::new();
         let state = HttpState {
@@ -164,7 +161,6 @@ impl Server {
             masters: Arc::default(),
             revision_times: Arc::default(),
             is_private: address.ip().is_loopback() || protection.https.is_some(),
-            keyring,
         };
         let Protection { https, admission, is_guarded } = protection;
         let app = router(state.clone(), admission, is_guarded);

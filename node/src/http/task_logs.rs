@@ -1,6 +1,6 @@
 //! The route `/v1/tasks/{id}/logs`: the output of an attempt, also while it runs.
 //!
-//! The output is on the node that ran the attempt. Any other node reads it there, part by part, and passes it on.
+//! The output is on the node that ran the attempt. Any other node reads it there through the port for links, part by part, and passes it on.
 //!
 //! | parameter | answer |
 //! |---|---|
@@ -13,12 +13,12 @@
 //!
 //! * A client that may read the task may read its output.
 //! * A node holds one part per client in memory.
-//! * A node passes a request on at most once, because it names the node that must answer (`node=ID`).
 //! * The output of an attempt does not end before the attempt has begun.
 
 use std::io;
 use std::time::Duration;
 
+use actors::links::cluster::OutputQuestion;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue};
@@ -28,13 +28,14 @@ use futures_util::stream;
 use protocol::state::{HistoryEvent, TaskState, TaskView};
 use protocol::{Attempt, NodeId};
 
+use super::HttpState;
 use super::problem::Answer;
 use super::query::Query;
 use super::streams::Place;
 use super::tasks::{WAIT_MAX, about, task_id};
-use super::{HttpState, stale};
 use crate::client::Client;
 use crate::diagnostic::{Code, Diagnostic};
+use crate::node_access::{Presence, name_of};
 use crate::task_logs::Part;
 
 pub(super) async fn show(
@@ -44,18 +45,13 @@ pub(super) async fn show(
     RawQuery(query): RawQuery,
 ) -> Answer {
     let id = task_id(&id)?;
-    let query = Query::parse(query.as_deref(), &["attempt", "offset", "follow", "wait", "node"])?;
+    let query = Query::parse(query.as_deref(), &["attempt", "offset", "follow", "wait"])?;
     let (offset, wait) = (query.position("offset")?.unwrap_or_default(), query.duration("wait")?);
     // This read also checks that the request may see the task.
     let client = state.client(&headers);
     let task = state.answer(client.wait(id, Duration::ZERO)).await.map_err(|error| about(id, error))?;
     let attempt = attempt_of(&task, query.number("attempt")?)?;
-    let own = state.node.identity().node;
-    if let Some(node) = query.text("node").filter(|node| **node != own.to_string()) {
-        return Err(Diagnostic::new(Code::NotFound, format!("this is the node {own}, and not {node}")));
-    }
-    let node = if query.text("node").is_some() { own } else { node_of(&task, attempt)? };
-    let source = Source { state, client, attempt, node, is_stale: stale::is_asked(&headers) };
+    let source = Source { state, client, attempt, node: node_of(&task, attempt)? };
     if let Some(wait) = wait {
         let part = source.part(offset, wait.min(WAIT_MAX)).await?;
         let is_last = part.is_last;
@@ -120,14 +116,13 @@ struct Source {
     attempt: Attempt,
     /// The node that ran the attempt.
     node: NodeId,
-    is_stale: bool,
 }
 
 impl Source {
     /// Returns the next part from this position on, as soon as there is any, or the attempt has ended, or the wait has
     /// expired.
     async fn part(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
-        let Self { state, attempt, node, is_stale, .. } = self;
+        let Self { state, attempt, node, .. } = self;
         // A read that does not wait is completed, because an empty answer would look like the end of the output so far.
         let stopping = async {
             if wait.is_zero() {
@@ -135,35 +130,43 @@ impl Source {
             }
             state.stopping.cancelled().await;
         };
-        if *node == state.node.identity().node {
-            let part = tokio::select! {
-                part = state.node.task_logs().read(*attempt, offset, wait) => part,
-                () = stopping => return Ok(Part { offset, ..Part::default() }),
-            };
-            let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
-            if has_none && self.is_granted().await? {
-                // The node has not begun the attempt, or its end is not recorded yet.
-                tokio::time::sleep(LOOK.min(wait)).await;
-                return Ok(Part::default());
+        let read = async {
+            if *node == state.node.identity().node {
+                return Ok(state.node.task_logs().read(*attempt, offset, wait).await);
             }
-            return Ok(part);
-        }
-        let Attempt { task, number } = attempt;
-        let stale = if *is_stale { "&stale" } else { "" };
-        let wait_ms = wait.as_millis();
-        let path =
-            format!("/v1/tasks/{task}/logs?attempt={number}&offset={offset}&wait={wait_ms}ms&node={node}{stale}");
-        let reply = tokio::select! {
-            reply = state.ask_node(*node, &path, wait) => reply,
+            self.read_there(OutputQuestion { attempt: *attempt, offset, wait }).await
+        };
+        let part = tokio::select! {
+            part = read => part?,
             () = stopping => return Ok(Part { offset, ..Part::default() }),
         };
-        let reply = reply.map_err(|error| {
-            let message = format!("the output of {attempt} cannot be read: {}", error.message);
-            Diagnostic { message, ..error }
-        })?;
-        let offset = reply.header(OFFSET).and_then(|offset| offset.parse().ok()).unwrap_or(offset);
-        let is_last = reply.header(LAST).is_some();
-        Ok(Part { offset, bytes: reply.body, is_last })
+        let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
+        if has_none && self.is_granted().await? {
+            // The node has not begun the attempt, or its end is not recorded yet.
+            tokio::time::sleep(LOOK.min(wait)).await;
+            return Ok(Part::default());
+        }
+        Ok(part)
+    }
+
+    /// Asks the node that ran the attempt. The client need not ask further nodes after an error, because they would ask the
+    /// same one.
+    async fn read_there(&self, question: OutputQuestion) -> Result<Part, Diagnostic> {
+        let members = self.state.node.members();
+        let (attempt, name) = (self.attempt, name_of(&members, self.node));
+        let gone = |why| {
+            Diagnostic::new(Code::NotFound, format!("the output of {attempt} cannot be read: the node {name} {why}"))
+        };
+        let member = members.iter().find(|member| member.node == self.node);
+        let member = member.ok_or_else(|| gone("is not in the cluster any more"))?;
+        match (member.presence, self.state.node.output()) {
+            (Presence::Left, _) => Err(gone("has left the cluster")),
+            (Presence::Unreachable, _) | (_, None) => Err(gone("does not answer")),
+            (Presence::Alive | Presence::Suspect, Some(output)) => {
+                let part = output.read(self.node, member.link, question).await;
+                part.map_err(|why| gone("does not answer").cause(why).hint("try again when it is back"))
+            }
+        }
     }
 
     /// Returns true if the grant of the attempt is live.

@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::time::Duration;
 
+pub(crate) use actors::links::cluster::OutputPart as Part;
 use bytes::Bytes;
 use protocol::Attempt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -76,17 +77,6 @@ struct Order {
 /// The output of one running attempt. Without a node, as in tests, it is dropped. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct AttemptLog(Option<(TaskLogs, Arc<Source>)>);
-
-/// A part of the output of an attempt.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Part {
-    /// The position of the first byte. It is later than the requested one if earlier output was removed.
-    pub(crate) offset: u64,
-    /// The output. It is empty if there is none yet.
-    pub(crate) bytes: Bytes,
-    /// True if the attempt has ended, and nothing follows.
-    pub(crate) is_last: bool,
-}
 
 impl TaskLogs {
     /// Starts the thread that writes. It ends with the last clone of this value.

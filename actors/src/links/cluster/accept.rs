@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{Shared, credentials, stream};
+use super::{Shared, credentials, output, stream};
 use crate::links::counts::Dropped;
 use crate::links::{Refusal, Role};
 
@@ -124,6 +124,9 @@ async fn exchange(
     }
     if credentials::are_wanted(&stream).await? {
         return credentials::serve(shared, stream, from).await.map(|()| None);
+    }
+    if output::is_wanted(&stream).await? {
+        return output::accept(shared, stream).await.map(|()| None);
     }
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
     let theirs: Hello = hello::read(&mut stream).await?;

@@ -14,7 +14,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use protocol::wire;
 use security::{Grant, Newcomer};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -105,7 +104,7 @@ pub(super) async fn serve(shared: &Shared, mut stream: TcpStream, from: SocketAd
         }
         Err(CredentialsError::NoAnswer(why)) => Reply::NoAnswer(why),
     };
-    write(&mut stream, &reply).await
+    stream.write_long(&reply, REPLY_MAX).await
 }
 
 /// Asks the member at this address for credentials. `token` has the random bits of a join token; without one, the
@@ -127,7 +126,7 @@ pub async fn ask_for_credentials(
         stream.write_all(&MAGIC).await?;
         let mut stream = HelloStream::connect_newcomer(newcomer, stream).await?;
         hello::write(&mut stream, &question).await?;
-        read(&mut stream).await
+        stream.read_long(REPLY_MAX).await
     };
     let no_answer = |why: String| CredentialsError::NoAnswer(format!("{addr}: {why}"));
     match timeout(PATIENCE, ask).await {
@@ -140,25 +139,6 @@ pub async fn ask_for_credentials(
         Ok(Err(error)) => Err(no_answer(security::distrust(&error).unwrap_or_else(|| error.to_string()))),
         Err(_) => Err(no_answer("no answer in time".to_owned())),
     }
-}
-
-/// Writes a reply, after its length.
-async fn write(stream: &mut HelloStream, reply: &Reply) -> io::Result<()> {
-    let body = wire::encode(reply, REPLY_MAX).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let length = u32::try_from(body.len()).expect("a reply is short");
-    stream.write_all(&[&length.to_be_bytes()[..], &body].concat()).await
-}
-
-async fn read(stream: &mut HelloStream) -> io::Result<Reply> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).await?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > REPLY_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply is too long"));
-    }
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).await?;
-    wire::decode(&body, REPLY_MAX).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// The first bytes of a request for credentials.

@@ -8,8 +8,11 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use protocol::wire;
 use ractor_cluster::NetworkStream;
 use security::{Newcomer, Tls};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, Join};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -95,6 +98,26 @@ impl HelloStream {
                 secure.tls.flush().await
             }
         }
+    }
+
+    /// Writes a message of at most `limit` bytes, after its length.
+    pub(super) async fn write_long(&mut self, message: &(impl Serialize + Sync), limit: usize) -> io::Result<()> {
+        let body = wire::encode(message, limit).map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+        let length = u32::try_from(body.len()).expect("all limits are lower");
+        self.write_all(&[&length.to_be_bytes()[..], &body].concat()).await
+    }
+
+    /// Reads a message that [`HelloStream::write_long`] has written.
+    pub(super) async fn read_long<T: DeserializeOwned>(&mut self, limit: usize) -> io::Result<T> {
+        let mut length = [0; 4];
+        self.read_exact(&mut length).await?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > limit {
+            return Err(io::Error::new(ErrorKind::InvalidData, "the reply is too long"));
+        }
+        let mut body = vec![0; length];
+        self.read_exact(&mut body).await?;
+        wire::decode(&body, limit).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
 
     /// Returns the public key that the other side has proved to have, if it is that of a worker.

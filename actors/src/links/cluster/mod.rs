@@ -34,6 +34,7 @@ pub use self::gate::Gate;
 use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
+pub use self::output::{Output, OutputPart, OutputQuestion};
 use self::session::{Frame, Gateway, GatewayWire, gateway_name};
 use super::table::{Newcomer, Table, next_generation};
 use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
@@ -49,6 +50,7 @@ mod gate;
 mod hello;
 mod hello_stream;
 mod link_monitor;
+mod output;
 mod session;
 mod stream;
 #[cfg(test)]
@@ -112,6 +114,7 @@ struct Shared {
     insecure: bool,
     /// Says which workers may have links. Unset if this process does not know.
     gate: OnceLock<Gate>,
+    output: output::Exchange,
     /// The callers that were logged because they got no link, with the reason.
     turned_away: Mutex<Warnings>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
@@ -177,6 +180,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         tls,
         insecure,
         gate: OnceLock::new(),
+        output: output::Exchange::default(),
         turned_away: Mutex::default(),
         targets: Mutex::default(),
         suspects: Mutex::default(),
@@ -249,6 +253,10 @@ impl Links for ClusterLinks {
 
     fn counts(&self) -> Counts {
         self.shared.table.common.counters.read()
+    }
+
+    fn output(&self) -> Option<Output> {
+        Some(Output(self.shared.clone()))
     }
 
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {

@@ -246,6 +246,28 @@ async fn a_worker_without_the_secret_has_links_while_it_is_admitted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_members_read_the_output_of_the_node_that_they_expect() {
+    let (_folder, _, keys) = photos();
+    let (a, _inbox) = secure(1, &keys).await;
+    let bytes = Bytes::from(vec![7; 256 << 10]);
+    let part = OutputPart { offset: 3, bytes, is_last: true };
+    let served = part.clone();
+    a.output().unwrap().serve(move |_| std::future::ready(served.clone()));
+    let attempt = protocol::Attempt { task: protocol::TaskId(1), number: 1 };
+    let question = OutputQuestion { attempt, offset: 3, wait: Duration::ZERO };
+    let read = async |from: &Node, node| from.0.output().unwrap().read(NodeId(node), a.address(), question).await;
+
+    let member = secure(2, &keys).await;
+    assert!(read(&member, 1).await == Ok(part));
+    assert!(read(&member, 9).await.unwrap_err().contains("instead of"));
+    let worker = Identity { role: Role::Worker, ..identity(3) };
+    let worker = start(worker.clone(), Some(encryption(keys.clone(), &worker))).await;
+    assert_eq!(read(&worker, 1).await.unwrap_err(), "only members read output");
+    assert!(read(&secure(4, &photos().2).await, 1).await.unwrap_err().contains("another secret"));
+    assert!(read(&start(identity(5), None).await, 1).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_a_stream_ends_its_handshake() {
     let (_folder, _, keys) = photos();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();

@@ -112,8 +112,8 @@ async fn a_server_that_others_reach_without_encryption_creates_no_token() {
         stopping: stopping.clone(),
         right_readers: right_watch::Readers::default(),
         masters: Arc::default(),
+        revision_times: Arc::default(),
         is_private: false,
-        keyring: None,
     };
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();

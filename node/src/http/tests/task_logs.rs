@@ -60,8 +60,6 @@ async fn a_missing_output_is_explained() {
     let attempt = fixture.assigned().await;
     let error = refused(format!("/v1/tasks/{}/logs?attempt=2", attempt.task)).await;
     assert!(error.message.contains("the last one is 1"), "{}", error.message);
-    let error = refused(format!("/v1/tasks/{}/logs?node={}", attempt.task, NodeId(7))).await;
-    assert!(error.message.contains("this is the node"), "{}", error.message);
     // The third node does not answer.
     let session = fixture.toy.add_worker_at(NodeId(3), "tenure.echo");
     let lost = Attempt { task: crate::parse::task(&fixture.echo().await).unwrap(), number: 1 };

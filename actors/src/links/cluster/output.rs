@@ -1,0 +1,170 @@
+//! The output of attempts, from the node that has it to the node that a client has asked.
+//!
+//! Each part has a connection of its own to the port for links. So every node can be reached, also one without HTTP, and
+//! output takes no room on a link.
+//!
+//! 1. The caller sends four bytes that announce the request. With a secret, a TLS handshake follows.
+//! 2. Both sides send a hello, and judge that of the other side as for a link.
+//! 3. The caller sends its question, and gets the next part as soon as there is one.
+//!
+//! # Invariants
+//!
+//! * Only members get an answer. A worker that has joined with a token shows its output, and reads that of no other node.
+//! * A node holds at most [`ANSWERS_MAX`] questions, each for a limited time.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::{Attempt, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::hello::{self, Answer, Hello};
+use super::hello_stream::HelloStream;
+use super::{Shared, stream};
+use crate::links::{Refusal, Role};
+
+/// A request for the next part of an attempt's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputQuestion {
+    /// The attempt.
+    pub attempt: Attempt,
+    /// The position in its output, in bytes.
+    pub offset: u64,
+    /// The longest time to wait for output.
+    pub wait: Duration,
+}
+
+/// A part of the output of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputPart {
+    /// The position of the first byte. It is later than the requested one if earlier output was removed.
+    pub offset: u64,
+    /// The output. It is empty if there is none yet.
+    pub bytes: Bytes,
+    /// True if the attempt has ended, and nothing follows.
+    pub is_last: bool,
+}
+
+/// The exchange of output with other nodes.
+pub struct Output(pub(super) Arc<Shared>);
+
+/// The state of the exchange in one process.
+pub(super) struct Exchange {
+    source: OnceLock<Source>,
+    answers: Arc<Semaphore>,
+    /// The other node closes connections if too many from one address are in their handshake.
+    handshakes: Semaphore,
+}
+
+type Source = Box<dyn Fn(OutputQuestion) -> Pin<Box<dyn Future<Output = OutputPart> + Send>> + Send + Sync>;
+
+impl Default for Exchange {
+    fn default() -> Self {
+        let (answers, handshakes) = (Arc::new(Semaphore::new(ANSWERS_MAX)), Semaphore::new(HANDSHAKES_MAX));
+        Self { source: OnceLock::new(), answers, handshakes }
+    }
+}
+
+impl Output {
+    /// Answers the questions of other nodes with this function. Only the first call counts.
+    pub fn serve<F>(&self, source: impl Fn(OutputQuestion) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = OutputPart> + Send + 'static,
+    {
+        drop(self.0.output.source.set(Box::new(move |question| Box::pin(source(question)))));
+    }
+
+    /// Asks the node at this address.
+    ///
+    /// # Errors
+    ///
+    /// The reason why there is no answer, in words.
+    pub async fn read(&self, node: NodeId, addr: SocketAddr, question: OutputQuestion) -> Result<OutputPart, String> {
+        let ask = async {
+            let mut stream = self.connect(node, addr).await?;
+            hello::write(&mut stream, &question).await?;
+            stream.read_long(PART_MAX).await
+        };
+        match timeout(question.wait.min(WAIT_MAX) + PATIENCE, ask).await {
+            Ok(Ok(part)) => Ok(part),
+            Ok(Err(error)) => Err(hello::refusal(&error).map_or_else(|| error.to_string(), |why| why.to_string())),
+            Err(_) => Err("no answer in time".to_owned()),
+        }
+    }
+
+    async fn connect(&self, expected: NodeId, addr: SocketAddr) -> io::Result<HelloStream> {
+        let (shared, refused) = (&self.0, |why: Refusal| io::Error::new(io::ErrorKind::PermissionDenied, why));
+        if !shared.may_dial(addr) {
+            return Err(refused(Refusal::NotLoopback(addr)));
+        }
+        let _turn = shared.output.handshakes.acquire().await;
+        let mut stream = TcpStream::connect(addr).await?;
+        stream::tune(&stream)?;
+        stream.write_all(&MAGIC).await?;
+        let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
+        hello::write(&mut stream, &shared.hello()).await?;
+        let Answer { hello: theirs, refusal } = hello::read(&mut stream).await?;
+        let is_other = (theirs.node != expected).then_some(Refusal::OtherNode { expected, found: theirs.node });
+        match stream.contradicts(&theirs).or(refusal).or(is_other) {
+            Some(why) => Err(refused(why)),
+            None => Ok(stream),
+        }
+    }
+}
+
+/// Returns true if the first bytes of a connection announce a request for output.
+pub(super) async fn is_wanted(stream: &TcpStream) -> io::Result<bool> {
+    let mut first = [0; MAGIC.len()];
+    Ok(stream.peek(&mut first).await? == first.len() && first == MAGIC)
+}
+
+/// Reads the question of another node. The answer gets a task of its own, because it may take longer than a hello.
+pub(super) async fn accept(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
+    stream.read_exact(&mut [0; MAGIC.len()]).await?;
+    let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
+    let (theirs, ours): (Hello, _) = (hello::read(&mut stream).await?, shared.hello());
+    let stranger = (theirs.role != Role::Node).then(|| Refusal::Untrusted { why: "only members read output".into() });
+    let refusal = stream.contradicts(&theirs).or(stranger).or_else(|| ours.refusal(&theirs, &shared.cookie));
+    let is_refused = refusal.is_some();
+    hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;
+    if is_refused {
+        return Ok(());
+    }
+    let question: OutputQuestion = hello::read(&mut stream).await?;
+    let Exchange { source, answers, .. } = &shared.output;
+    let (Some(source), Ok(place)) = (source.get(), answers.clone().try_acquire_owned()) else { return Ok(()) };
+    let part = source(OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question });
+    shared.spawn(async move {
+        let part = part.await;
+        // If the caller has left, the answer is not needed.
+        let _ = timeout(PATIENCE, stream.write_long(&part, PART_MAX)).await;
+        drop(place);
+    });
+    Ok(())
+}
+
+/// The first bytes of a request for output.
+const MAGIC: [u8; 4] = *b"TENO";
+
+/// The longest encoded part, in bytes.
+const PART_MAX: usize = 1 << 20;
+
+/// Maximum number of questions that wait for their answer.
+const ANSWERS_MAX: usize = 1_024;
+
+/// Maximum number of connections that this process opens at the same time.
+const HANDSHAKES_MAX: usize = 4;
+
+/// The longest wait of one question.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Time limit for an answer, in addition to its wait.
+const PATIENCE: Duration = Duration::from_secs(5);
