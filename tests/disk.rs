@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 use std::process::Command;
 
+use tempfile::TempDir;
 use tenure::http::types::Part;
 
 use crate::support::{BINARY, TestCluster, Turn, skipped, tenure};
@@ -118,28 +120,54 @@ fn a_node_whose_data_folder_is_removed_stops_and_says_what_to_do() {
     cluster.until("it has joined as a new node", || cluster.is_ready(master));
 }
 
-/// Needs a file system of its own, which only root can mount.
-#[test]
-fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged() {
+/// Returns a program that gives the node with this name a disk of 8 MiB. `None` unless this process may mount one.
+fn with_small_disk(name: &str) -> Option<(TempDir, PathBuf)> {
     if !Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
         assert!(
             !std::env::var("TENURE_NETNS").is_ok_and(|word| word == "require"),
             "mounting a file system needs root"
         );
-        return skipped("mounting a small file system needs root");
+        skipped("mounting a small file system needs root");
+        return None;
     }
     let tools = tempfile::tempdir().expect("a temporary folder");
     let wrapper = tools.path().join("small-disk");
     // Each step replaces the process of the one before, so the node keeps its process id.
     let script = format!(
         "#!/bin/sh\n\
-         case \"$1 $5\" in \"node \"*/n2) mkdir -p \"$5\" && exec unshare -m sh -c \
-         'mount -t tmpfs -o size=4m tenure \"$0\" && exec \"$@\"' \"$5\" {BINARY} \"$@\";; esac\n\
+         case \"$1 $5\" in \"node \"*/{name}) mkdir -p \"$5\" && exec unshare -m sh -c \
+         'mount -t tmpfs -o size=8m tenure \"$0\" && exec \"$@\"' \"$5\" {BINARY} \"$@\";; esac\n\
          exec {BINARY} \"$@\"\n"
     );
     fs::write(&wrapper, script).expect("it can be written");
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("it is ours");
+    Some((tools, wrapper))
+}
 
+#[test]
+fn the_only_voter_serves_reads_while_its_disk_is_full_and_goes_on_when_there_is_room() {
+    let Some((_tools, wrapper)) = with_small_disk("n1") else { return };
+    let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (wrapper, 1));
+    let (pid, folder) = (cluster.processes.pid(0).expect("it runs"), cluster.processes.folder().join("n1"));
+    let filler = format!("/proc/{pid}/root{}/filler", folder.display());
+    fs::write(&filler, vec![0; 4 << 20]).expect("there is room");
+    let value = "x".repeat(50_000);
+    let written = (0..2000).take_while(|number| cluster.put(&format!("key-{number}"), &value).is_ok()).count();
+    assert!((1..2000).contains(&written), "{written}");
+    cluster.until("it says why", || {
+        cluster.put("more", "x").is_err_and(|why| why.message.contains("disk of this node is full"))
+    });
+    let is_whole = || (0..written).all(|number| cluster.get(&format!("key-{number}")).as_ref() == Some(&value));
+    assert!(is_whole());
+
+    fs::remove_file(filler).expect("it is there");
+    cluster.until("it writes again", || cluster.put("more", "x").is_ok());
+    assert!(is_whole());
+}
+
+#[test]
+fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged() {
+    let Some((_tools, wrapper)) = with_small_disk("n2") else { return };
     let mut cluster = TestCluster::with(|settings| settings.program = wrapper);
     let value = "x".repeat(50_000);
     let mut acknowledged = BTreeSet::new();
@@ -154,7 +182,7 @@ fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged()
             break;
         }
     }
-    let (status, lines) = ended.expect("100 MB do not fit into 4 MiB");
+    let (status, lines) = ended.expect("100 MB do not fit into 8 MiB");
     assert_eq!(status, "exit status: 1", "{lines:#?}");
     let lines = lines.join("\n");
     assert!(lines.contains("the node stopped because of an error: disk full: cannot write "), "{lines}");

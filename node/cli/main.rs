@@ -45,6 +45,7 @@ mod exit;
 mod explain;
 mod fence;
 mod frame;
+mod full_disk;
 mod guardian;
 mod held_session;
 mod init;

@@ -13,6 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::audit_log::AuditLog;
 use crate::exit::Exit;
 use crate::frame::Frame;
+use crate::full_disk;
 use crate::notify::Notifier;
 use crate::roster::NodeVerb;
 use crate::signals::{arrival, closed, hangup, has_terminal};
@@ -164,7 +165,7 @@ async fn start(args: StartArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     tenure::http::metrics::install();
     let audit_log = args.audit_log.clone().map(AuditLog::start).transpose()?;
-    let (drain, has_secret) = (args.drain, args.secret.is_some());
+    let (drain, has_secret, data) = (args.drain, args.secret.is_some(), args.data.clone());
     let is_worker = args.join_token.is_some() || (!args.ephemeral && tenure::joining::is_worker(&args.data));
     if has_secret || is_worker {
         forbid_core_files();
@@ -185,10 +186,15 @@ async fn start(args: StartArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
     };
     let http = node.http_address().map(|address| address.to_string()).unwrap_or_default();
     tracing::info!(node = %node.id(), run = node.incarnation().0, listen = %node.address(), http, "started as {}", node.name());
-    let fatal = node.fatal();
-    tokio::pin!(fatal);
+    let fatal = async {
+        let why = node.fatal().await;
+        if full_disk::leaves_reads(&node, &why).await {
+            full_disk::serve_reads(&node, &data, &why).await;
+        }
+        why
+    };
     let exit = tokio::select! {
-        why = &mut fatal => Err(why),
+        why = fatal => Err(why),
         exit = signals.next() => Ok(exit),
         () = node.removed() => {
             tracing::warn!(

@@ -135,6 +135,7 @@ struct Inside {
     http_workers: Arc<HttpWorkers>,
     task_logs: TaskLogs,
     output: Option<Output>,
+    is_read_only: AtomicBool,
 }
 
 impl Node {
@@ -326,6 +327,7 @@ impl Node {
             http_workers,
             task_logs,
             output,
+            is_read_only: AtomicBool::new(false),
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
         service_thread.handle().spawn(waiting::say(Arc::downgrade(&node)));
@@ -334,6 +336,12 @@ impl Node {
             None => None,
         };
         Ok(Self { inside, node_runtime, server, _service_thread: service_thread })
+    }
+
+    /// Lets the HTTP server answer every read from the data of this node, and refuse every write.
+    #[doc(hidden)]
+    pub fn serve_only_reads(&self) {
+        self.inside.is_read_only.store(true, Ordering::SeqCst);
     }
 
     /// Returns a client that sends its calls through this node.
@@ -667,6 +675,10 @@ impl NodeAccess for Inside {
 
     fn http_workers(&self) -> &Arc<HttpWorkers> {
         &self.http_workers
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.is_read_only.load(Ordering::SeqCst)
     }
 
     fn output(&self) -> Option<&Output> {

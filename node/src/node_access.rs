@@ -58,6 +58,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     }
     /// Returns true if the node is shutting down.
     fn is_leaving(&self) -> bool;
+    /// Returns true if the node cannot write any more, and answers from the data that it has.
+    fn is_read_only(&self) -> bool {
+        false
+    }
     /// Creates the cluster without these addresses of the join list, if this node is the one that waits to create it.
     fn found_without(&self, addresses: &[String]) -> Result<(), Diagnostic>;
 }

@@ -196,7 +196,7 @@ impl Drop for Server {
 
 /// Returns the routes of a listener. If `is_guarded`, it answers only requests for a loopback host.
 fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
-    let (admitting, sharing) = (state.clone(), state.clone());
+    let (admitting, sharing, node) = (state.clone(), state.clone(), state.node.clone());
     rights::routes(Router::new())
         .route("/v1/tasks", post(tasks::submit).get(tasks::list))
         .route("/v1/tasks:batch", post(tasks::submit_batch))
@@ -256,7 +256,7 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
         .layer(DefaultBodyLimit::max(BODY_MAX))
-        .layer(axum::middleware::from_fn(stale::answer))
+        .layer(axum::middleware::from_fn(move |request, next| stale::answer(node.is_read_only(), request, next)))
         .layer(axum::middleware::from_fn(readable))
         .layer(axum::middleware::from_fn(bounded))
         .layer(axum::middleware::from_fn(move |request, next| {

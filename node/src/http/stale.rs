@@ -11,19 +11,30 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use serde_json::Value;
+
+use crate::diagnostic::{Code, Diagnostic};
 
 /// Returns true if the node may answer from its own state.
 pub(super) fn is_asked(headers: &HeaderMap) -> bool {
     headers.contains_key(STALE)
 }
 
-/// Removes `stale` from the query of a read request, and marks the answer.
-pub(super) async fn answer(mut request: Request, next: Next) -> Response {
+/// Removes `stale` from the query of a read request, and marks the answer. At a node that `is_read_only`, every read is
+/// treated like this, and every write is refused.
+pub(super) async fn answer(is_read_only: bool, mut request: Request, next: Next) -> Response {
     request.headers_mut().remove(STALE);
-    let rest = request.method().is_safe().then(|| without_flag(request.uri())).flatten();
-    let Some(uri) = rest else { return next.run(request).await };
+    let is_read = request.method().is_safe();
+    if is_read_only && !is_read {
+        return Diagnostic::new(Code::Quota, "the disk of this node is full, so it serves only reads")
+            .hint("make room on the disk of its data folder; the node then continues by itself")
+            .into_response();
+    }
+    let rest = is_read.then(|| without_flag(request.uri())).flatten();
+    let Some(uri) = rest.or_else(|| is_read_only.then(|| request.uri().clone())) else {
+        return next.run(request).await;
+    };
     *request.uri_mut() = uri;
     request.headers_mut().insert(STALE, HeaderValue::from_static("true"));
     let response = next.run(request).await;
