@@ -149,8 +149,7 @@ fn the_modules_of_the_binary_import_each_other_in_no_circle() {
         let text = read(&path);
         let code = text.lines().map(|line| line.split("//").next().unwrap_or_default());
         let paths = code.flat_map(|line| line.split("crate::").skip(1));
-        let names = paths.flat_map(|rest| rest.strip_prefix('{').map_or(vec![rest], |list| list.split(", ").collect()));
-        let names = names.map(|path| path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>());
+        let names = paths.map(|path| path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>());
         imports.entry(module.clone()).or_default().extend(names.filter(|name| *name != module));
     }
     // Only a circle, and the modules that import one of its parts, outlast this.

@@ -27,7 +27,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 69] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 70] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -84,6 +84,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 69] = [
     ("RequestBody::Read::Room", Observer, Allowed),
     ("RequestBody::Read::Roster", Observer, Allowed),
     ("RequestBody::Read::Right", Observer, Refused),
+    ("RequestBody::Read::Waiters", Observer, Refused),
     ("RequestBody::Read::AwaitRight", Observer, Refused),
     ("RequestBody::Read::Claim", Observer, Refused),
     ("RequestBody::Read::AwaitClaim", Observer, Refused),
