@@ -81,7 +81,11 @@ impl<'a> ReadyTasks<'a> {
     /// Returns all tasks.
     pub(super) fn ranks(self) -> Ranks<'a> {
         match self {
-            Self::Fresh(queue, taken) => Box::new(free(queue.iter(), taken)),
+            Self::Fresh(queue, taken) => {
+                // Of most queues only the first task is needed, and an iterator is costly to create.
+                let rest = std::iter::once_with(move || queue.iter().skip(1)).flatten();
+                Box::new(free(queue.get_min().into_iter().chain(rest), taken))
+            }
             Self::Returned(ranks) => Box::new(ranks.iter().copied()),
         }
     }
@@ -90,7 +94,11 @@ impl<'a> ReadyTasks<'a> {
     fn with(self, priority: i32) -> Ranks<'a> {
         let first = Reverse(priority);
         let ranks: Ranks<'a> = match self {
-            Self::Fresh(queue, taken) => Box::new(free(queue.range((first, TaskId(0))..), taken)),
+            Self::Fresh(queue, taken) => {
+                // Few of these tasks are needed, and a search costs less than the creation of an iterator.
+                let after = move |(priority, task): &&Place| queue.get_next(&(*priority, TaskId(task.0 + 1)));
+                Box::new(free(std::iter::successors(queue.get_next(&(first, TaskId(0))), after), taken))
+            }
             Self::Returned(ranks) => Box::new(ranks.range(begin_of(first)..).copied()),
         };
         Box::new(ranks.take_while(move |rank| rank.0 == first))
@@ -101,7 +109,7 @@ impl<'a> ReadyTasks<'a> {
         let than = than.map(Reverse);
         let found = match (self, than) {
             (Self::Fresh(queue, _), None) => queue.get_max().map(|place| place.0),
-            (Self::Fresh(queue, _), Some(than)) => queue.range(..(than, TaskId(0))).next_back().map(|place| place.0),
+            (Self::Fresh(queue, _), Some(than)) => queue.get_prev(&(than, TaskId(0))).map(|place| place.0),
             (Self::Returned(ranks), None) => ranks.last().map(|rank| rank.0),
             (Self::Returned(ranks), Some(than)) => ranks.range(..begin_of(than)).next_back().map(|rank| rank.0),
         };

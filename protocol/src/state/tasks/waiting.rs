@@ -15,6 +15,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
@@ -45,7 +46,8 @@ pub type Place = (Reverse<i32>, TaskId);
 /// The queues of the tasks that wait for their first attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WaitingTasks {
-    queues: OrdMap<Need, OrdSet<Place>>,
+    /// The needs are shared, because each change copies a node of this map while the master has the old one.
+    queues: OrdMap<Arc<Need>, OrdSet<Place>>,
     /// The numbers of tasks that are held back, by need. No number is zero.
     held_back: OrdMap<Need, u64>,
     len: usize,
@@ -160,7 +162,7 @@ impl WaitingTasks {
     pub(super) fn insert(&mut self, spec: &TaskSpec, task: TaskId) {
         let (need, place) = (Need::of(spec), (Reverse(spec.priority), task));
         let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
-        let queue = self.queues.entry(need).or_default();
+        let queue = self.queues.entry(Arc::new(need)).or_default();
         self.bytes += if queue.is_empty() { bytes } else { 0 };
         self.len += usize::from(queue.insert(place).is_none());
     }
@@ -269,10 +271,12 @@ impl WaitingTasks {
         tenant: &str,
     ) -> Vec<(&'a Need, &'a OrdSet<Place>)> {
         if self.queues.len() <= Need::VISITED_MAX {
-            return self.queues.iter().filter(|(need, _)| !self.pauses.is_paused(&need.kind)).collect();
+            let all = self.queues.iter().map(|(need, queue)| (&**need, queue));
+            return all.filter(|(need, _)| !self.pauses.is_paused(&need.kind)).collect();
         }
         let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
-        let queues = move |need: Need| self.queues.range(need..).map(|entry| (entry.0, entry));
+        let queues =
+            move |need: Need| self.queues.range::<_, Need>(need..).map(|(need, queue)| (&**need, (&**need, queue)));
         beginnings.flat_map(|beginning| Need::visit(beginning, tenant, queues)).collect()
     }
 }
