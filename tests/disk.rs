@@ -120,8 +120,8 @@ fn a_node_whose_data_folder_is_removed_stops_and_says_what_to_do() {
     cluster.until("it has joined as a new node", || cluster.is_ready(master));
 }
 
-/// Returns a program that gives the node with this name a disk of 8 MiB. `None` unless this process may mount one.
-fn with_small_disk(name: &str) -> Option<(TempDir, PathBuf)> {
+/// Returns a program that gives the node with this name a disk of this size. `None` unless this process may mount one.
+fn with_small_disk(name: &str, mib: u32) -> Option<(TempDir, PathBuf)> {
     if !Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
         assert!(
             !std::env::var("TENURE_NETNS").is_ok_and(|word| word == "require"),
@@ -136,7 +136,7 @@ fn with_small_disk(name: &str) -> Option<(TempDir, PathBuf)> {
     let script = format!(
         "#!/bin/sh\n\
          case \"$1 $5\" in \"node \"*/{name}) mkdir -p \"$5\" && exec unshare -m sh -c \
-         'mount -t tmpfs -o size=8m tenure \"$0\" && exec \"$@\"' \"$5\" {BINARY} \"$@\";; esac\n\
+         'mount -t tmpfs -o size={mib}m tenure \"$0\" && exec \"$@\"' \"$5\" {BINARY} \"$@\";; esac\n\
          exec {BINARY} \"$@\"\n"
     );
     fs::write(&wrapper, script).expect("it can be written");
@@ -146,11 +146,11 @@ fn with_small_disk(name: &str) -> Option<(TempDir, PathBuf)> {
 
 #[test]
 fn the_only_voter_serves_reads_while_its_disk_is_full_and_goes_on_when_there_is_room() {
-    let Some((_tools, wrapper)) = with_small_disk("n1") else { return };
+    let Some((_tools, wrapper)) = with_small_disk("n1", 16) else { return };
     let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (wrapper, 1));
     let (pid, folder) = (cluster.processes.pid(0).expect("it runs"), cluster.processes.folder().join("n1"));
     let filler = format!("/proc/{pid}/root{}/filler", folder.display());
-    fs::write(&filler, vec![0; 4 << 20]).expect("there is room");
+    fs::write(&filler, vec![0; 12 << 20]).expect("there is room");
     let value = "x".repeat(50_000);
     let written = (0..2000).take_while(|number| cluster.put(&format!("key-{number}"), &value).is_ok()).count();
     assert!((1..2000).contains(&written), "{written}");
@@ -167,7 +167,7 @@ fn the_only_voter_serves_reads_while_its_disk_is_full_and_goes_on_when_there_is_
 
 #[test]
 fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged() {
-    let Some((_tools, wrapper)) = with_small_disk("n2") else { return };
+    let Some((_tools, wrapper)) = with_small_disk("n2", 4) else { return };
     let mut cluster = TestCluster::with(|settings| settings.program = wrapper);
     let value = "x".repeat(50_000);
     let mut acknowledged = BTreeSet::new();
@@ -182,7 +182,7 @@ fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged()
             break;
         }
     }
-    let (status, lines) = ended.expect("100 MB do not fit into 8 MiB");
+    let (status, lines) = ended.expect("100 MB do not fit into 4 MiB");
     assert_eq!(status, "exit status: 1", "{lines:#?}");
     let lines = lines.join("\n");
     assert!(lines.contains("the node stopped because of an error: disk full: cannot write "), "{lines}");

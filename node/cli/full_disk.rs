@@ -7,8 +7,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use std::{fs, io};
 
-use nix::sys::statvfs::statvfs;
+use nix::fcntl::posix_fallocate;
 use tenure::Node;
 
 /// Returns true if a node that has stopped for this reason can still serve reads.
@@ -16,15 +17,13 @@ pub(super) async fn leaves_reads(node: &Node, why: &str) -> bool {
     why.starts_with("disk full") && node.status().await.is_some_and(|status| status.voters == [node.id()])
 }
 
-/// Serves reads until the disk of this folder has more room, and then replaces this process by a new one. Returns only if
+/// Serves reads until the disk of this folder has room, and then replaces this process by a new one. Returns only if
 /// that fails.
 pub(super) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
     node.serve_only_reads();
     tracing::error!("{why}; this node serves only reads, until there is room on its disk");
-    let free = || statvfs(folder).map_or(0, |disk| disk.blocks_available().saturating_mul(disk.fragment_size()));
-    let mut least = free();
-    while free() < least.saturating_add(ROOM) {
-        least = least.min(free());
+    tokio::time::sleep(LOOK).await;
+    while try_to_write(folder).is_err() {
         tokio::time::sleep(LOOK).await;
     }
     tracing::info!("there is room on the disk, so this node starts again");
@@ -35,8 +34,16 @@ pub(super) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
     tracing::error!(%error, "this node cannot start again");
 }
 
-/// The growth of the free space after which the node starts again, in bytes.
-const ROOM: u64 = 1 << 20;
+/// Returns an error unless the folder has room for its largest file once more, or for [`ROOM`]. The number of free bytes
+/// would not show a quota or a lack of inodes.
+fn try_to_write(folder: &Path) -> io::Result<()> {
+    let sizes = fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
+    let size = sizes.max().unwrap_or(ROOM).min(ROOM);
+    Ok(posix_fallocate(tempfile::tempfile_in(folder)?, 0, size.cast_signed())?)
+}
 
-/// Interval between two looks at the free space.
+/// The room that is enough for data of any size, in bytes.
+const ROOM: u64 = 64 << 20;
+
+/// Interval between two looks at the disk.
 const LOOK: Duration = Duration::from_secs(1);

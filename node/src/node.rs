@@ -33,8 +33,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::links::cluster::Output;
@@ -135,7 +135,7 @@ struct Inside {
     http_workers: Arc<HttpWorkers>,
     task_logs: TaskLogs,
     output: Option<Output>,
-    is_read_only: AtomicBool,
+    read_only_since: OnceLock<std::time::Instant>,
 }
 
 impl Node {
@@ -327,7 +327,7 @@ impl Node {
             http_workers,
             task_logs,
             output,
-            is_read_only: AtomicBool::new(false),
+            read_only_since: OnceLock::new(),
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
         service_thread.handle().spawn(waiting::say(Arc::downgrade(&node)));
@@ -341,7 +341,7 @@ impl Node {
     /// Lets the HTTP server answer every read from the data of this node, and refuse every write.
     #[doc(hidden)]
     pub fn serve_only_reads(&self) {
-        self.inside.is_read_only.store(true, Ordering::SeqCst);
+        self.inside.read_only_since.get_or_init(std::time::Instant::now);
     }
 
     /// Returns a client that sends its calls through this node.
@@ -677,8 +677,8 @@ impl NodeAccess for Inside {
         &self.http_workers
     }
 
-    fn is_read_only(&self) -> bool {
-        self.is_read_only.load(Ordering::SeqCst)
+    fn read_only_since(&self) -> Option<std::time::Instant> {
+        self.read_only_since.get().copied()
     }
 
     fn output(&self) -> Option<&Output> {

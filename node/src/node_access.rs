@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use actors::links::cluster::Output;
 use futures_util::future::BoxFuture;
@@ -58,9 +58,9 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     }
     /// Returns true if the node is shutting down.
     fn is_leaving(&self) -> bool;
-    /// Returns true if the node cannot write any more, and answers from the data that it has.
-    fn is_read_only(&self) -> bool {
-        false
+    /// Returns the time since which the node cannot write, and answers from the data that it has. `None` if it can write.
+    fn read_only_since(&self) -> Option<Instant> {
+        None
     }
     /// Creates the cluster without these addresses of the join list, if this node is the one that waits to create it.
     fn found_without(&self, addresses: &[String]) -> Result<(), Diagnostic>;

@@ -254,8 +254,15 @@ impl KnownTokens {
             client.require(Version::LARGE_BACKLOG).await?;
             self.is_supported.store(true, Ordering::Relaxed);
         }
+        // A read-only node has the newest tokens, but the time of its cluster stands still.
+        let (client, passed) = match self.node.read_only_since() {
+            Some(since) => (client.stale(), since.elapsed()),
+            None => (client, Duration::ZERO),
+        };
         let token = client.tokens_with(Some(hash)).await?.pop();
-        Ok(token.map(|TokenView { name, access, left }| (ValidToken { name, access }, left.unwrap_or(Duration::MAX))))
+        Ok(token.and_then(|TokenView { name, access, left }| {
+            Some((ValidToken { name, access }, left.unwrap_or(Duration::MAX).checked_sub(passed)?))
+        }))
     }
 }
 

@@ -256,7 +256,9 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
         .layer(DefaultBodyLimit::max(BODY_MAX))
-        .layer(axum::middleware::from_fn(move |request, next| stale::answer(node.is_read_only(), request, next)))
+        .layer(axum::middleware::from_fn(move |request, next| {
+            stale::answer(node.read_only_since().is_some(), request, next)
+        }))
         .layer(axum::middleware::from_fn(readable))
         .layer(axum::middleware::from_fn(bounded))
         .layer(axum::middleware::from_fn(move |request, next| {
