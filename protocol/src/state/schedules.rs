@@ -260,7 +260,8 @@ impl Schedule {
         let mut limits = self.limits.clone();
         // Only the last task is remembered. An earlier one may still run, if the last one was cancelled or run by hand.
         if self.overlap != Overlap::Parallel && !is_on(Bug::ScheduleOverlaps) {
-            limits.one_per.get_or_insert_with(|| format!("schedule/{name}"));
+            // The name comes first, so that a token with its prefix may replay the task.
+            limits.one_per.get_or_insert_with(|| format!("{name}/schedule"));
         }
         TaskPlan { after: after.into_iter().collect(), any_end: true, limits, ..TaskPlan::default() }
     }
