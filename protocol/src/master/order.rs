@@ -94,11 +94,7 @@ impl<'a> ReadyTasks<'a> {
     fn with(self, priority: i32) -> Ranks<'a> {
         let first = Reverse(priority);
         let ranks: Ranks<'a> = match self {
-            Self::Fresh(queue, taken) => {
-                // Few of these tasks are needed, and a search costs less than the creation of an iterator.
-                let after = move |(priority, task): &&Place| queue.get_next(&(*priority, TaskId(task.0 + 1)));
-                Box::new(free(std::iter::successors(queue.get_next(&(first, TaskId(0))), after), taken))
-            }
+            Self::Fresh(queue, taken) => Box::new(free(queue.range((first, TaskId(0))..), taken)),
             Self::Returned(ranks) => Box::new(ranks.range(begin_of(first)..).copied()),
         };
         Box::new(ranks.take_while(move |rank| rank.0 == first))
@@ -185,7 +181,7 @@ impl<'a> Order<'a> {
 
     /// Returns the oldest task.
     fn oldest(&mut self) -> Option<Next<'a>> {
-        let ages = self.ages.get_or_insert_with(|| Ages::of(&self.demands));
+        let ages = self.ages.get_or_insert_with(|| Ages::of(&self.demands, &self.closed));
         while let Some((task, list)) = ages.heads.pop_first() {
             let (number, ranks) = &mut ages.lists[list];
             let demand = &self.demands[*number];
@@ -205,9 +201,9 @@ impl<'a> Order<'a> {
 }
 
 impl<'a> Ages<'a> {
-    fn of(demands: &[Demanded<'a>]) -> Self {
+    fn of(demands: &[Demanded<'a>], closed: &BTreeSet<usize>) -> Self {
         let mut ages = Self::default();
-        for (number, demand) in demands.iter().enumerate() {
+        for (number, demand) in demands.iter().enumerate().filter(|(_, demand)| !closed.contains(&demand.choice)) {
             for priority in demand.tasks.priorities() {
                 let mut ranks = demand.tasks.with(priority);
                 if let Some((.., first)) = ranks.next() {

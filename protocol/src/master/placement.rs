@@ -120,7 +120,12 @@ pub(super) fn place(ground: Ground<'_>, turns: &mut Turns, limit: usize) -> Vec<
         }
     }
     turns.move_on(ends.into_iter());
+    // Each look at a next task costs a search in its queue, so tasks that cannot be placed are not looked at.
+    for (number, _) in choices.iter().enumerate().filter(|(_, choice)| !choice.has_room(&candidates)) {
+        order.close(number);
+    }
     while placements.len() < limit
+        && candidates.iter().any(Candidate::has_room)
         && let Some(Next { task, tenant, choice: number }) = order.next(turns)
     {
         let choice = &choices[number];
@@ -290,6 +295,12 @@ impl Choice {
         };
         workers.retain(|&(rank, _)| rank <= worst);
         Self { kind, workers, probes }
+    }
+
+    /// Returns true if one of the workers has a free slot.
+    fn has_room(&self, candidates: &[Candidate<'_>]) -> bool {
+        let mut places = self.workers.iter().map(|(_, place)| place).chain(&self.probes);
+        places.any(|&place| candidates[place].has_room())
     }
 
     /// Returns the worker for the next task of this demand, if one has room.

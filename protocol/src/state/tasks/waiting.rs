@@ -46,10 +46,10 @@ pub type Place = (Reverse<i32>, TaskId);
 /// The queues of the tasks that wait for their first attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WaitingTasks {
-    /// The needs are shared, because each change copies a node of this map while the master has the old one.
+    /// The needs are shared, because each change copies a node of these maps while the master has the old one.
     queues: OrdMap<Arc<Need>, OrdSet<Place>>,
     /// The numbers of tasks that are held back, by need. No number is zero.
-    held_back: OrdMap<Need, u64>,
+    held_back: OrdMap<Arc<Need>, u64>,
     len: usize,
     bytes: u64,
     /// The orders to start no attempts. Only the master's copy has them.
@@ -180,7 +180,7 @@ impl WaitingTasks {
 
     /// Takes a task out of its queue until it is released.
     pub(super) fn hold_back(&mut self, spec: &TaskSpec, task: TaskId) {
-        *self.held_back.entry(Need::of(spec)).or_default() += 1;
+        *self.held_back.entry(Arc::new(Need::of(spec))).or_default() += 1;
         self.remove(spec, task);
     }
 
