@@ -12,6 +12,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
+
 use super::{StoreError, recovery};
 
 /// A data folder that this process has locked.
@@ -19,7 +21,7 @@ use super::{StoreError, recovery};
 pub(super) struct Folder {
     path: PathBuf,
     /// The files that must not be moved or replaced, with device and inode.
-    watched: Vec<(PathBuf, u64, u64)>,
+    watched: Vec<(PathBuf, (u64, u64))>,
     /// Holds the lock while it is open. It is closed on exec, so child processes do not inherit the lock.
     _lock: File,
 }
@@ -57,8 +59,8 @@ impl Folder {
     /// Notes the device and inode of these files, for [`Folder::check`].
     pub(super) fn watch(&mut self, names: [&str; 2]) -> Result<(), StoreError> {
         for path in names.map(|name| self.file(name)) {
-            let file = fs::metadata(&path).map_err(|cause| StoreError::io("look at", &path, cause))?;
-            self.watched.push((path, file.dev(), file.ino()));
+            let file = identity(&path).map_err(|cause| StoreError::io("look at", &path, cause))?;
+            self.watched.push((path, file));
         }
         Ok(())
     }
@@ -66,9 +68,9 @@ impl Folder {
     /// Returns an error if the next start would not find the watched files, because the folder or a file was removed,
     /// moved or replaced. Writing to the open files gives no error in these cases.
     pub(super) fn check(&self) -> Result<(), StoreError> {
-        for (path, device, inode) in &self.watched {
-            let is_gone = match fs::metadata(path) {
-                Ok(found) => (found.dev(), found.ino()) != (*device, *inode),
+        for (path, file) in &self.watched {
+            let is_gone = match identity(path) {
+                Ok(found) => found != *file,
                 // Other errors prove nothing. For example, the process may have lost the permission to read a folder
                 // above.
                 Err(cause) => matches!(cause.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
@@ -105,6 +107,18 @@ impl Folder {
     /// Returns the path of a file in the folder.
     pub(super) fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
+    }
+}
+
+/// Returns the device and the inode of a file.
+///
+/// It does not ask for the times of the file. Since Linux 6.13, the next write would then store a new time, and its fsync
+/// would take a third longer.
+fn identity(path: &Path) -> io::Result<(u64, u64)> {
+    match statx(CWD, path, AtFlags::empty(), StatxFlags::INO) {
+        Ok(file) => Ok((makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino)),
+        // Old kernels and some containers have no `statx`.
+        Err(_) => fs::metadata(path).map(|file| (file.dev(), file.ino())),
     }
 }
 
