@@ -25,6 +25,8 @@ pub(super) struct Args {
     /// Kind of the task, which decides which handler runs it
     kind: String,
     /// Input of the task, JSON or any other bytes. `-` reads stdin and `@FILE` a file, except after `--`
+    ///
+    /// For the kind `exec`, it names the command: {"command": ["echo", "hello"]}
     #[arg(conflicts_with = "file")]
     payload: Option<OsString>,
     /// Read the input from this file, `-` for stdin
