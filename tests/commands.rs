@@ -292,3 +292,24 @@ fn whoever_follows_ends_with_its_reader() {
         assert_eq!(child.wait().expect("it has ended").code(), Some(141), "{args:?}");
     }
 }
+
+#[test]
+fn a_command_needs_no_home_folder_and_no_view_of_other_processes() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let node = cluster.processes.http(0);
+    let run = |wrapper: &str| {
+        // The binary is passed as an open file, because another user may not reach its folder.
+        let lock = format!("/proc/self/fd/3 --node {node} lock a --wait -- sh -c 'exit 3'");
+        let script = format!("cd / && {wrapper} timeout 60 {lock} 3<\"$0\"");
+        let mut shell = Command::new("unshare");
+        shell.args(["-m", "sh", "-c", &script, BINARY]).env_clear().env("PATH", "/usr/bin:/bin:/usr/sbin:/sbin");
+        shell.output().expect("it is a part of every system")
+    };
+    if !Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
+        return crate::support::skipped("mounting /proc needs root");
+    }
+    for wrapper in ["", "mount -t proc -o hidepid=2 proc /proc && setpriv --reuid 65534 --regid 65534 --clear-groups"] {
+        let output = run(wrapper);
+        assert_eq!(output.status.code(), Some(3), "{wrapper}: {}", err(&output));
+    }
+}
