@@ -91,11 +91,7 @@ async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr) {
 
 /// Answers a client that uses another protocol. Returns false if the first bytes may belong to a hello. Reads everything
 /// that the client sends, because otherwise it may not receive the answer.
-async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr) -> io::Result<bool> {
-    let mut first = [0; 4];
-    if stream.peek(&mut first).await? < first.len() {
-        return Ok(false);
-    }
+async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr, first: [u8; 4]) -> io::Result<bool> {
     let answer = if METHODS.contains(&&first) {
         let head =
             "HTTP/1.1 421 Misdirected Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n";
@@ -119,14 +115,14 @@ async fn exchange(
     from: SocketAddr,
 ) -> io::Result<Option<(HelloStream, Hello, Hello)>> {
     stream::tune(&stream)?;
-    if redirect(shared, &mut stream, from).await? {
-        return Ok(None);
-    }
-    if credentials::are_wanted(&stream).await? {
-        return credentials::serve(shared, stream, from).await.map(|()| None);
-    }
-    if output::is_wanted(&stream).await? {
-        return output::accept(shared, stream).await.map(|()| None);
+    let mut first = [0; 4];
+    if stream.peek(&mut first).await? == first.len() {
+        match first {
+            credentials::MAGIC => return credentials::serve(shared, stream, from).await.map(|()| None),
+            output::MAGIC => return output::accept(shared, stream).await.map(|()| None),
+            _ if redirect(shared, &mut stream, from, first).await? => return Ok(None),
+            _ => {}
+        }
     }
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
     let theirs: Hello = hello::read(&mut stream).await?;

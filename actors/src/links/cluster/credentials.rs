@@ -72,12 +72,6 @@ pub(super) enum Reply {
     NoAnswer(String),
 }
 
-/// Returns true if the first bytes of a connection announce a request for credentials.
-pub(super) async fn are_wanted(stream: &TcpStream) -> io::Result<bool> {
-    let mut first = [0; 4];
-    Ok(stream.peek(&mut first).await? == first.len() && first == MAGIC)
-}
-
 /// Answers a worker.
 pub(super) async fn serve(shared: &Shared, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
     stream.read_exact(&mut [0; MAGIC.len()]).await?;
@@ -142,7 +136,7 @@ pub async fn ask_for_credentials(
 }
 
 /// The first bytes of a request for credentials.
-const MAGIC: [u8; 4] = *b"TENJ";
+pub(super) const MAGIC: [u8; 4] = *b"TENJ";
 
 /// The longest reply, in bytes. It has room for the keys of eight secrets.
 const REPLY_MAX: usize = 16 * 1024;

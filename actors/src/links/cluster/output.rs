@@ -120,12 +120,6 @@ impl Output {
     }
 }
 
-/// Returns true if the first bytes of a connection announce a request for output.
-pub(super) async fn is_wanted(stream: &TcpStream) -> io::Result<bool> {
-    let mut first = [0; MAGIC.len()];
-    Ok(stream.peek(&mut first).await? == first.len() && first == MAGIC)
-}
-
 /// Reads the question of another node. The answer gets a task of its own, because it may take longer than a hello.
 pub(super) async fn accept(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
     stream.read_exact(&mut [0; MAGIC.len()]).await?;
@@ -152,7 +146,7 @@ pub(super) async fn accept(shared: &Shared, mut stream: TcpStream) -> io::Result
 }
 
 /// The first bytes of a request for output.
-const MAGIC: [u8; 4] = *b"TENO";
+pub(super) const MAGIC: [u8; 4] = *b"TENO";
 
 /// The longest encoded part, in bytes.
 const PART_MAX: usize = 1 << 20;
