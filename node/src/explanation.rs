@@ -15,7 +15,7 @@ use protocol::{ClusterTime, NodeId, TaskId};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::http::types::{Budget, Explanation, Reason, ReasonCode};
+use crate::http_types::{Budget, Explanation, Reason, ReasonCode};
 use crate::node_access::short;
 
 impl Client {

@@ -104,6 +104,7 @@ mod forms;
 mod gossip;
 #[doc(hidden)]
 pub mod http;
+mod http_types;
 mod http_workers;
 mod join_list;
 #[doc(hidden)]
@@ -156,7 +157,7 @@ pub use client::Client;
 pub use dead_tasks::DeadTasks;
 pub use effects::{EffectError, Effects};
 pub use error::{Error, StartError, TaskEnd};
-pub use http::types::{Budget, Explanation, Reason, ReasonCode};
+pub use http_types::{Budget, Explanation, Reason, ReasonCode};
 pub use kv::Kv;
 pub use lost_attempt::{AttemptEnd, LostAttempt};
 /// Turns an `async fn` into a kind of task.

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::client::{Client, unexpected};
 use crate::error::Error;
-use crate::http::types::{PreviousAttempt, PreviousEnd};
+use crate::http_types::{PreviousAttempt, PreviousEnd};
 use crate::task::{TaskCx, TaskHandler};
 
 /// An attempt that ended without a result, as the next attempt sees it.

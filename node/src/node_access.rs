@@ -14,7 +14,7 @@ use security::JoinToken;
 
 use crate::client::Client;
 use crate::diagnostic::Diagnostic;
-use crate::http::types::Secret;
+use crate::http_types::Secret;
 use crate::http_workers::HttpWorkers;
 use crate::readiness::Readiness;
 use crate::task_logs::TaskLogs;

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::http::types::TaskProgress;
+use crate::http_types::TaskProgress;
 use crate::task::{TaskCx, TaskError};
 use crate::task_logs::AttemptLog;
 

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::gossip;
-use crate::http::types::Secret;
+use crate::http_types::Secret;
 
 /// Reads the files with the secrets and certificates of a node. Returns `None` if it has no secret.
 pub(crate) fn open(

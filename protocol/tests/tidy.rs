@@ -182,7 +182,9 @@ fn every_public_item_of_the_library_has_an_example() {
         let names = text.split("#[doc(hidden)]\n").skip(1).filter_map(|rest| module(rest.lines().next()?));
         names.map(|name| format!("{parent}{name}")).collect()
     };
-    let hidden = [hidden_in("lib.rs", ""), hidden_in("builtin/mod.rs", "builtin/")].concat();
+    let mut hidden = [hidden_in("lib.rs", ""), hidden_in("builtin/mod.rs", "builtin/")].concat();
+    // Other crates reach this module through the hidden module `http`.
+    hidden.push("http_types".to_owned());
     for name in ["processes", "builtin/render"] {
         assert!(hidden.iter().any(|known| known == name), "{name} is hidden: {hidden:?}");
     }

@@ -4,9 +4,7 @@
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::http::{HeaderMap, StatusCode};
-use serde::Deserialize as _;
-use serde::de::{DeserializeOwned, Deserializer};
-use serde_json::value::RawValue;
+use serde::de::DeserializeOwned;
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
@@ -29,11 +27,6 @@ pub(super) fn whole(body: Body) -> Result<Bytes, Diagnostic> {
 /// Parses JSON.
 pub(super) fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_slice(&parse::text_of_file(body))
-}
-
-/// Deserializes any JSON value, including `null`, as the exact text that was sent. An absent field becomes `None`.
-pub(super) fn raw<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::<RawValue>::deserialize(source).map(Some)
 }
 
 /// Returns the header `Idempotency-Key`, if there is one.

@@ -13,7 +13,7 @@
 //! and the files of the page need no token.
 //!
 //! `router` names the handler of each route. The types of its requests and answers are in the file of the same name in
-//! `types`.
+//! `http_types`.
 //!
 //! # Invariants
 //!

@@ -28,7 +28,7 @@ use child::Child;
 pub use netns::{Network, NetworkError};
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::http::types::Status;
+use crate::http_types::Status;
 use crate::ports;
 
 /// The settings of a cluster to start.

@@ -27,7 +27,7 @@ use super::{Order, Report, wrapped_by};
 use crate::builtin::janitor::Janitor;
 use crate::builtin::word::Word;
 use crate::effects::Effects;
-use crate::http::types::{Encoding, PreviousAttempt, TaskProgress, given};
+use crate::http_types::{Encoding, PreviousAttempt, TaskProgress, given};
 use crate::task::{RawHandler, TaskCx, TaskError};
 use crate::task_logs::AttemptLog;
 use crate::traces;

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::word::{self, Word};
-use crate::http::types::from_base64;
+use crate::http_types::from_base64;
 use crate::task::TaskError;
 
 pub(crate) use handler::{EffectLine, ExecHandler};

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::Order;
 use super::handler::{ExecHandler, Files};
 use crate::builtin::word::Word;
-use crate::http::types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
+use crate::http_types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
 use crate::task::TaskError;
 use crate::task_logs::{AttemptLog, Limits, TaskLogs};
 use crate::traces;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::wire::MAX_VALUE;
 use serde::{Deserialize, Serialize};
 
-use crate::http::types::{Encoded, Encoding, coded, decoded, encoded};
+use crate::http_types::{Encoded, Encoding, coded, decoded, encoded};
 
 /// The output of an `exec` task, also of one that failed.
 ///

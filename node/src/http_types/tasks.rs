@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Not;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{Budget, Encoding, Schema, TaskProgress, decoded};
@@ -16,7 +16,7 @@ pub struct NewTask {
     /// The kind of the task, which decides which handler runs it.
     pub kind: String,
     /// The input of the task as any JSON value. The handler gets the exact text that was sent.
-    #[serde(default, deserialize_with = "crate::http::body::raw", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
     /// The input of the task as text, instead of `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -387,4 +387,9 @@ pub struct EndedTasks<T = Task> {
     pub tasks: Vec<T>,
     /// The ids of the tasks that do not exist, for example because their records have expired.
     pub missing: Vec<String>,
+}
+
+/// Deserializes any JSON value, including `null`, as the exact text that was sent. An absent field becomes `None`.
+fn raw<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::<RawValue>::deserialize(source).map(Some)
 }
