@@ -17,8 +17,7 @@ use protocol::state::{Answer, Query};
 use protocol::{ClaimId, SessionId};
 use tokio::sync::watch;
 
-use crate::client::Client;
-use crate::recipes::claim::long;
+use crate::client::{Client, long};
 
 /// The watched claims of one session. Dropping this ends the queries.
 #[derive(Debug)]

@@ -1,40 +1,34 @@
 //! The client: access to the cluster, inside a node ([`crate::Node::client`]) or from another process
 //! ([`Client::connect`]).
 //!
+//! This file has the handle, its calls and the plain queries. Each feature, such as `submit`, `kv` or `session`, adds
+//! its own methods to [`Client`].
+//!
 //! # Invariants
 //!
 //! * A write is executed only once, even if it is sent several times: retries within the deadline carry the same
 //!   number.
 //! * A read sees everything that was acknowledged before it began, unless the method is called `stale`.
-//! * Dropping a future of this module ends the wait, but does not cancel the write.
+//! * Dropping a future of a client ends the wait, but does not cancel the write.
 
-use std::collections::BTreeMap;
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actors::KeptSession;
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
-use protocol::state::limits::{Quota, check_tasks, fitting};
+use protocol::state::limits::Quota;
 use protocol::state::{
     Answer, Changes, ClientEnd, LimitWait, NodeView, OpenSession, Operation, PlanView, Query, RightId, RightLine, Room,
-    SessionView, Submitted, Summary, TaskPlan, TaskRange, TaskSpec, TaskView, Watch,
+    SessionView, Summary, TaskView, Watch,
 };
 use protocol::version::{Build, Version};
 use protocol::{Epoch, NodeId, Profile, Revision, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
 use crate::diagnostic::Diagnostic;
 use crate::error::{self, Error};
-use crate::kv::Kv;
-use crate::nodes::NodeSessions;
-use crate::search::{Purge, Purged, Wanted, purge, search};
-use crate::session::Session;
-use crate::submit::{Handle, Submit};
-use crate::task::TaskHandler;
-use crate::traces::SubmitSpan;
 
 /// A client of the cluster. Cheap to clone.
 ///
@@ -60,13 +54,17 @@ pub struct Client {
     /// The timers of the cluster, as far as the creator of this client knows them.
     profile: Profile,
     /// The session of all rights that name no other session. It is opened when it is first needed.
-    shared: Arc<Mutex<Option<Session>>>,
+    shared: Arc<SharedSession>,
     /// Consistency of reads: linearizable or stale.
     consistency: Consistency,
     /// Permits for requests that claim or release a right. Such a request continues after its caller has stopped
     /// waiting.
     ways: Arc<Semaphore>,
 }
+
+/// The place of the session that all clones of a client share. A session contains a client, so only `session.rs` knows
+/// the type of the content.
+type SharedSession = Mutex<Option<Box<dyn Any + Send + Sync>>>;
 
 /// Transport of calls to the client state machine, which may run in this process or behind a connection.
 pub(crate) trait Backend: Send + Sync + 'static {
@@ -133,137 +131,6 @@ impl Client {
         self
     }
 
-    /// Prepares a task for a handler. Await the result to record the task.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # #[task] async fn greet(name: String) -> Result<String, TaskError> { Ok(format!("hello, {name}")) }
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit::<greet>("Ada".to_owned()).key("greet-ada").await?;
-    /// assert_eq!(handle.result().await?, "hello, Ada");
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn submit<H>(&self, input: H::Input) -> Submit<H::Output>
-    where
-        H: TaskHandler<Input: serde::Serialize, Output: serde::de::DeserializeOwned>,
-    {
-        Submit::typed::<H>(self.clone(), &input)
-    }
-
-    /// Prepares a task whose input and output are bytes. Await the result to record the task.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("tenure.echo", "hello").await?;
-    /// assert_eq!(handle.result().await?, "hello");
-    /// # Ok(()) }
-    /// ```
-    pub fn submit_raw(&self, kind: impl Into<String>, payload: impl Into<Bytes>) -> Submit<Bytes> {
-        Submit::raw(self.clone(), TaskSpec::new(kind, payload))
-    }
-
-    /// Records any number of tasks, in order.
-    ///
-    /// Up to 8,192 tasks with 1 MiB in total are recorded all or none. A longer list is checked as a whole, and then
-    /// recorded in several parts, one after the other. If that fails midway, [`Error::Partly`] lists the recorded
-    /// tasks. If each [`TaskSpec`] has a key, the same list can be submitted again, and no task is recorded twice.
-    ///
-    /// As long as a node of release 0.1.0 is in the cluster, a list near the limit may also be recorded in parts.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// use tenure::TaskSpec;
-    /// let frames = (0..48).map(|frame| TaskSpec::new("tenure.render", frame.to_string())).collect();
-    /// for submitted in client.submit_all(frames).await? {
-    ///     println!("{} is recorded", submitted.task);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn submit_all(&self, mut tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
-        let is_one_part = |version| fitting(&tasks, version) == tasks.len();
-        if is_one_part(Version::FIRST) {
-            return self.submit_part(tasks).await;
-        }
-        if is_one_part(Version::NEWEST) {
-            match self.submit_part(tasks.clone()).await {
-                // The cluster has its first version, in which a submission is smaller.
-                Err(Error::TooLarge { .. }) => {}
-                result => return result,
-            }
-        }
-        check_tasks(&tasks)?;
-        let mut recorded = Vec::with_capacity(tasks.len());
-        while !tasks.is_empty() {
-            let rest = tasks.split_off(fitting(&tasks, Version::FIRST).min(PART));
-            match self.submit_part(std::mem::replace(&mut tasks, rest)).await {
-                Ok(submitted) => recorded.extend(submitted),
-                Err(why) if recorded.is_empty() => return Err(why),
-                Err(why) => return Err(Error::Partly { recorded, why: Box::new(why) }),
-            }
-        }
-        Ok(recorded)
-    }
-
-    /// Records tasks that fit into one log entry, all or none.
-    pub(crate) async fn submit_part(&self, tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
-        self.submit_planned_part(tasks, BTreeMap::new()).await
-    }
-
-    /// Records tasks that wait for a time or for other tasks, or have a deadline. All are recorded or none, up to 8,192
-    /// tasks with 1 MiB in total.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// use std::time::Duration;
-    /// use tenure::{TaskPlan, TaskSpec, When};
-    ///
-    /// let in_an_hour = TaskPlan { start: Some(When::In(Duration::from_secs(3600))), ..TaskPlan::default() };
-    /// let tasks = vec![
-    ///     (TaskSpec::new("report", "today"), TaskPlan::default()),
-    ///     (TaskSpec::new("report", "later"), in_an_hour),
-    /// ];
-    /// println!("{} tasks are recorded", client.submit_planned(tasks).await?.len());
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Invalid`] if a task waits for one that does not exist, or while a node of an earlier release is in the
-    /// cluster; see [`Error`].
-    pub async fn submit_planned(&self, tasks: Vec<(TaskSpec, TaskPlan)>) -> Result<Vec<Submitted>, Error> {
-        let (tasks, plans): (Vec<_>, Vec<_>) = tasks.into_iter().unzip();
-        let plans = (0..).zip(plans).filter(|(_, plan)| *plan != TaskPlan::default()).collect();
-        self.submit_planned_part(tasks, plans).await
-    }
-
-    /// Does the same for tasks whose plans are listed by their places.
-    pub(crate) async fn submit_planned_part(
-        &self,
-        mut tasks: Vec<TaskSpec>,
-        plans: BTreeMap<u32, TaskPlan>,
-    ) -> Result<Vec<Submitted>, Error> {
-        if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
-            self.require(Version::LARGE_BACKLOG).await?;
-        }
-        let span = SubmitSpan::begin(self, &mut tasks).await;
-        let operation =
-            if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } };
-        let result = self.write(operation).await.and_then(|answer| match answer {
-            Answer::Submitted(submitted) => Ok(submitted),
-            other => Err(unexpected(&other)),
-        });
-        span.end(&result);
-        result
-    }
-
     /// Returns the plan of a task, if it has one that is not fulfilled. The caller has checked the version of the
     /// cluster.
     pub(crate) async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error> {
@@ -280,20 +147,6 @@ impl Client {
             Answer::LimitWait(wait) => Ok(wait),
             other => Err(unexpected(&other)),
         }
-    }
-
-    /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.task(TaskId(42)); // from a process that did not submit it
-    /// println!("{} bytes", handle.result().await?.len());
-    /// # Ok(()) }
-    /// ```
-    #[must_use]
-    pub fn task(&self, task: TaskId) -> Handle<Bytes> {
-        Handle::raw(self.clone(), task)
     }
 
     /// Lists tasks with ids greater than `after`, at most `limit`, oldest first.
@@ -334,56 +187,6 @@ impl Client {
     /// See [`Error`].
     pub async fn newest_tasks(&self, before: Option<TaskId>, limit: u32) -> Result<Vec<TaskView>, Error> {
         tasks(self.read(Query::NewestTasks { before, limit }).await?)
-    }
-
-    /// Searches all stored tasks and returns the newest ones that match the condition, at most `limit`.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// use tenure::TaskState;
-    ///
-    /// let failed = client.find_tasks(100, |task| matches!(task.state, TaskState::Failed { .. })).await?;
-    /// println!("{} tasks have failed", failed.len());
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn find_tasks(&self, limit: u32, is_meant: impl Fn(&TaskView) -> bool) -> Result<Vec<TaskView>, Error> {
-        let wanted = Wanted { range: TaskRange::Before(None), limit, since: None, is_rare: true };
-        Ok(search(self, wanted, Duration::MAX, is_meant).await?.tasks)
-    }
-
-    /// Removes tasks that wait for a worker, and returns their number. Tasks that run continue.
-    ///
-    /// Clients that wait for a removed task see it as cancelled. Its record, and the room that it takes, last for
-    /// another ten seconds. If the call fails midway, some tasks are removed already; call it again to remove the rest.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// use tenure::Purge;
-    ///
-    /// let reports = Purge { kind: Some("report".into()), reason: "wrong month".into(), ..Purge::default() };
-    /// println!("{} reports will not be made", client.purge_tasks(reports).await?);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
-    pub async fn purge_tasks(&self, mut tasks: Purge) -> Result<u64, Error> {
-        let mut all = 0;
-        loop {
-            let Purged { count, next } = purge(self, &tasks, Duration::MAX).await?;
-            all += count;
-            if next.is_none() {
-                return Ok(all);
-            }
-            tasks.after = next;
-        }
     }
 
     /// Returns the quota and how much of it is taken, in bytes. The quota limits the memory that tasks, keys, rights
@@ -487,40 +290,6 @@ impl Client {
         }
         let why = format!("this needs cluster version {version}; the version rises when all nodes run this release");
         Err(Error::Invalid(why))
-    }
-
-    /// Returns the key-value store of the cluster.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().put("greeting", "hello").await?;
-    /// # Ok(()) }
-    /// ```
-    #[must_use]
-    pub fn kv(&self) -> Kv {
-        Kv::new(self.clone())
-    }
-
-    /// Returns a stream of the nodes that have a session. The master gives work only to these nodes. The stream begins
-    /// with all of them and then reports changes. [`Node::members`](crate::Node::members) lists the members that one
-    /// node *sees*.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::NodeEvent;
-    /// let mut members = client.members();
-    /// while let Some(event) = members.next().await {
-    ///     if let NodeEvent::Down(node) = event? {
-    ///         println!("{} is given no work any more", node.offer.label);
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
-    #[must_use]
-    pub fn members(&self) -> NodeSessions {
-        NodeSessions::new(self.clone())
     }
 
     /// Lists the nodes that have a session.
@@ -659,36 +428,13 @@ impl Client {
         self.profile
     }
 
-    /// Returns the session of all rights of this client that name no other session. A lost session is replaced by a new
-    /// one. The function itself returns an error after `patience`, so the caller learns the reason.
-    pub(crate) async fn shared_session(&self, patience: Duration) -> Result<Session, Error> {
-        let nobody = |_| Error::NoQuorum { maybe_applied: false, waited: patience, master: None };
-        let began = Instant::now();
-        // Other callers may hold the lock, one after the other, while they wait for the same answer.
-        let mut shared = tokio::time::timeout(patience, self.shared.lock()).await.map_err(nobody)?;
-        if let Some(session) = shared.as_ref().filter(|session| !session.is_lost()) {
-            return Ok(session.clone());
-        }
-        // The client inside the session gets an empty `shared`. Otherwise the session would own itself and would never
-        // be dropped.
-        let bare = Self { shared: Arc::default(), ..self.clone() };
-        let opening = bare.session(self.profile.application_session()).label("rights");
-        match opening.within(patience.saturating_sub(began.elapsed())).await {
-            Ok(session) => Ok(shared.insert(session).clone()),
-            // If the session was opened nevertheless, it owns nothing. So nothing was applied.
-            Err(Error::NoQuorum { waited, master, .. }) => {
-                Err(Error::NoQuorum { maybe_applied: false, waited, master })
-            }
-            Err(error) => Err(error),
-        }
+    pub(crate) fn shared(&self) -> &SharedSession {
+        &self.shared
     }
 
-    /// Forgets the shared session after the cluster has reported its end. The next caller opens another one.
-    pub(crate) async fn forget_shared(&self, session: SessionId) {
-        let mut shared = self.shared.lock().await;
-        if shared.as_ref().is_some_and(|known| known.id() == session) {
-            *shared = None;
-        }
+    /// Returns a clone that does not share the session of this client.
+    pub(crate) fn unshared(&self) -> Self {
+        Self { shared: Arc::default(), ..self.clone() }
     }
 
     pub(crate) async fn write(&self, operation: Operation) -> Result<Answer, Error> {
@@ -748,6 +494,18 @@ impl std::fmt::Debug for Client {
     }
 }
 
+/// Sends a query that may take long, and repeats it while there is no quorum. Cancellation safe.
+pub(crate) async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
+    let patient = client.clone().timeout(LONG);
+    loop {
+        match patient.read(query.clone()).await {
+            // This error may come at once if the client has stopped.
+            Err(Error::NoQuorum { .. }) => tokio::time::sleep(PAUSE).await,
+            answered => return answered,
+        }
+    }
+}
+
 fn view(answer: Answer) -> Result<TaskView, Error> {
     match answer {
         Answer::Task(task) => Ok(*task),
@@ -787,11 +545,13 @@ pub(crate) fn unexpected(answer: &Answer) -> Error {
 /// Number of claims and releases of one client that may be in flight. It is far below the limit for calls.
 const WAYS: usize = 256;
 
-/// Number of tasks in one part of a list that is too long for one log entry. Small parts leave the master time for
-/// other clients.
-const PART: usize = 512;
-
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time limit of one query that waits for a change.
+const LONG: Duration = Duration::from_secs(3600);
+
+/// Pause before an unanswered query is repeated.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Time limit for each figure in the report about a full cluster.
 const FIGURES_PATIENCE: Duration = Duration::from_millis(500);

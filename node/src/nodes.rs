@@ -13,9 +13,8 @@ use futures_util::{Stream, StreamExt as _};
 use protocol::SessionId;
 use protocol::state::{NodeView, Query};
 
-use crate::client::{Client, nodes};
+use crate::client::{Client, long, nodes};
 use crate::error::Error;
-use crate::recipes::claim::long;
 
 /// A stream of the nodes that have a session. It begins with all of them and then reports changes. Created by
 /// [`Client::members`], inside a node or in another process.
@@ -69,8 +68,31 @@ pub enum NodeEvent {
     Down(NodeView),
 }
 
+impl Client {
+    /// Returns a stream of the nodes that have a session. The master gives work only to these nodes. The stream begins
+    /// with all of them and then reports changes. [`Node::members`](crate::Node::members) lists the members that one
+    /// node *sees*.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use tenure::NodeEvent;
+    /// let mut members = client.members();
+    /// while let Some(event) = members.next().await {
+    ///     if let NodeEvent::Down(node) = event? {
+    ///         println!("{} is given no work any more", node.offer.label);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn members(&self) -> NodeSessions {
+        NodeSessions::new(self.clone())
+    }
+}
+
 impl NodeSessions {
-    pub(crate) fn new(client: Client) -> Self {
+    fn new(client: Client) -> Self {
         let following = Following { client, known: None, ready: VecDeque::new() };
         Self { events: Box::pin(futures_util::stream::unfold(Some(following), Following::next)) }
     }

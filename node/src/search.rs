@@ -75,6 +75,58 @@ pub(crate) struct Purged {
     pub(crate) next: Option<TaskId>,
 }
 
+impl Client {
+    /// Searches all stored tasks and returns the newest ones that match the condition, at most `limit`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::TaskState;
+    ///
+    /// let failed = client.find_tasks(100, |task| matches!(task.state, TaskState::Failed { .. })).await?;
+    /// println!("{} tasks have failed", failed.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn find_tasks(&self, limit: u32, is_meant: impl Fn(&TaskView) -> bool) -> Result<Vec<TaskView>, Error> {
+        let wanted = Wanted { range: TaskRange::Before(None), limit, since: None, is_rare: true };
+        Ok(search(self, wanted, Duration::MAX, is_meant).await?.tasks)
+    }
+
+    /// Removes tasks that wait for a worker, and returns their number. Tasks that run continue.
+    ///
+    /// Clients that wait for a removed task see it as cancelled. Its record, and the room that it takes, last for
+    /// another ten seconds. If the call fails midway, some tasks are removed already; call it again to remove the rest.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::Purge;
+    ///
+    /// let reports = Purge { kind: Some("report".into()), reason: "wrong month".into(), ..Purge::default() };
+    /// println!("{} reports will not be made", client.purge_tasks(reports).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    pub async fn purge_tasks(&self, mut tasks: Purge) -> Result<u64, Error> {
+        let mut all = 0;
+        loop {
+            let Purged { count, next } = purge(self, &tasks, Duration::MAX).await?;
+            all += count;
+            if next.is_none() {
+                return Ok(all);
+            }
+            tasks.after = next;
+        }
+    }
+}
+
 /// Returns the first tasks of a range that meet the conditions, at most `limit`. Stops early when `patience` has
 /// expired.
 pub(crate) async fn find(

@@ -7,6 +7,7 @@
 //!   also runs while the machine sleeps.
 //! * A session that is not renewed in time is lost. An ended session never becomes valid again.
 
+use std::any::Any;
 use std::future::IntoFuture;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,7 @@ use protocol::client::{GuardPolicy, Loss, Validity};
 use protocol::state::{About, Answer, ClientEnd, OpenSession, Operation};
 use protocol::{ClaimId, SessionId};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::claim_watch::{ClaimWatch, Watched};
 use crate::client::{Client, unexpected};
@@ -112,6 +114,41 @@ impl Client {
     pub fn session(&self, ttl: Duration) -> Opening {
         Opening { client: self.clone(), ttl, label: String::new(), fast_release: false, patience: self.patience() }
     }
+
+    /// Returns the session of all rights of this client that name no other session. A lost session is replaced by a new
+    /// one. The function itself returns an error after `patience`, so the caller learns the reason.
+    pub(crate) async fn shared_session(&self, patience: Duration) -> Result<Session, Error> {
+        let nobody = |_| Error::NoQuorum { maybe_applied: false, waited: patience, master: None };
+        let began = Instant::now();
+        // Other callers may hold the lock, one after the other, while they wait for the same answer.
+        let mut shared = tokio::time::timeout(patience, self.shared().lock()).await.map_err(nobody)?;
+        if let Some(session) = shared.as_deref().and_then(stored).filter(|session| !session.is_lost()) {
+            return Ok(session.clone());
+        }
+        // The client inside the session has no shared session. Otherwise the session would own itself and would never
+        // be dropped.
+        let bare = self.unshared();
+        let opening = bare.session(self.profile().application_session()).label("rights");
+        match opening.within(patience.saturating_sub(began.elapsed())).await {
+            Ok(session) => {
+                *shared = Some(Box::new(session.clone()));
+                Ok(session)
+            }
+            // If the session was opened nevertheless, it owns nothing. So nothing was applied.
+            Err(Error::NoQuorum { waited, master, .. }) => {
+                Err(Error::NoQuorum { maybe_applied: false, waited, master })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Forgets the shared session after the cluster has reported its end. The next caller opens another one.
+    pub(crate) async fn forget_shared(&self, session: SessionId) {
+        let mut shared = self.shared().lock().await;
+        if shared.as_deref().and_then(stored).is_some_and(|known| known.id() == session) {
+            *shared = None;
+        }
+    }
 }
 
 impl Opening {
@@ -149,7 +186,7 @@ impl Opening {
     }
 
     /// Sets the time limit for opening the session, instead of the client's timeout.
-    pub(crate) fn within(mut self, patience: Duration) -> Self {
+    fn within(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
@@ -356,6 +393,11 @@ impl std::fmt::Debug for Session {
             .field("expires_in", &self.expires_in())
             .finish_non_exhaustive()
     }
+}
+
+/// Returns the session that [`Client::shared_session`] has stored.
+fn stored(shared: &(dyn Any + Send + Sync)) -> Option<&Session> {
+    shared.downcast_ref()
 }
 
 /// Label of a session without a label.

@@ -1,19 +1,23 @@
 //! Submission of a task, and the handle that waits for its result.
 
+use std::collections::BTreeMap;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use protocol::TaskId;
-use protocol::state::{Delivery, Operation, TaskPlan, TaskSpec, TaskState, TaskView, When};
+use protocol::state::limits::{check_tasks, fitting};
+use protocol::state::{Answer, Delivery, Operation, Submitted, TaskPlan, TaskSpec, TaskState, TaskView, When};
+use protocol::version::Version;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::Client;
+use crate::client::{Client, unexpected};
 use crate::error::{Error, TaskEnd};
 use crate::task::{self, TaskHandler};
 use crate::timekeeper::unix_time;
+use crate::traces::SubmitSpan;
 
 /// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and
 /// [`Client::submit_raw`].
@@ -65,8 +69,155 @@ pub struct Handle<T> {
 
 type Decode<T> = fn(Bytes) -> Result<T, Error>;
 
+impl Client {
+    /// Prepares a task for a handler. Await the result to record the task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # #[task] async fn greet(name: String) -> Result<String, TaskError> { Ok(format!("hello, {name}")) }
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit::<greet>("Ada".to_owned()).key("greet-ada").await?;
+    /// assert_eq!(handle.result().await?, "hello, Ada");
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn submit<H>(&self, input: H::Input) -> Submit<H::Output>
+    where
+        H: TaskHandler<Input: serde::Serialize, Output: serde::de::DeserializeOwned>,
+    {
+        Submit::typed::<H>(self.clone(), &input)
+    }
+
+    /// Prepares a task whose input and output are bytes. Await the result to record the task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("tenure.echo", "hello").await?;
+    /// assert_eq!(handle.result().await?, "hello");
+    /// # Ok(()) }
+    /// ```
+    pub fn submit_raw(&self, kind: impl Into<String>, payload: impl Into<Bytes>) -> Submit<Bytes> {
+        Submit::raw(self.clone(), TaskSpec::new(kind, payload))
+    }
+
+    /// Records any number of tasks, in order.
+    ///
+    /// Up to 8,192 tasks with 1 MiB in total are recorded all or none. A longer list is checked as a whole, and then
+    /// recorded in several parts, one after the other. If that fails midway, [`Error::Partly`] lists the recorded
+    /// tasks. If each [`TaskSpec`] has a key, the same list can be submitted again, and no task is recorded twice.
+    ///
+    /// As long as a node of release 0.1.0 is in the cluster, a list near the limit may also be recorded in parts.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::TaskSpec;
+    /// let frames = (0..48).map(|frame| TaskSpec::new("tenure.render", frame.to_string())).collect();
+    /// for submitted in client.submit_all(frames).await? {
+    ///     println!("{} is recorded", submitted.task);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn submit_all(&self, mut tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
+        let is_one_part = |version| fitting(&tasks, version) == tasks.len();
+        if is_one_part(Version::FIRST) {
+            return self.submit_part(tasks).await;
+        }
+        if is_one_part(Version::NEWEST) {
+            match self.submit_part(tasks.clone()).await {
+                // The cluster has its first version, in which a submission is smaller.
+                Err(Error::TooLarge { .. }) => {}
+                result => return result,
+            }
+        }
+        check_tasks(&tasks)?;
+        let mut recorded = Vec::with_capacity(tasks.len());
+        while !tasks.is_empty() {
+            let rest = tasks.split_off(fitting(&tasks, Version::FIRST).min(PART));
+            match self.submit_part(std::mem::replace(&mut tasks, rest)).await {
+                Ok(submitted) => recorded.extend(submitted),
+                Err(why) if recorded.is_empty() => return Err(why),
+                Err(why) => return Err(Error::Partly { recorded, why: Box::new(why) }),
+            }
+        }
+        Ok(recorded)
+    }
+
+    /// Records tasks that fit into one log entry, all or none.
+    pub(crate) async fn submit_part(&self, tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
+        self.submit_planned_part(tasks, BTreeMap::new()).await
+    }
+
+    /// Records tasks that wait for a time or for other tasks, or have a deadline. All are recorded or none, up to 8,192
+    /// tasks with 1 MiB in total.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use std::time::Duration;
+    /// use tenure::{TaskPlan, TaskSpec, When};
+    ///
+    /// let in_an_hour = TaskPlan { start: Some(When::In(Duration::from_secs(3600))), ..TaskPlan::default() };
+    /// let tasks = vec![
+    ///     (TaskSpec::new("report", "today"), TaskPlan::default()),
+    ///     (TaskSpec::new("report", "later"), in_an_hour),
+    /// ];
+    /// println!("{} tasks are recorded", client.submit_planned(tasks).await?.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if a task waits for one that does not exist, or while a node of an earlier release is in the
+    /// cluster; see [`Error`].
+    pub async fn submit_planned(&self, tasks: Vec<(TaskSpec, TaskPlan)>) -> Result<Vec<Submitted>, Error> {
+        let (tasks, plans): (Vec<_>, Vec<_>) = tasks.into_iter().unzip();
+        let plans = (0..).zip(plans).filter(|(_, plan)| *plan != TaskPlan::default()).collect();
+        self.submit_planned_part(tasks, plans).await
+    }
+
+    /// Does the same for tasks whose plans are listed by their places.
+    pub(crate) async fn submit_planned_part(
+        &self,
+        mut tasks: Vec<TaskSpec>,
+        plans: BTreeMap<u32, TaskPlan>,
+    ) -> Result<Vec<Submitted>, Error> {
+        if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
+            self.require(Version::LARGE_BACKLOG).await?;
+        }
+        let span = SubmitSpan::begin(self, &mut tasks).await;
+        let operation =
+            if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } };
+        let result = self.write(operation).await.and_then(|answer| match answer {
+            Answer::Submitted(submitted) => Ok(submitted),
+            other => Err(unexpected(&other)),
+        });
+        span.end(&result);
+        result
+    }
+
+    /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.task(TaskId(42)); // from a process that did not submit it
+    /// println!("{} bytes", handle.result().await?.len());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn task(&self, task: TaskId) -> Handle<Bytes> {
+        Handle::raw(self.clone(), task)
+    }
+}
+
 impl<T> Submit<T> {
-    pub(crate) fn typed<H>(client: Client, input: &H::Input) -> Self
+    fn typed<H>(client: Client, input: &H::Input) -> Self
     where
         H: TaskHandler<Input: Serialize, Output = T>,
         T: DeserializeOwned,
@@ -343,7 +494,7 @@ impl<T> Submit<T> {
 }
 
 impl Submit<Bytes> {
-    pub(crate) fn raw(client: Client, spec: TaskSpec) -> Self {
+    fn raw(client: Client, spec: TaskSpec) -> Self {
         Self { client, spec: Ok(spec), plan: None, decode: Ok }
     }
 }
@@ -364,7 +515,7 @@ impl<T: 'static> IntoFuture for Submit<T> {
 }
 
 impl Handle<Bytes> {
-    pub(crate) fn raw(client: Client, task: TaskId) -> Self {
+    fn raw(client: Client, task: TaskId) -> Self {
         Self { client, task, is_fresh: false, decode: Ok }
     }
 }
@@ -498,3 +649,7 @@ const SLICE: Duration = Duration::from_secs(20);
 
 /// Pause between two queries while the cluster cannot answer.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Number of tasks in one part of a list that is too long for one log entry. Small parts leave the master time for
+/// other clients.
+const PART: usize = 512;

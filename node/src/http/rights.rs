@@ -35,9 +35,9 @@ use super::types::{
     Waiter, encoded, given, millis,
 };
 use crate::client::Client;
-use crate::client::unexpected;
+use crate::client::{long, unexpected};
 use crate::diagnostic::{Code, Diagnostic};
-use crate::recipes::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, long, release, written};
+use crate::recipes::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, release, written};
 use crate::recipes::watch::{changed_page, page};
 
 /// The first path segment of each kind of right.

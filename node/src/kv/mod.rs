@@ -57,8 +57,23 @@ pub struct Kv {
     client: Client,
 }
 
+impl Client {
+    /// Returns the key-value store of the cluster.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.kv().put("greeting", "hello").await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn kv(&self) -> Kv {
+        Kv::new(self.clone())
+    }
+}
+
 impl Kv {
-    pub(crate) fn new(client: Client) -> Self {
+    fn new(client: Client) -> Self {
         Self { client }
     }
 

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::watch::look;
-use crate::client::{Client, unexpected};
+use crate::client::{Client, long, unexpected};
 use crate::error::Error;
 
 /// A request for a right.
@@ -301,18 +301,6 @@ pub(crate) async fn forget(client: &Client, right: &RightId) -> Result<Revision,
     Ok(revision)
 }
 
-/// Sends a query that may take long, and repeats it while there is no quorum. Cancellation safe.
-pub(crate) async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
-    let patient = client.clone().timeout(LONG);
-    loop {
-        match patient.read(query.clone()).await {
-            // This error may come at once if the client has stopped.
-            Err(Error::NoQuorum { .. }) => tokio::time::sleep(PAUSE).await,
-            answered => return answered,
-        }
-    }
-}
-
 pub(crate) fn written(answer: Answer) -> Result<Revision, Error> {
     match answer {
         Answer::Written(revision) => Ok(revision),
@@ -323,8 +311,5 @@ pub(crate) fn written(answer: Answer) -> Result<Revision, Error> {
 /// Time limit for a claim. It is longer than a session lives without renewal, and the claim ends with its session.
 const UNTIL_KNOWN: Duration = Duration::from_secs(24 * 3600);
 
-/// Pause before an unanswered query is repeated.
+/// Pause before a refused release is repeated.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// Time limit of one query that waits for a change.
-const LONG: Duration = Duration::from_secs(3600);

@@ -4,8 +4,7 @@ use futures_util::Stream;
 use protocol::state::{Answer, Query, RightId, RightView};
 use protocol::{Fence, Revision};
 
-use super::claim::long;
-use crate::client::{Client, unexpected};
+use crate::client::{Client, long, unexpected};
 use crate::error::Error;
 
 /// Returns a right with all its holders. This may take several queries.
