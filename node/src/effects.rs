@@ -8,7 +8,7 @@ use protocol::state::TaskEffect;
 use protocol::state::limits::{MAX_EFFECTS, MAX_KEY};
 use protocol::wire::MAX_VALUE;
 
-use crate::task::TaskError;
+use crate::task_error::TaskError;
 
 /// Changes of keys and counters that an attempt writes together with its result.
 ///

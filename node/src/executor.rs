@@ -37,7 +37,9 @@ use crate::attached::Attachments;
 use crate::client::Client;
 use crate::http_workers::HttpWorkers;
 use crate::reports::Reports;
-use crate::task::{Ending, RawHandler, TaskCx, TaskError};
+use crate::task::RawHandler;
+use crate::task_cx::{Ending, TaskCx};
+use crate::task_error::TaskError;
 use crate::task_logs::TaskLogs;
 use crate::traces::AttemptSpan;
 

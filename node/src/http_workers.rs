@@ -30,7 +30,9 @@ use protocol::worker::{Input, Share};
 use tokio::sync::{Notify, oneshot};
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::task::{RawHandler, TaskCx, TaskError};
+use crate::task::RawHandler;
+use crate::task_cx::TaskCx;
+use crate::task_error::TaskError;
 
 /// The HTTP workers of a node, and the attempts that they run or will fetch.
 pub(crate) struct HttpWorkers {

@@ -143,11 +143,14 @@ mod session;
 mod start;
 mod submit;
 mod task;
+mod task_cx;
+mod task_error;
 mod task_logs;
 pub mod testing;
 mod timekeeper;
 mod tokens;
 mod traces;
+mod undo;
 mod waiting;
 
 pub use builder::Builder;
@@ -222,7 +225,9 @@ pub use search::Purge;
 pub use security::Token;
 pub use session::{Lost, Opening, Session};
 pub use submit::{Handle, Submit};
-pub use task::{RawHandler, Returned, TaskCx, TaskError, TaskHandler};
+pub use task::{RawHandler, Returned, TaskHandler};
+pub use task_cx::TaskCx;
+pub use task_error::TaskError;
 
 /// The types that most programs need.
 pub mod prelude {

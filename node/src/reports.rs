@@ -18,16 +18,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::TaskEffect;
 use protocol::{Attempt, TaskId};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::client::Client;
+use crate::effects::Effects;
 use crate::error::Error;
 use crate::http_types::TaskProgress;
-use crate::task::{TaskCx, TaskError};
 use crate::task_logs::AttemptLog;
 
 /// The reports of one attempt. Cheap to clone.
@@ -71,45 +70,14 @@ impl Reports {
     pub(crate) fn log(&self) -> &AttemptLog {
         &self.log
     }
-}
 
-impl TaskCx {
-    /// Writes a line to the log of this attempt, which `tenure task logs` shows at once. The node keeps the log up to a
-    /// size that [`Builder::task_logs`](crate::Builder::task_logs) sets.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// cx.log("42 of 1000 rows are invalid");
-    /// # Ok(()) }
-    /// ```
-    pub fn log(&self, line: impl AsRef<str>) {
-        self.reports().log.write_now(format!("{}\n", line.as_ref()).as_bytes());
-    }
-
-    /// Reports the progress of this attempt: the part that is done, from 0 to 1, and a short text. `tenure task ls` and
-    /// `tenure task get` show it. It is stored at most once a second, so this may be called often.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// for frame in 0..100 {
-    ///     cx.progress(f64::from(frame) / 100.0, format!("frame {frame}"));
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn progress(&self, fraction: f64, text: impl Into<String>) {
-        self.report_progress(TaskProgress::new(Some(fraction), text.into()));
-    }
-
-    pub(crate) fn report_progress(&self, now: TaskProgress) {
-        // Without a runtime, the future that stores the progress cannot be started.
-        let Some(runtime) = self.runtime() else { return };
-        let mut progress = self.reports().progress.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Sets the progress. The first call starts the future that stores it, on `runtime`.
+    pub(crate) fn set_progress(&self, client: &Client, attempt: Attempt, runtime: &Handle, now: TaskProgress) {
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         match &*progress {
             Progress::None => {
                 let (sender, changes) = watch::channel(now);
-                runtime.spawn(keep_progress(self.client().clone(), self.attempt(), changes));
+                runtime.spawn(keep_progress(client.clone(), attempt, changes));
                 *progress = Progress::Reported(sender);
             }
             Progress::Reported(sender) => {
@@ -123,83 +91,29 @@ impl TaskCx {
         }
     }
 
-    /// Stores the state of the work. If this attempt is lost or fails, the next one continues there: see
-    /// [`TaskCx::resume`]. The state is sent as JSON, of at most 256 KiB, and is removed when the task is done.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// let begin: u64 = cx.resume().await?.unwrap_or(0);
-    /// for row in begin..1_000_000 {
-    ///     if row % 10_000 == 0 {
-    ///         cx.checkpoint(&row).await?; // the rows before this one are done
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// If the state is too large, if the attempt has lost its right to run, or if the cluster does not answer.
-    pub async fn checkpoint(&self, state: &(impl Serialize + Sync + ?Sized)) -> Result<(), TaskError> {
-        let state = serde_json::to_vec(state)
-            .map_err(|error| TaskError::fatal(format!("cannot convert the checkpoint to JSON: {error}")))?;
-        if state.len() > CHECKPOINT_MAX {
-            let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", state.len());
-            return Err(TaskError::fatal(why));
-        }
-        if self.is_cancelled() {
-            return Err(TaskError::retry("the attempt has lost its right to run"));
-        }
-        self.store_checkpoint(state.into()).await.map_err(TaskError::from)
+    pub(crate) async fn store_checkpoint(&self, client: &Client, task: TaskId, state: Bytes) -> Result<(), Error> {
+        self.has_checkpoint.store(true, Ordering::SeqCst);
+        client.kv().put(checkpoint_key(task), state).ttl(CHECKPOINT_KEPT).await.map(drop)
     }
 
-    /// Returns the state that the last attempt of this task has stored with [`TaskCx::checkpoint`], or `None` if there is
-    /// none.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// let done: Vec<String> = cx.resume().await?.unwrap_or_default();
-    /// # drop(done);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// If the state is not the JSON of a `T`, or if the cluster does not answer.
-    pub async fn resume<T: DeserializeOwned>(&self) -> Result<Option<T>, TaskError> {
-        let Some(state) = self.stored_checkpoint(self.client()).await? else { return Ok(None) };
-        let state = serde_json::from_slice(&state);
-        state.map(Some).map_err(|error| TaskError::fatal(format!("cannot decode the checkpoint: {error}")))
-    }
-
-    /// Stores a checkpoint in any form. The caller checks its size.
-    pub(crate) async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {
-        self.reports().has_checkpoint.store(true, Ordering::SeqCst);
-        self.client().kv().put(checkpoint_key(self.task()), state).ttl(CHECKPOINT_KEPT).await.map(drop)
-    }
-
-    /// Reads the checkpoint of an earlier attempt.
-    pub(crate) async fn stored_checkpoint(&self, client: &Client) -> Result<Option<Bytes>, Error> {
+    pub(crate) async fn stored_checkpoint(&self, client: &Client, attempt: Attempt) -> Result<Option<Bytes>, Error> {
         // The first attempt finds only what it has stored itself.
-        if self.attempt().number == 1 && !self.reports().has_checkpoint.load(Ordering::SeqCst) {
+        if attempt.number == 1 && !self.has_checkpoint.load(Ordering::SeqCst) {
             return Ok(None);
         }
-        let found = client.kv().get(checkpoint_key(self.task())).await?;
+        let found = client.kv().get(checkpoint_key(attempt.task)).await?;
         if found.is_some() {
-            self.reports().has_checkpoint.store(true, Ordering::SeqCst);
+            self.has_checkpoint.store(true, Ordering::SeqCst);
         }
         Ok(found.map(|found| found.value))
     }
 
-    /// Returns the effects of a successful attempt. They include the removal of the checkpoint.
-    pub(crate) fn take_effects(&self) -> Vec<TaskEffect> {
-        if self.reports().has_checkpoint.load(Ordering::SeqCst) {
+    /// Adds the removal of the checkpoint to the effects, if one is stored.
+    pub(crate) fn remove_checkpoint(&self, effects: &Effects, task: TaskId) {
+        if self.has_checkpoint.load(Ordering::SeqCst) {
             // If there is no room for another effect, the checkpoint stays until it expires.
-            let _ = self.effects().delete(checkpoint_key(self.task()));
+            let _ = effects.delete(checkpoint_key(task));
         }
-        self.effects().take()
     }
 }
 

@@ -18,7 +18,9 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::task::{RawHandler, TaskCx, TaskError, TaskHandler, Typed};
+use crate::task::{RawHandler, TaskHandler, Typed};
+use crate::task_cx::TaskCx;
+use crate::task_error::TaskError;
 
 pub mod exec;
 #[doc(hidden)]

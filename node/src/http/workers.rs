@@ -30,7 +30,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::http_workers::{Outside, Registration};
 use crate::parse;
 use crate::reports::CHECKPOINT_MAX;
-use crate::task::TaskError;
+use crate::task_error::TaskError;
 
 pub(super) async fn register(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let NewWorker { kinds, slots, ttl_ms } = read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;

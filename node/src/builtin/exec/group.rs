@@ -23,7 +23,7 @@ use super::Report;
 use crate::builtin::janitor::Janitor;
 use crate::proc;
 use crate::process_watch::Process;
-use crate::task::TaskError;
+use crate::task_error::TaskError;
 use crate::task_logs::AttemptLog;
 
 /// A child and all processes that it started.

@@ -28,7 +28,9 @@ use crate::builtin::janitor::Janitor;
 use crate::builtin::word::Word;
 use crate::effects::Effects;
 use crate::http_types::{Encoding, PreviousAttempt, TaskProgress, given};
-use crate::task::{RawHandler, TaskCx, TaskError};
+use crate::task::RawHandler;
+use crate::task_cx::TaskCx;
+use crate::task_error::TaskError;
 use crate::task_logs::AttemptLog;
 use crate::traces;
 

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use super::word::{self, Word};
 use crate::http_types::from_base64;
-use crate::task::TaskError;
+use crate::task_error::TaskError;
 
 pub(crate) use handler::{EffectLine, ExecHandler};
 #[doc(hidden)]
@@ -145,7 +145,8 @@ mod tests {
 
     use super::*;
     use crate::client::Client;
-    use crate::task::{RawHandler as _, TaskCx};
+    use crate::task::RawHandler as _;
+    use crate::task_cx::TaskCx;
 
     pub(super) fn cx(cancel: CancellationToken) -> TaskCx {
         let grant = Grant {

@@ -17,7 +17,7 @@ use super::Order;
 use super::handler::{ExecHandler, Files};
 use crate::builtin::word::Word;
 use crate::http_types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
-use crate::task::TaskError;
+use crate::task_error::TaskError;
 use crate::task_logs::{AttemptLog, Limits, TaskLogs};
 use crate::traces;
 

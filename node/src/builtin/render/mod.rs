@@ -9,7 +9,9 @@ use futures_util::future::BoxFuture;
 
 pub use frame::{FRAMES, Frame, HEIGHT, WIDTH, golden};
 
-use crate::task::{RawHandler, TaskCx, TaskError};
+use crate::task::RawHandler;
+use crate::task_cx::TaskCx;
+use crate::task_error::TaskError;
 
 /// The name of this kind of task.
 pub const KIND: &str = "tenure.render";

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::reports::Reports;
-use crate::task::TaskCx;
+use crate::task_cx::TaskCx;
 
 impl Fixture {
     /// Registers a worker and returns the path of its requests.
