@@ -71,6 +71,14 @@ pub struct Mastership {
     pub is_removed: bool,
 }
 
+impl Mastership {
+    /// Returns true if this node, whose id is `node`, is the master.
+    #[must_use]
+    pub fn is_master(&self, node: NodeId) -> bool {
+        self.role == Role::Leader && self.leader == Some(node)
+    }
+}
+
 pub(crate) struct State {
     driver: MachineDriver<Replica>,
     views: Views,

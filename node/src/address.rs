@@ -2,8 +2,6 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 
-use crate::parse;
-
 /// Returns an error message if the text is not `host:port`. The host is not looked up.
 pub(crate) fn check(text: &str) -> Result<(), String> {
     let (host, port) = match text.rsplit_once(':') {
@@ -56,26 +54,9 @@ pub(crate) fn host(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// Splits these texts into addresses, because each may be a list. An empty text is kept, so that it is reported as an
-/// error later.
-pub(crate) fn listed(texts: impl IntoIterator<Item = String>) -> Vec<String> {
-    let entries = |text: String| -> Vec<String> {
-        let entries: Vec<String> = parse::list(&text).map(str::to_owned).collect();
-        if entries.is_empty() { vec![text] } else { entries }
-    };
-    texts.into_iter().flat_map(entries).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn one_text_may_hold_several_addresses() {
-        let listed = |texts: &[&str]| listed(texts.iter().map(|text| (*text).to_owned()));
-        assert_eq!(listed(&["a:1, b:2,", "c:3"]), ["a:1", "b:2", "c:3"]);
-        assert_eq!(listed(&["", "a:1"]), ["", "a:1"]);
-    }
 
     #[test]
     fn others_are_told_an_http_address_that_they_can_reach() {

@@ -80,6 +80,21 @@ enum Wrapping {
     None,
 }
 
+impl Node {
+    /// Returns a builder for a node of the cluster with this name.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").ephemeral().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn builder(cluster: impl Into<String>) -> Builder {
+        Builder::new(cluster.into())
+    }
+}
+
 impl Builder {
     pub(crate) fn new(cluster: String) -> Self {
         let builtin = crate::builtin::always().into_iter().map(|(kind, handler)| (kind.to_owned(), handler));
@@ -227,7 +242,7 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     pub fn join<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
-        self.join = crate::address::listed(addresses.into_iter().map(Into::into));
+        self.join = parse::addresses(addresses.into_iter().map(Into::into));
         self
     }
 

@@ -300,6 +300,13 @@ impl Diagnostic {
             master: text("master"),
         }
     }
+
+    /// Returns the problem, its causes and the remedy as one line.
+    pub(crate) fn in_a_line(&self) -> String {
+        let causes = self.causes.iter().map(|cause| format!("; {cause}"));
+        let hint = self.hint.iter().map(|hint| format!("; {hint}"));
+        std::iter::once(self.message.clone()).chain(causes).chain(hint).collect()
+    }
 }
 
 /// Maximum length of a quoted answer, in characters. It is enough for the full answer of `/readyz`.

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use actors::{JoinAddresses, Mastership, MemberUpdate, MembershipFeed};
-use membership::{Config, Event, EventStream, MemberState, Membership, Timing, View};
+use membership::{Config, Event, EventStream, Membership, Timing, View};
 use protocol::effects::Part;
 use protocol::{ClusterId, NodeId, Profile};
 use security::{Keyring, Keys, audit};
@@ -21,9 +21,9 @@ use tokio::sync::watch;
 
 use crate::error::StartError;
 use crate::member_file::Known;
+use crate::member_tags::{CLUSTER, FORGETFUL, HTTP, NAME, PART, foreign_cluster, part, part_word, row, rows};
 use crate::members::Sightings;
-use crate::node::is_master;
-use crate::node_access::{Identity, Member, Presence, short};
+use crate::node_access::{Identity, Member};
 use crate::{secrets, start};
 
 /// The settings of a node that membership needs.
@@ -186,13 +186,6 @@ impl Reporter {
 pub(crate) const IF_RECOVERED: &str = "if that cluster was made from the data of this one \
     (`tenure node recover`, `tenure backup restore`), let the nodes of this one join it with new data folders";
 
-/// Returns the cluster of a member if it is another one than `ours`. Two clusters with the same name can receive each
-/// other's gossip.
-pub(crate) fn foreign_cluster(member: &membership::Member, ours: ClusterId) -> Option<&str> {
-    let theirs = member.tags.get(CLUSTER)?;
-    (ours != ClusterId::NONE && *theirs != ours.to_string()).then_some(theirs)
-}
-
 /// Returns the members of other clusters with the same name, each with the id of its cluster.
 pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, String> {
     let theirs = |member: &membership::Member| Some((member.node, foreign_cluster(member, ours)?.to_owned()));
@@ -217,7 +210,7 @@ pub(crate) async fn show(
                 tracing::warn!(%error, "cannot tell the other members the cluster of this node");
             }
         }
-        if is_master(&now, identity.node) {
+        if now.is_master(identity.node) {
             membership.announce_master(now.epoch, identity.node);
         }
         tokio::select! {
@@ -243,50 +236,11 @@ pub(crate) fn forgetful(membership: &Membership) -> BTreeSet<NodeId> {
     all.filter(|member| member.tags.contains_key(FORGETFUL)).map(|member| member.node).collect()
 }
 
-/// Returns the members of a view, this node first.
-pub(crate) fn rows(view: &View) -> Vec<Member> {
-    std::iter::once(&view.me).chain(view.members.values()).map(row).collect()
-}
-
-/// Converts a member for display.
-pub(crate) fn row(member: &membership::Member) -> Member {
-    Member {
-        node: member.node,
-        incarnation: member.incarnation,
-        name: member.tags.get(NAME).cloned().unwrap_or_else(|| short(member.node)),
-        presence: match member.state {
-            MemberState::Alive => Presence::Alive,
-            MemberState::Suspect => Presence::Suspect,
-            MemberState::Unreachable => Presence::Unreachable,
-            MemberState::Left => Presence::Left,
-        },
-        link: member.link,
-        http: member.tags.get(HTTP).cloned(),
-        part: part(member),
-        rtt: member.rtt,
-    }
-}
-
 /// Returns a hash of the name, which is the same within one process.
 fn hash(name: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     name.hash(&mut hasher);
     hasher.finish()
-}
-
-/// Returns the role that a member reports.
-pub(crate) fn part(member: &membership::Member) -> Part {
-    let said = member.tags.get(PART).map(String::as_str);
-    [Part::Learner, Part::Voter].into_iter().find(|part| said == part_word(*part)).unwrap_or_default()
-}
-
-/// Returns the tag value for a role; `None` for a member without the log.
-fn part_word(part: Part) -> Option<&'static str> {
-    match part {
-        Part::Outside => None,
-        Part::Learner => Some("learner"),
-        Part::Voter => Some("voter"),
-    }
 }
 
 fn log(event: &Event) {
@@ -340,10 +294,3 @@ fn timing(profile: Profile) -> Timing {
         Timing::LAN
     }
 }
-
-const NAME: &str = "name";
-const HTTP: &str = "http";
-const CLUSTER: &str = "cluster";
-const PART: &str = "part";
-/// The value is empty. The tag alone has the meaning.
-const FORGETFUL: &str = "forgetful";

@@ -25,7 +25,7 @@ use protocol::effects::Part;
 use security::{Grant, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time};
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::{address, gossip, secrets};
+use crate::{address, member_tags, secrets};
 
 /// The credentials of a worker.
 pub(crate) struct Credentials {
@@ -183,7 +183,7 @@ pub(crate) async fn keep(
     let mut told = String::new();
     loop {
         let view = membership.members();
-        let holders = || view.active().filter(|member| gossip::part(member) != Part::Outside);
+        let holders = || view.active().filter(|member| member_tags::part(member) != Part::Outside);
         heard.look(holders().filter_map(|member| member.tags.get(secrets::TAG).cloned()).collect());
         if credentials.are_due(&keyring, &heard) {
             let mut members: Vec<SocketAddr> = holders().map(|member| member.link).collect();

@@ -114,6 +114,7 @@ mod limits;
 mod lost_attempt;
 #[doc(hidden)]
 pub mod member_file;
+mod member_tags;
 mod members;
 mod node;
 mod node_access;
@@ -132,6 +133,7 @@ pub mod process_watch;
 #[doc(hidden)]
 pub mod processes;
 mod readiness;
+mod readiness_state;
 mod recipes;
 mod remote;
 mod reports;

@@ -24,7 +24,7 @@ use membership::{MemberState, Membership};
 use protocol::{ClusterId, NodeId};
 use tokio::sync::watch;
 
-use crate::gossip;
+use crate::member_tags;
 use crate::members::Members;
 
 /// The path of the file.
@@ -86,7 +86,7 @@ pub(crate) async fn keep(
     loop {
         let view = membership.members();
         let cluster = mastership.borrow().cluster;
-        let is_foreign = |member: &membership::Member| gossip::foreign_cluster(member, cluster).is_some();
+        let is_foreign = |member: &membership::Member| member_tags::foreign_cluster(member, cluster).is_some();
         let is_left = |node| view.members.get(&node).is_some_and(|member| member.state == MemberState::Left);
         let mut older = written.clone();
         older.retain(|known| !view.members.get(&known.node).is_some_and(is_foreign));

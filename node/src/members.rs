@@ -16,7 +16,7 @@ use protocol::NodeId;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::gossip;
+use crate::member_tags;
 use crate::node_access::Member;
 
 /// The members that a node sees by gossip, itself included.
@@ -101,7 +101,7 @@ impl Members {
     /// ```
     #[must_use]
     pub fn snapshot(&self) -> Vec<Member> {
-        gossip::members(&self.membership)
+        member_tags::rows(&self.membership.members())
     }
 
     /// Returns the next event, or `None` when the node has stopped. Cancellation safe: the next call returns an event
@@ -161,7 +161,7 @@ impl Sightings {
     /// Returns a snapshot, and a receiver for all later events.
     fn listen(&self) -> (MemberEvent, broadcast::Receiver<MemberEvent>) {
         let view = self.lock();
-        (MemberEvent::Snapshot(gossip::rows(&view)), self.events.subscribe())
+        (MemberEvent::Snapshot(member_tags::rows(&view)), self.events.subscribe())
     }
 
     fn lock(&self) -> MutexGuard<'_, View> {
@@ -201,19 +201,19 @@ impl Listening {
 
 /// Converts a membership event for the application. `view` already contains the change.
 fn told(event: &Event, view: &View) -> Option<MemberEvent> {
-    let listed = |node: &NodeId| view.members.get(node).map(gossip::row);
+    let listed = |node: &NodeId| view.members.get(node).map(member_tags::row);
     Some(match event {
-        Event::Snapshot(view) => MemberEvent::Snapshot(gossip::rows(view)),
+        Event::Snapshot(view) => MemberEvent::Snapshot(member_tags::rows(view)),
         Event::Joined(member) | Event::Rejoined(member) | Event::Restarted { new: member, .. } => {
-            MemberEvent::Up(gossip::row(member))
+            MemberEvent::Up(member_tags::row(member))
         }
         Event::Refuted(node) => MemberEvent::Up(listed(node)?),
         Event::Suspected(node) => MemberEvent::Suspect(listed(node)?),
-        Event::Failed(member) => MemberEvent::Down(gossip::row(member)),
-        Event::Left(member) => MemberEvent::Left(gossip::row(member)),
+        Event::Failed(member) => MemberEvent::Down(member_tags::row(member)),
+        Event::Left(member) => MemberEvent::Left(member_tags::row(member)),
         // A change of tags is ignored if the member is down.
         Event::TagsChanged(member) if member.state == MemberState::Alive || member.state == MemberState::Suspect => {
-            MemberEvent::Changed(gossip::row(member))
+            MemberEvent::Changed(member_tags::row(member))
         }
         Event::Forgotten(node) => MemberEvent::Forgotten(*node),
         Event::TagsChanged(_)

@@ -46,7 +46,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use membership::Membership;
 use protocol::client::Work;
-use protocol::effects::{Part, Role};
+use protocol::effects::Part;
 use protocol::replica::{Compaction, Figures, Status};
 use protocol::state::{Answer, Offer, OpenSession};
 use protocol::version::{Build, Version};
@@ -56,7 +56,6 @@ use security::{JoinToken, Keyring, audit};
 use tokio::sync::watch;
 
 use crate::attached::Attachments;
-use crate::builder::Builder;
 use crate::client::{self, Backend, Client};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::{Error, StartError};
@@ -71,7 +70,8 @@ use crate::members::{Members, Sightings};
 use crate::node_access::{Identity, Member, NodeAccess, Presence, short};
 use crate::ports;
 use crate::process_watch::{Look, WatchClient};
-use crate::readiness::{self, DISK_MAX, Readiness};
+use crate::readiness;
+use crate::readiness_state::{DISK_MAX, Readiness};
 use crate::service_thread::ServiceThread;
 use crate::task::RawHandler;
 use crate::task_logs::{self, TaskLogs};
@@ -139,19 +139,6 @@ struct Inside {
 }
 
 impl Node {
-    /// Returns a builder for a node of the cluster with this name.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").ephemeral().start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
-    pub fn builder(cluster: impl Into<String>) -> Builder {
-        Builder::new(cluster.into())
-    }
-
     /// Starts a node. The future is boxed here, because a program that embeds a node would otherwise compile all of its
     /// asynchronous code once more.
     pub(crate) fn start(plan: Plan) -> BoxFuture<'static, Result<Self, StartError>> {
@@ -481,8 +468,8 @@ impl Node {
     /// voter's place is free for it. Do not replace another machine of the cluster before that. Cancellation safe.
     ///
     /// `/readyz` and `tenure status --exit-when-ready` check the same conditions. The wait may take minutes: a voter
-    /// that does not answer keeps its place for some time ([`Builder::replace_after`]), and a node that could replace
-    /// it waits until then.
+    /// that does not answer keeps its place for some time ([`Builder::replace_after`](crate::Builder::replace_after)),
+    /// and a node that could replace it waits until then.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -533,8 +520,9 @@ impl Node {
         }
     }
 
-    /// Reads the files of [`Builder::secret_file`] and [`Builder::certificates`] again. New connections and datagrams use
-    /// the new content, and links to other nodes stay open.
+    /// Reads the files of [`Builder::secret_file`](crate::Builder::secret_file) and
+    /// [`Builder::certificates`](crate::Builder::certificates) again. New connections and datagrams use the new content,
+    /// and links to other nodes stay open.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -783,11 +771,6 @@ async fn sign(file: NameFile, cluster: String, mut mastership: watch::Receiver<M
         // This fails only if the node is stopping.
         let _ = tokio::task::spawn_blocking(move || file.restore(&cluster)).await;
     }
-}
-
-/// Returns true if this node is the master.
-pub(crate) fn is_master(mastership: &Mastership, node: NodeId) -> bool {
-    mastership.role == Role::Leader && mastership.leader == Some(node)
 }
 
 /// Timeout for a status query. A control plane that takes longer is stuck.

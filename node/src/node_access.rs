@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::diagnostic::Diagnostic;
 use crate::http_types::Secret;
 use crate::http_workers::HttpWorkers;
-use crate::readiness::Readiness;
+use crate::readiness_state::Readiness;
 use crate::task_logs::TaskLogs;
 
 /// A node, as its HTTP server and its diagnostics see it.

@@ -174,6 +174,16 @@ pub fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_between).filter(|entry| !entry.is_empty())
 }
 
+/// Splits these texts into addresses, because each may be a list. An empty text is kept, so that it is reported as an
+/// error later.
+pub(crate) fn addresses(texts: impl IntoIterator<Item = String>) -> Vec<String> {
+    let entries = |text: String| -> Vec<String> {
+        let entries: Vec<String> = list(&text).map(str::to_owned).collect();
+        if entries.is_empty() { vec![text] } else { entries }
+    };
+    texts.into_iter().flat_map(entries).collect()
+}
+
 /// Maximum length of the name of a cluster or node, in bytes. A name must fit into a table and into the data that gossip
 /// carries.
 pub(crate) const NAME_MAX: usize = 64;
@@ -274,5 +284,12 @@ mod tests {
         assert_eq!(label("zone=a"), Ok(("zone".into(), "a".into())));
         assert_eq!(label("flag="), Ok(("flag".into(), String::new())));
         assert!(label("=a").is_err() && label("zone").is_err());
+    }
+
+    #[test]
+    fn one_text_may_hold_several_addresses() {
+        let listed = |texts: &[&str]| addresses(texts.iter().map(|text| (*text).to_owned()));
+        assert_eq!(listed(&["a:1, b:2,", "c:3"]), ["a:1", "b:2", "c:3"]);
+        assert_eq!(listed(&["", "a:1"]), ["", "a:1"]);
     }
 }

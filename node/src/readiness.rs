@@ -17,13 +17,9 @@
 //! * A node whose disk does not answer is not ready, even if there is nothing to write.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use actors::store::StoreHandle;
-use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Shared};
 use protocol::effects::{Part, Role};
 use protocol::replica::Status;
 use protocol::state::{Answer, Query, RosterView};
@@ -32,12 +28,6 @@ use protocol::{ClusterId, NodeId};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::node_access::{Identity, Member, NodeAccess, Presence, name_of};
 use crate::waiting;
-
-/// The readiness state of a running node.
-pub(crate) struct Readiness {
-    has_been_ready: AtomicBool,
-    disk: Disk,
-}
 
 /// One condition of readiness.
 pub(crate) struct Check {
@@ -56,22 +46,8 @@ impl Check {
     }
 }
 
-/// Returns a failure as one line: the problem, its causes and a remedy.
-pub(crate) fn in_a_line(failure: &Diagnostic) -> String {
-    let causes = failure.causes.iter().map(|cause| format!("; {cause}"));
-    let hint = failure.hint.iter().map(|hint| format!("; {hint}"));
-    std::iter::once(failure.message.clone()).chain(causes).chain(hint).collect()
-}
-
-impl Readiness {
-    /// Creates the state for a node with this store.
-    pub(crate) fn new(store: Option<StoreHandle>) -> Self {
-        Self { has_been_ready: AtomicBool::new(false), disk: Disk { store, signs: Mutex::default() } }
-    }
-}
-
 /// Checks all conditions. The check of the disk takes at most `patience`. The disk counts as healthy until it has not
-/// answered for [`DISK_MAX`].
+/// answered for [`DISK_MAX`](crate::readiness_state::DISK_MAX).
 pub(crate) async fn checks(node: &dyn NodeAccess, patience: Duration) -> Vec<Check> {
     let mut checks = vec![Check::that("staying", !node.is_leaving(), "this node is shutting down")];
     let status = node.status().await;
@@ -92,7 +68,7 @@ pub(crate) async fn checks(node: &dyn NodeAccess, patience: Duration) -> Vec<Che
             checks.push(Check::new("seat", seat(node, &status).await));
         }
     }
-    checks.push(Check::new("disk", node.readiness().disk.failure(patience).await));
+    checks.push(Check::new("disk", node.readiness().disk_failure(patience).await));
     let own = node.identity().node;
     let sees_itself = node.members().iter().any(|member| member.node == own && member.presence == Presence::Alive);
     checks.push(Check::that("gossip", sees_itself, "membership has stopped"));
@@ -191,56 +167,8 @@ pub(crate) fn named(text: &str, members: &[Member]) -> String {
     members.iter().fold(text.to_owned(), |text, member| text.replace(&member.node.to_string(), &member.name))
 }
 
-/// Health check of the disk under the store. It runs only on request, and at most once per [`DISK_PERIOD`].
-struct Disk {
-    /// `None` in tests of HTTP alone.
-    store: Option<StoreHandle>,
-    signs: Mutex<Signs>,
-}
-
-#[derive(Default)]
-struct Signs {
-    /// The time of the last successful check.
-    last: Option<Instant>,
-    /// The pending check, with the time of its start.
-    next: Option<(Instant, Shared<BoxFuture<'static, bool>>)>,
-}
-
-impl Disk {
-    /// Returns the problem of the disk, if there is one.
-    async fn failure(&self, patience: Duration) -> Option<Diagnostic> {
-        let store = self.store.as_ref()?;
-        let (since, sign) = {
-            let mut signs = self.signs.lock().unwrap_or_else(PoisonError::into_inner);
-            if signs.last.is_some_and(|last| last.elapsed() < DISK_PERIOD) {
-                return None;
-            }
-            let ask = || (Instant::now(), store.sign().map(|sign| sign.is_ok()).boxed().shared());
-            signs.next.get_or_insert_with(ask).clone()
-        };
-        let rest = DISK_MAX.saturating_sub(since.elapsed()).min(patience);
-        let bad = |why: String| Some(Diagnostic::new(Code::Fatal, why));
-        match tokio::time::timeout(rest, sign).await {
-            Ok(true) => {
-                let mut signs = self.signs.lock().unwrap_or_else(PoisonError::into_inner);
-                *signs = Signs { last: Some(Instant::now()), next: None };
-                None
-            }
-            Ok(false) => bad("the node has stopped writing to its disk".into()),
-            Err(_) if since.elapsed() < DISK_MAX => None,
-            Err(_) => bad(format!("the disk has not finished a write for {:.1} s", since.elapsed().as_secs_f64())),
-        }
-    }
-}
-
 /// Time limit for the roster query. The master asks the voters first.
 const PATIENCE: Duration = Duration::from_millis(1500);
-
-/// Time limit for one small write. A disk that takes longer hangs.
-pub(crate) const DISK_MAX: Duration = Duration::from_secs(2);
-
-/// Time for which a successful check stays valid.
-const DISK_PERIOD: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests;

@@ -126,7 +126,7 @@ impl Client {
 
     async fn begin(settings: ClientSettings, keyring: Option<Arc<Keyring>>) -> Result<Self, StartError> {
         let ClientSettings { cluster, nodes, profile, insecure } = settings;
-        let nodes = crate::address::listed(nodes);
+        let nodes = crate::parse::addresses(nodes);
         let nodes = tokio::task::spawn_blocking(move || resolve(&nodes))
             .await
             .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "looking up names failed")))

@@ -9,8 +9,8 @@ use security::{FileError, Files, Keyring, Keys, TlsFiles};
 use tokio::sync::watch;
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::gossip;
 use crate::http_types::Secret;
+use crate::member_tags;
 
 /// Reads the files with the secrets and certificates of a node. Returns `None` if it has no secret.
 pub(crate) fn open(
@@ -41,7 +41,7 @@ pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<S
     let others = view
         .members
         .values()
-        .filter(|member| member.state != MemberState::Left && gossip::foreign_cluster(member, cluster).is_none());
+        .filter(|member| member.state != MemberState::Left && member_tags::foreign_cluster(member, cluster).is_none());
     let others: Vec<&membership::Member> = others.collect();
     let ids = keyring.keys().ids().into_iter().enumerate();
     let secret = |(place, id): (usize, String)| {
@@ -49,7 +49,7 @@ pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<S
             member.tags.get(TAG).is_some_and(|known| known.split(',').any(|known| known == id))
         };
         let unknown_to: Vec<String> =
-            others.iter().filter(|member| !knows(member)).map(|member| gossip::row(member).name).collect();
+            others.iter().filter(|member| !knows(member)).map(|member| member_tags::row(member).name).collect();
         Secret { is_sending: place == 0, known_by: others.len() + 1 - unknown_to.len(), unknown_to, id }
     };
     ids.map(secret).collect()

@@ -19,15 +19,14 @@ use tokio::sync::watch;
 use crate::client::{Client, unexpected};
 use crate::cron;
 use crate::error::Error;
-use crate::node::is_master;
 
 /// Does this work while `node` is the master's, until the node has ended.
 pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Receiver<Mastership>) {
-    while mastership.wait_for(|now| is_master(now, node)).await.is_ok() {
+    while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
         let mut keeper = Timekeeper { client: client.clone(), told: None, refused: HashMap::new() };
         // The clock of the cluster may stand still between two terms of this node, so each term tells the date again.
         let epoch = mastership.borrow().epoch;
-        let is_same_term = |now: &Mastership| now.epoch == epoch && is_master(now, node);
+        let is_same_term = |now: &Mastership| now.epoch == epoch && now.is_master(node);
         while is_same_term(&mastership.borrow()) {
             let pause = keeper.work().await.unwrap_or(LOOK);
             tokio::time::sleep(pause).await;

@@ -4,12 +4,14 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use protocol::ClusterId;
+use protocol::effects::Part;
 use protocol::founding::Wait;
+use protocol::replica::Status;
+use protocol::{ClusterId, NodeId};
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::node_access::NodeAccess;
-use crate::readiness::in_a_line;
+use crate::gossip::IF_RECOVERED;
+use crate::node_access::{Member, NodeAccess, Presence, name_of};
 
 /// Describes a wait, with a remedy.
 pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
@@ -51,12 +53,91 @@ pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
     Diagnostic::new(Code::NoQuorum, why).hint(hint)
 }
 
+impl dyn NodeAccess {
+    /// Returns the reason why there is no working master, as this node sees it. `otherwise` is the message if no other
+    /// problem is visible.
+    pub(crate) fn unled(&self, status: &Status, otherwise: &str) -> Diagnostic {
+        if let Some(wait) = &status.waits_for {
+            return in_words(wait);
+        }
+        if status.cluster == ClusterId::NONE {
+            return Diagnostic::new(Code::NoQuorum, "no cluster yet: this node is about to create or join one")
+                .hint("try again; `tenure members` shows the known nodes");
+        }
+        let (members, foreigners) = (self.members(), self.foreigners());
+        let presence = |node| members.iter().find(|member| member.node == node).map(|member| member.presence);
+        // A node without the log knows the voters only from their own gossip.
+        let voters: Vec<NodeId> = match status.part {
+            Part::Outside => {
+                let is_voter = |member: &&Member| member.part == Part::Voter && !foreigners.contains_key(&member.node);
+                members.iter().filter(is_voter).map(|member| member.node).collect()
+            }
+            Part::Learner | Part::Voter => status.voters.clone(),
+        };
+        let (here, gone): (Vec<NodeId>, Vec<NodeId>) =
+            voters.iter().copied().partition(|node| presence(*node) == Some(Presence::Alive));
+        let need = voters.len() / 2 + 1;
+        let master = status.leader.map(|node| name_of(&members, node));
+        if let Some(index) = status.lacks.filter(|_| here.len() >= need) {
+            let message = format!("{otherwise}; this node lacks the committed entry {index}");
+            let hint = "an election takes a moment; if none succeeds, start the last master with its data folder; \
+                        if its data is lost";
+            return Diagnostic::new(Code::NoQuorum, message).hint(format!("{hint}: {RECOVER}")).master(master);
+        }
+        if here.len() >= need {
+            return Diagnostic::new(
+                Code::NoQuorum,
+                format!("{otherwise}; {} of {} voters are alive", here.len(), voters.len()),
+            )
+            .hint("an election takes a moment; try again")
+            .master(master);
+        }
+        let names: Vec<_> = here.iter().map(|node| name_of(&members, *node)).collect();
+        let message =
+            format!("no quorum: {} of {} voters answer ({}); need {need}", here.len(), voters.len(), names.join(", "));
+        let is_beside_another = foreigners.keys().any(|node| presence(*node) == Some(Presence::Alive));
+        // This node looks for the others at the addresses of its last run.
+        let is_unseen = |node: &NodeId| !members.iter().any(|member| member.node == *node);
+        let hint = if is_beside_another {
+            format!("{IF_RECOVERED}; if not: {}", no_majority())
+        } else if gone.iter().any(is_unseen) {
+            format!(
+                "if their addresses changed, start this node again with `--join` and the new ones; otherwise {}",
+                no_majority()
+            )
+        } else {
+            no_majority()
+        };
+        let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
+        let mut gone: Vec<_> = gone.into_iter().map(|node| (name_of(&members, node), node)).collect();
+        gone.sort();
+        let diagnostic = gone.into_iter().fold(diagnostic, |diagnostic, (name, node)| {
+            let seen = members.iter().find(|member| member.node == node);
+            diagnostic.cause(match seen {
+                Some(member) => format!("{name} {}  {}", member.link, member.presence.as_str()),
+                None => format!("{name}  not seen since this node started"),
+            })
+        });
+        foreigners.into_iter().fold(diagnostic, |diagnostic, (node, theirs)| {
+            let name = name_of(&members, node);
+            diagnostic.cause(format!("{name}  is in another cluster of this name, {theirs}"))
+        })
+    }
+}
+
+/// Returns the remedy for a missing majority of voters.
+fn no_majority() -> String {
+    let stale =
+        "start the missing voters with their data; until then, `--stale` reads this node's data (`?stale` over HTTP)";
+    format!("{stale}; if a majority lost its data for good: {RECOVER}")
+}
+
 /// Introduces the remedy for lost data. Some nodes have empty folders, but one still has data. A new cluster beside it
 /// would be wrong.
 const LOST: &str = "if a majority of the nodes lost their data for good: ";
 
 /// Remedy for a cluster that has lost the disks of a majority. A second recovery would create a second cluster.
-pub(crate) const RECOVER: &str = "compare the data folders with `tenure node recover --dry-run`, \
+const RECOVER: &str = "compare the data folders with `tenure node recover --dry-run`, \
     recover only the one with the newest last entry, and let the other nodes join it with new folders";
 
 /// Logs the reason of a wait, once for each reason, until the node is in a working cluster.
@@ -74,7 +155,7 @@ pub(crate) async fn say(node: Weak<dyn NodeAccess>) {
         }
         let wait = node.unled(&status, "there is no master at the moment");
         if wait.message != told {
-            tracing::warn!("not ready: {}", in_a_line(&wait));
+            tracing::warn!("not ready: {}", wait.in_a_line());
             told = wait.message;
         }
     }

@@ -7,7 +7,8 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::HttpState;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::readiness::{self, Check, DISK_MAX};
+use crate::readiness::{self, Check};
+use crate::readiness_state::DISK_MAX;
 
 pub(super) async fn livez(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Response {
     let answers = state.node.status().await.is_some();
@@ -27,7 +28,7 @@ fn render(checks: &[Check], query: Option<&str>) -> Response {
     for check in checks {
         match &check.failure {
             None if is_verbose => text.push_str(&format!("[+]{} ok\n", check.name)),
-            Some(failure) => text.push_str(&format!("[-]{} failed: {}\n", check.name, readiness::in_a_line(failure))),
+            Some(failure) => text.push_str(&format!("[-]{} failed: {}\n", check.name, failure.in_a_line())),
             None => {}
         }
     }

@@ -1,9 +1,7 @@
 use std::collections::BTreeSet;
 
-use actors::store::{Change, LogStore, StoreError, StoreThread};
-use protocol::durable::Durable;
+use protocol::Incarnation;
 use protocol::state::{Roster, Seat};
-use protocol::{Incarnation, LogId};
 
 use super::*;
 
@@ -67,36 +65,4 @@ fn a_member_that_is_not_called_by_itself_waits_for_no_seat() {
     assert_eq!(hint(&roster, false, &[]), None, "the seat is promised to another node");
     roster.roster.preferred = nodes(&[9]);
     assert!(hint(&roster, true, &[]).is_some(), "the seat is promised to this node");
-}
-
-/// A store whose commits wait for a permission each.
-struct Hanging(std::sync::mpsc::Receiver<()>);
-
-impl LogStore for Hanging {
-    fn load(&mut self) -> Result<Durable, StoreError> {
-        unreachable!("only a node loads its store")
-    }
-
-    fn commit(&mut self, _: &[Change]) -> Result<bool, StoreError> {
-        // Without a sender, the disk works again.
-        let _ = self.0.recv();
-        Ok(false)
-    }
-
-    fn read(&mut self, _: LogId, _: u32) -> Result<Option<(u32, bytes::Bytes)>, StoreError> {
-        Ok(None)
-    }
-}
-
-#[tokio::test]
-async fn a_node_is_not_ready_while_its_disk_hangs() {
-    let (hanging, commits) = std::sync::mpsc::channel();
-    let store = StoreThread::start(Box::new(Hanging(commits)), Box::new(drop)).unwrap();
-    let disk = Disk { store: Some(store.handle()), signs: Mutex::default() };
-    let failure = disk.failure(2 * DISK_MAX).await;
-    drop(hanging);
-    assert!(failure.unwrap().message.contains("has not finished a write"));
-    while disk.failure(DISK_MAX).await.is_some() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }

@@ -46,7 +46,7 @@ use crate::error::Error;
 use crate::http::client::{Cluster, Request};
 use crate::http_workers::HttpWorkers;
 use crate::node_access::{Identity, Member, Presence};
-use crate::readiness::Readiness;
+use crate::readiness_state::Readiness;
 use crate::task_logs::{Limits, TaskLogs};
 
 /// A single state machine instead of a cluster. It applies commands at once.
