@@ -141,23 +141,141 @@ fn no_file_of_the_binary_imports_from_main() {
 
 #[test]
 fn the_modules_of_the_binary_import_each_other_in_no_circle() {
-    let folder = root().join("node/cli");
-    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    assert_eq!(circles(imports("node/cli", "main.rs")), Imports::new());
+}
+
+#[test]
+fn the_modules_of_the_library_import_each_other_in_no_circle() {
+    let imports = imports("node/src", "lib.rs");
+    assert!(imports["submit"].contains("client"), "the imports are found: {imports:?}");
+    assert_eq!(circles(imports), Imports::new());
+}
+
+#[test]
+fn imports_are_found_in_every_form() {
+    let text = "\
+use crate::{a, b::{self, c}, D as E};
+use super::f::G; // crate::comment
+#[cfg(test)]
+use crate::only_in_tests;
+#[cfg(test)]
+mod tests {
+    use crate::only_in_tests;
+}
+const URL: (&str, u8) = (\"http://host\", crate::h::I);
+";
+    assert_eq!(root_names(&code(text), 1), ["a", "b", "D", "h", "f"]);
+    assert_eq!(root_names("use super::a; use super::super::b;", 2), ["b"]);
+    let names = reexports("pub use a::B;\npub use c::d::{\n    E, f as g,\n};\n");
+    assert_eq!(names, BTreeMap::from([("B", "a"), ("E", "c"), ("g", "c")]));
+}
+
+/// The top-level modules of a crate, each with the other ones that it names.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns the imports of the crate in a folder. A name that the root file re-exports counts for the module that it
+/// comes from.
+fn imports(folder: &str, root_file: &str) -> Imports {
+    let folder = root().join(folder);
+    let root_code = code(&read(&folder.join(root_file)));
+    let declared = root_code.lines().filter_map(|line| line.strip_suffix(';')?.split_once("mod "));
+    let modules: BTreeSet<&str> = declared.map(|(_, name)| name).collect();
+    let reexports = reexports(&root_code);
+    let mut imports = Imports::new();
     for path in sources(&folder) {
-        let top = path.strip_prefix(&folder).expect("it lies there").iter().next().expect("it has a name");
-        let module = top.to_string_lossy().trim_end_matches(".rs").to_owned();
-        let text = read(&path);
-        let code = text.lines().map(|line| line.split("//").next().unwrap_or_default());
-        let paths = code.flat_map(|line| line.split("crate::").skip(1));
-        let names = paths.map(|path| path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>());
-        imports.entry(module.clone()).or_default().extend(names.filter(|name| *name != module));
+        let file = path.strip_prefix(&folder).expect("it lies there").with_extension("");
+        let parts: Vec<&str> = file.iter().filter_map(|part| part.to_str()).filter(|part| *part != "mod").collect();
+        if !modules.contains(parts[0]) || parts.contains(&"tests") {
+            continue;
+        }
+        let code = code(&read(&path));
+        let names = root_names(&code, parts.len());
+        assert!(!names.contains(&"*") && !names.contains(&"prelude"), "{}: name the modules", path.display());
+        let used = names.into_iter().filter_map(|name| modules.get(name).or_else(|| reexports.get(name)));
+        let others = used.filter(|module| **module != parts[0]).map(|module| (*module).to_owned());
+        imports.entry(parts[0].to_owned()).or_default().extend(others);
     }
-    // Only a circle, and the modules that import one of its parts, outlast this.
-    while let Some(leaf) = imports.iter().find(|(_, used)| used.iter().all(|name| !imports.contains_key(name))) {
-        let name = leaf.0.clone();
-        imports.remove(&name);
+    imports
+}
+
+/// Returns the modules that are in a circle, or between two circles.
+fn circles(mut imports: Imports) -> Imports {
+    loop {
+        let before = imports.clone();
+        for used in imports.values_mut() {
+            used.retain(|name| before.contains_key(name));
+        }
+        imports.retain(|name, used| !used.is_empty() && before.values().any(|used| used.contains(name)));
+        if imports == before {
+            return imports;
+        }
     }
-    assert_eq!(imports, BTreeMap::new());
+}
+
+/// Returns a formatted source file without its comments and without the items that exist only in tests.
+fn code(text: &str) -> String {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let mut lines = lines.map(|line| line.split(" //").next().unwrap_or_default());
+    let mut code = String::new();
+    while let Some(line) = lines.next() {
+        if let Some(indent) = line.strip_suffix("#[cfg(test)]") {
+            // The last line of an item is indented like its attribute.
+            let is_last = |rest: &str| !rest.starts_with(' ') && rest.ends_with([';', '}', ',']);
+            lines.find(|line| line.strip_prefix(indent).is_some_and(is_last));
+        } else {
+            code.extend([line, "\n"]);
+        }
+    }
+    code
+}
+
+/// Returns the names in the crate root that code uses. Its module lies `depth` levels below the root.
+fn root_names(code: &str, depth: usize) -> Vec<&str> {
+    let mut names = Vec::new();
+    for start in ["crate::".to_owned(), "super::".repeat(depth)] {
+        for (place, _) in code.match_indices(&start) {
+            let path = &code[place + start.len()..];
+            names.extend(branches(path).into_iter().map(first_name).filter(|name| !["", "super"].contains(name)));
+        }
+    }
+    names
+}
+
+/// Returns the names that the root file imports, each with the first part of its path.
+fn reexports(root_code: &str) -> BTreeMap<&str, &str> {
+    let mut names = BTreeMap::new();
+    for path in root_code.split(';').filter_map(|item| Some(item.split_once("use ")?.1)) {
+        let path = path.trim_start_matches("crate::").trim_start_matches("self::");
+        let leaves = path.split([',', '}']).filter_map(|leaf| leaf.rsplit([':', '{', ' ', '\n']).next());
+        for name in leaves.filter(|name| !name.is_empty()) {
+            // The prelude repeats the names in a group that has no first part.
+            names.entry(name).or_insert(first_name(path));
+        }
+    }
+    names
+}
+
+/// Returns the entries of the group, such as `{a, b::{c, d}}`, with which a text begins, or else the text itself.
+fn branches(text: &str) -> Vec<&str> {
+    if !text.starts_with('{') {
+        return vec![text];
+    }
+    let (mut branches, mut depth, mut begin) = (Vec::new(), 0, 1);
+    for (place, sign) in text.char_indices() {
+        depth += i32::from(sign == '{') - i32::from(sign == '}');
+        if depth == 0 || (depth == 1 && sign == ',') {
+            branches.push(text[begin..place].trim());
+            begin = place + 1;
+        }
+        if depth == 0 {
+            break;
+        }
+    }
+    branches
+}
+
+fn first_name(path: &str) -> &str {
+    path.split(|c: char| !c.is_alphanumeric() && !['_', '*'].contains(&c)).next().unwrap_or_default()
 }
 
 /// Returns the name of the module that a line declares, if it declares one.
