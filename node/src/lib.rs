@@ -104,6 +104,7 @@ mod forms;
 mod gossip;
 #[doc(hidden)]
 pub mod http;
+mod http_types;
 mod http_workers;
 mod join_list;
 #[doc(hidden)]
@@ -113,6 +114,7 @@ mod limits;
 mod lost_attempt;
 #[doc(hidden)]
 pub mod member_file;
+mod member_tags;
 mod members;
 mod node;
 mod node_access;
@@ -131,6 +133,7 @@ pub mod process_watch;
 #[doc(hidden)]
 pub mod processes;
 mod readiness;
+mod readiness_state;
 mod recipes;
 mod remote;
 mod reports;
@@ -142,11 +145,14 @@ mod session;
 mod start;
 mod submit;
 mod task;
+mod task_cx;
+mod task_error;
 mod task_logs;
 pub mod testing;
 mod timekeeper;
 mod tokens;
 mod traces;
+mod undo;
 mod waiting;
 
 pub use builder::Builder;
@@ -156,7 +162,7 @@ pub use client::Client;
 pub use dead_tasks::DeadTasks;
 pub use effects::{EffectError, Effects};
 pub use error::{Error, StartError, TaskEnd};
-pub use http::types::{Budget, Explanation, Reason, ReasonCode};
+pub use http_types::{Budget, Explanation, Reason, ReasonCode};
 pub use kv::Kv;
 pub use lost_attempt::{AttemptEnd, LostAttempt};
 /// Turns an `async fn` into a kind of task.
@@ -221,7 +227,9 @@ pub use search::Purge;
 pub use security::Token;
 pub use session::{Lost, Opening, Session};
 pub use submit::{Handle, Submit};
-pub use task::{RawHandler, Returned, TaskCx, TaskError, TaskHandler};
+pub use task::{RawHandler, Returned, TaskHandler};
+pub use task_cx::TaskCx;
+pub use task_error::TaskError;
 
 /// The types that most programs need.
 pub mod prelude {

@@ -14,9 +14,9 @@ use security::JoinToken;
 
 use crate::client::Client;
 use crate::diagnostic::Diagnostic;
-use crate::http::types::Secret;
+use crate::http_types::Secret;
 use crate::http_workers::HttpWorkers;
-use crate::readiness::Readiness;
+use crate::readiness_state::Readiness;
 use crate::task_logs::TaskLogs;
 
 /// A node, as its HTTP server and its diagnostics see it.
