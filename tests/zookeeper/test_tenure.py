@@ -1,0 +1,97 @@
+"""Behaviour that only Tenure has: one tree with `tenure kv`, linearizable reads, and an error for large listings."""
+
+from __future__ import annotations
+
+import itertools
+import subprocess
+
+from case import Case
+from cluster import PATIENCE, environment, wait_until
+from wire import (
+    ALL,
+    CHANGED,
+    CHILDREN,
+    CREATED,
+    DELETED,
+    Error,
+    auth,
+    create,
+    exists,
+    get_children,
+    get_data,
+    multi,
+    set_data,
+)
+
+
+class Tenure(Case):
+    def setUp(self) -> None:
+        if not self.cluster.binary:
+            self.skipTest("only for Tenure")
+        super().setUp()
+
+    def run_kv(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        command = [self.cluster.binary, "--node", self.other_follower.http, "--timeout", f"{PATIENCE:.0f}s", "kv"]
+        return subprocess.run([*command, *arguments], capture_output=True, text=True, env=environment(), check=False)
+
+    def kv(self, *arguments: str) -> str:
+        """Run a command of `tenure kv` that must succeed, and return its output."""
+        result = self.run_kv(*arguments)
+        self.assertEqual(result.returncode, 0, result.stderr)
+        return result.stdout.strip()
+
+    def test_a_key_is_a_node_with_implicit_parents(self) -> None:
+        self.assertEqual(self.zk.error(exists("/app/x/y", watch=True)), Error.NO_NODE)
+        revision = int(self.kv("put", "app/x/y", "v"))
+        data, stat = self.zk.do(get_data("/app/x/y", watch=True))
+        self.assertEqual((data, stat.mzxid), (b"v", revision))
+        self.assertIn("app", self.zk.do(get_children("/")))
+        for parent, child in [("/app", "x"), ("/app/x", "y")]:
+            data, stat = self.zk.do(get_data(parent))
+            self.assertEqual((data or b"", stat.numChildren), (b"", 1))
+            self.assertEqual(self.zk.do(get_children(parent)), [child])
+        self.assertEqual(self.zk.take_events(), [(CREATED, "/app/x/y")])
+
+        self.kv("put", "app/x/y", "w")
+        self.assertEqual(self.zk.do(get_data("/app/x/y", watch=True))[1].version, 1)
+        self.zk.do(get_children("/app/x", watch=True))
+        self.kv("put", "app/x/z", "v")
+        self.kv("del", "app/x/y")
+        self.assertEqual(self.zk.take_events(), [(CHANGED, "/app/x/y"), (CHILDREN, "/app/x"), (DELETED, "/app/x/y")])
+
+    def test_an_implicit_parent_fires_watches(self) -> None:
+        self.zk.pipeline([exists(self.a, watch=True), get_children(self.root, watch=True)])
+        self.kv("put", f"{self.a[1:]}/x", "v")
+        self.assertEqual(self.zk.take_events(), [(CREATED, self.a), (CHILDREN, self.root)])
+
+    def test_a_node_is_a_key(self) -> None:
+        self.zk.do(create(self.a, b"one"), create(f"{self.a}/x"), create(self.b))
+        self.assertEqual(self.kv("get", self.a[1:]), "one")
+        keys = self.kv("ls", f"{self.root[1:]}/", "--output", "name").split()
+        self.assertEqual(keys, [self.a[1:], f"{self.a[1:]}/x", self.b[1:]])
+
+    def test_kv_obeys_access_lists(self) -> None:
+        self.zk.do(auth("ann:secret"))
+        self.zk.do(create(self.a, b"hidden", acl=[(ALL, "auth", "")]))
+        for arguments in [("get", self.a[1:]), ("put", self.a[1:], "changed")]:
+            result = self.run_kv(*arguments)
+            self.assertNotEqual(result.returncode, 0)
+            self.assertIn("access list", result.stderr)
+        listing = self.run_kv("ls", f"{self.root[1:]}/", "--output", "wide")
+        self.assertNotIn("hidden", listing.stdout)
+        self.assertEqual(self.zk.do(get_data(self.a))[0], b"hidden")
+
+    def test_a_read_sees_every_acknowledged_write_without_sync(self) -> None:
+        sessions = [self.session(server) for server in self.cluster.servers]
+        for writer, reader in list(itertools.permutations(sessions, 2)) * 25:
+            written = writer.do(set_data(self.root))
+            self.assertEqual(reader.do(exists(self.root)), written)
+
+    def test_a_listing_above_the_packet_limit_is_an_error_that_the_log_explains(self) -> None:
+        # 2,700 names of 400 bytes, each with a length of 4 bytes, are 1,090,800 bytes.
+        creates = [create(f"{self.a}/{number:0400}") for number in range(2_700)]
+        self.zk.do(create(self.a), *(multi(*creates[start : start + 50]) for start in range(0, len(creates), 50)))
+        for kind in (8, 12):
+            self.assertEqual(self.zk.error(get_children(self.a, kind=kind)), Error.MARSHALLING)
+        self.assertEqual(self.zk.do(exists(self.a)).numChildren, len(creates))
+        wait_until(lambda: self.a in self.follower.log.read_text(errors="replace"), "the path in the node's log")
