@@ -15,7 +15,7 @@ use tenure::http::types::{
     Claim, Counter, Holder, Key, Keys, Members, NewClaim, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
 };
 
-use crate::support::{TestCluster, command};
+use crate::support::{PATIENCE, TestCluster, command};
 
 #[test]
 fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
@@ -81,22 +81,21 @@ fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
 #[test]
 fn three_nodes_with_damaged_journals_lose_only_what_came_after_the_damage() {
     let mut cluster = TestCluster::start();
-    let (master, _) = cluster.master_after(0);
-    for (key, value) in [("before", "kept"), ("damaged", DAMAGED), ("after", "lost")] {
+    let folders = [0, 1, 2].map(|place| cluster.processes.folder().join(cluster.processes.label(place)));
+    let are_written = |value| folders.iter().all(|folder| place_in_journal(folder, value).is_some());
+    // A node empties its journal when it stores a new cluster version, together with the writes of that moment.
+    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the version rises");
+    cluster.until("the journals are in use again", || cluster.put("before", "kept").is_ok() && are_written("kept"));
+    // Each write is a commit of its own, on every node. Damage to the last commit would look like an unfinished write.
+    for (key, value) in [("damaged", DAMAGED), ("after", "this value comes after the damage")] {
         cluster.put(key, value).expect("a whole cluster acknowledges");
-        // Each write is a commit of its own, on every node.
-        let revision = |place| cluster.answer(place).revision;
-        let written = revision(master);
-        cluster.until("all hold it", || (0..3).all(|place| revision(place) >= written));
+        cluster.until("all journals hold it", || are_written(value));
     }
     cluster.processes.kill_all();
-    let folders = [0, 1, 2].map(|place| cluster.processes.folder().join(cluster.processes.label(place)));
     for folder in &folders {
-        let path = folder.join("tenure.journal");
-        let mut journal = fs::read(&path).expect("it is there");
-        let found = journal.windows(DAMAGED.len()).position(|bytes| bytes == DAMAGED.as_bytes());
-        journal[found.expect("the value is in the journal")] ^= 1;
-        fs::write(&path, journal).expect("a file of the node");
+        let mut journal = fs::read(folder.join(JOURNAL)).expect("it is there");
+        journal[place_in_journal(folder, DAMAGED).expect("the value is in the journal")] ^= 1;
+        fs::write(folder.join(JOURNAL), journal).expect("a file of the node");
     }
     let before = document(&recover(&folders[0], &["--dry-run"]));
     assert!(before["damaged"]["log"].as_str().is_some_and(|log| log.ends_with("tenure.redb")), "{before}");
@@ -119,6 +118,14 @@ fn three_nodes_with_damaged_journals_lose_only_what_came_after_the_damage() {
 
 /// A value that is easy to find in a file.
 const DAMAGED: &str = "this value is damaged on every disk";
+
+const JOURNAL: &str = "tenure.journal";
+
+/// Returns the place of a value in the journal of a node.
+fn place_in_journal(folder: &Path, value: &str) -> Option<usize> {
+    let journal = fs::read(folder.join(JOURNAL)).expect("it is there");
+    journal.windows(value.len()).position(|bytes| bytes == value.as_bytes())
+}
 
 /// Runs `node recover` on a folder.
 fn recover(folder: &Path, more: &[&str]) -> Output {
