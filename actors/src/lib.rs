@@ -23,6 +23,7 @@ mod remote;
 mod replica;
 pub mod store;
 mod supervisor;
+mod tree_feed;
 mod violations;
 mod worker;
 
@@ -36,6 +37,7 @@ pub use node_runtime::{
 };
 pub use remote::{Remote, RemoteSettings};
 pub use replica::Mastership;
+pub use tree_feed::TreeFeed;
 pub use worker::{Done, Executor};
 
 #[cfg(test)]

@@ -57,7 +57,19 @@ impl<M: Machine> MachineDriver<M> {
 
     /// Handles one input and carries out the effects. `publish` receives the events for the application.
     pub(crate) fn step(&mut self, input: M::Input, publish: impl FnMut(Event)) {
-        self.machine.step(self.outbound.clock().now(), input, &mut self.effects);
+        self.step_and_look(input, |_, _| {}, publish);
+    }
+
+    /// Does the same, but lets `look` see the state machine and the time before any effect is carried out.
+    pub(crate) fn step_and_look(
+        &mut self,
+        input: M::Input,
+        look: impl FnOnce(&mut M, Nanos),
+        publish: impl FnMut(Event),
+    ) {
+        let now = self.outbound.clock().now();
+        self.machine.step(now, input, &mut self.effects);
+        look(&mut self.machine, now);
         self.carry_out(publish);
     }
 

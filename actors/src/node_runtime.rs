@@ -369,6 +369,15 @@ impl Probe {
         self.replica.cast(crate::replica::Message::Figures(reply)).ok()?;
         figures.await.ok().flatten()
     }
+
+    /// Returns a feed with the news of the tree. A node has one: an earlier feed gets no more news.
+    #[must_use]
+    pub fn follow_tree(&self) -> crate::TreeFeed {
+        let feed = crate::TreeFeed::default();
+        // If this fails, the node is stopping and has no news.
+        let _ = self.replica.cast(crate::replica::Message::FollowTree(feed.clone()));
+        feed
+    }
 }
 
 impl Probe {

@@ -17,6 +17,7 @@ use crate::clock;
 use crate::links::{Credit, Links};
 use crate::machine_driver::MachineDriver;
 use crate::supervisor::Fatal;
+use crate::tree_feed::TreeFeed;
 use crate::violations::Violations;
 
 /// A message to the actor.
@@ -28,6 +29,8 @@ pub(crate) enum Message {
     Status(oneshot::Sender<Status>),
     /// Reads the numbers for the metrics in one step. `None` if this node does not hold the log.
     Figures(oneshot::Sender<Option<Figures>>),
+    /// Sends the news of the tree to this feed from now on.
+    FollowTree(TreeFeed),
 }
 
 impl ractor::Message for Message {}
@@ -84,6 +87,7 @@ pub(crate) struct State {
     views: Views,
     /// The voters that were seen last.
     voters: BTreeSet<NodeId>,
+    tree_feed: Option<TreeFeed>,
 }
 
 impl Actor for ReplicaActor {
@@ -94,7 +98,7 @@ impl Actor for ReplicaActor {
     async fn pre_start(&self, _: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
         // With the value zero, the first election shows as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
-        Ok(State { driver: arguments.driver, views: arguments.views, voters: BTreeSet::new() })
+        Ok(State { driver: arguments.driver, views: arguments.views, voters: BTreeSet::new(), tree_feed: None })
     }
 
     async fn handle(
@@ -110,6 +114,11 @@ impl Actor for ReplicaActor {
                 drop(reply.send(state.driver.machine.status(state.driver.outbound.clock().now())))
             }
             Message::Figures(reply) => drop(reply.send(state.driver.machine.figures())),
+            Message::FollowTree(feed) => {
+                state.driver.machine.follow_tree();
+                state.tree_feed = Some(feed);
+                state.step(Input::Tick);
+            }
         }
         Ok(())
     }
@@ -121,7 +130,12 @@ impl State {
             self.driver.open_gate(seq);
         }
         let views = &self.views;
-        self.driver.step(input, |event| views.show(event));
+        let tell = |replica: &mut Replica, now| {
+            if let (Some(feed), Some(news)) = (&self.tree_feed, replica.take_tree_news(now)) {
+                feed.add(news);
+            }
+        };
+        self.driver.step_and_look(input, tell, |event| views.show(event));
         views.show_workers(self.driver.machine.workers());
         self.note_voters();
     }

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{RequestBody, Work};
 use crate::state::{
-    Add, ClientEnd, Condition, CounterOperation, KeyOperation, OpenSession, Operation, PauseOperation, Put, Query,
-    RightOperation, RosterChange, ScheduleOperation, TaskLimits, TaskSpec, TokenOperation, Transaction,
+    Add, Caller, ClientEnd, Condition, CounterOperation, KeyOperation, Life, OpenSession, Operation, PauseOperation,
+    Put, Query, RightOperation, RosterChange, ScheduleOperation, TaskLimits, TaskSpec, TokenOperation, Transaction,
+    TreeOperation, TreeStep,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -196,6 +197,7 @@ impl Judge<'_> {
             Operation::Put(put) => self.put(put),
             Operation::Delete(delete) => self.need(Submitter, Scope::Name(&delete.key)),
             Operation::Transact(transaction) => self.transaction(transaction),
+            Operation::Tree(operation) => self.tree(operation),
             Operation::Close => self.need(Submitter, Scope::Common),
             Operation::OpenSession(opening) => self.need(Submitter, Scope::Name(&opening.about.label)),
             Operation::EndSession { session, cause: ClientEnd::Closed | ClientEnd::Killed } => self.session(*session),
@@ -274,6 +276,10 @@ impl Judge<'_> {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
             }
             Query::Get(key) => self.need(Observer, Scope::Name(key)),
+            Query::Path(read) => {
+                self.caller(&read.caller)?;
+                self.need(Observer, Scope::Name(&read.key))
+            }
             Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
             Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
                 self.need(Observer, Scope::Everything)
@@ -344,6 +350,29 @@ impl Judge<'_> {
             }
         }
         Ok(())
+    }
+
+    fn tree(&mut self, operation: &TreeOperation) -> Result<(), Forbidden> {
+        let batch = match operation {
+            TreeOperation::Change(batch) => batch,
+            TreeOperation::Connect(_) | TreeOperation::Close(_) | TreeOperation::Import(_) => {
+                return self.need(ClientRole::Admin, Scope::Everything);
+            }
+        };
+        self.caller(&batch.caller)?;
+        self.need(ClientRole::Submitter, Scope::Common)?;
+        for step in batch.transactions.iter().flatten() {
+            self.need(ClientRole::Submitter, Scope::Name(step.key()))?;
+            if let TreeStep::Create { life: Life::Session(owner), .. } = step {
+                self.session(*owner)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Only a node can prove an identity, so a client that claims one must be allowed to pass every access list anyway.
+    fn caller(&self, caller: &Caller) -> Result<(), Forbidden> {
+        if *caller == Caller::ANYONE { Ok(()) } else { self.need(ClientRole::Admin, Scope::Everything) }
     }
 
     fn task(&mut self, role: ClientRole, task: TaskId) -> Result<(), Forbidden> {
@@ -424,6 +453,7 @@ impl<'a> From<&'a Work> for Request<'a> {
             Work::HandOver { .. } => Self::HandOver,
             Work::Keep(opening) => Self::Open(opening),
             Work::Renew(session) => Self::Renew(std::slice::from_ref(session)),
+            Work::RenewAll(sessions) => Self::Renew(sessions),
         }
     }
 }

@@ -202,4 +202,14 @@ deliberate_bugs! {
     UndoesResults,
     /// Undoes the oldest side effect of an attempt first (D12).
     UndoesForwards,
+    /// Numbers a new child by the children that exist, and not by all that were ever created (K1).
+    ReusesNumbers,
+    /// Keeps the first steps of a transaction of the tree when a later one is refused (K2).
+    KeepsHalfATransaction,
+    /// Leaves the expiry of a container or an idle key as it is when its children change (K3).
+    ExpiresWithChildren,
+    /// Accepts changes from a connection after its session was resumed elsewhere (K4).
+    ObeysOldConnections,
+    /// Lets plain reads and writes pass every access list (K5).
+    PlainIgnoresAccess,
 }

@@ -27,7 +27,7 @@ impl Version {
     /// remove waiting tasks together, replay and remove dead ones, make backups, create tokens for clients, and admit
     /// workers with join tokens. Tasks can wait for a time, for other tasks or for a limit, and schedules submit them.
     /// Attempts have undo records. Kinds of task can be paused, and workers drained. Tasks have tenants, which take
-    /// turns. Ended tasks and the once keys of counters leave room for other data.
+    /// turns. Ended tasks and the once keys of counters leave room for other data. Keys form a tree.
     pub const LARGE_BACKLOG: Self = Self(3);
 
     /// The newest version that this build speaks.
@@ -77,7 +77,8 @@ impl Command {
                     | Operation::Schedule(_)
                     | Operation::Undo { .. }
                     | Operation::Limit(_)
-                    | Operation::Pause(_),
+                    | Operation::Pause(_)
+                    | Operation::Tree(_),
                 ..
             }
             | Self::RegisterWorker { .. } => Version::LARGE_BACKLOG,

@@ -27,7 +27,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 70] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 72] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -36,6 +36,9 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 70] = [
     ("RequestBody::Write::Put", Submitter, Refused),
     ("RequestBody::Write::Delete", Submitter, Refused),
     ("RequestBody::Write::Transact", Submitter, Refused),
+    // The samples claim an identity.
+    ("RequestBody::Write::Tree", Admin, Refused),
+    ("RequestBody::Read::Path", Admin, Refused),
     ("RequestBody::Write::Close", Submitter, Allowed),
     ("RequestBody::Write::OpenSession", Submitter, Refused),
     ("RequestBody::Write::EndSession", Submitter, LookedUp),

@@ -51,8 +51,8 @@ pub(super) enum Purpose {
     Read { call: u64, query: Query, consistency: Consistency },
     /// An operator's request to transfer leadership.
     HandOver { call: u64, to: Option<NodeId>, epoch: Epoch },
-    /// A single renewal of a session that the application keeps alive itself.
-    RenewOnce { call: u64, session: SessionId },
+    /// A single renewal of sessions that the application keeps alive itself.
+    RenewOnce { call: u64, sessions: Vec<SessionId> },
     /// Opens the client's own session.
     Register,
     /// Renews the client's own session, or those that it keeps alive for the application.

@@ -118,7 +118,8 @@ impl Client {
             Work::Keep(opening) => {
                 Purpose::Write { call, operation: Operation::OpenSession(opening), place: None, is_kept: true }
             }
-            Work::Renew(session) => Purpose::RenewOnce { call, session },
+            Work::Renew(session) => Purpose::RenewOnce { call, sessions: vec![session] },
+            Work::RenewAll(sessions) => Purpose::RenewOnce { call, sessions },
             Work::Read(query, consistency) => Purpose::Read { call, query, consistency },
             Work::HandOver { to, epoch } => Purpose::HandOver { call, to, epoch },
         };
@@ -171,7 +172,7 @@ impl Client {
                     heard: own.map(|own| (own.id, own.first_incomplete())),
                 }
             }
-            Purpose::RenewOnce { session, .. } => RequestBody::Renew { sessions: vec![*session], heard: None },
+            Purpose::RenewOnce { sessions, .. } => RequestBody::Renew { sessions: sessions.clone(), heard: None },
             Purpose::Read { query, consistency, .. } => {
                 RequestBody::Read { query: query.clone(), consistency: *consistency }
             }

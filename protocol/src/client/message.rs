@@ -66,6 +66,8 @@ pub enum Work {
     Keep(OpenSession),
     /// Renews a session once, for an application that keeps it alive itself. Completed with [`Answer::Renewed`].
     Renew(SessionId),
+    /// Does the same for several sessions, at most [`MAX_RENEWED`](crate::state::limits::MAX_RENEWED).
+    RenewAll(Vec<SessionId>),
 }
 
 /// The consistency of a read.

@@ -334,7 +334,7 @@ impl Master {
                 }
             }
             ClusterChange::NodeEnded { session, .. } => self.on_node_ended(session),
-            ClusterChange::ClientEnded { .. } | ClusterChange::Key(_) => {}
+            ClusterChange::ClientEnded { .. } | ClusterChange::Key(_) | ClusterChange::Tree(_) => {}
             ClusterChange::Released { host } => drop(self.releasing.remove(&host)),
             ClusterChange::Right(_) => {}
             ClusterChange::NextExpiry(time) => {

@@ -110,6 +110,7 @@ impl Replica {
         self.state = state;
         self.snapshot_sender.installed();
         self.change_history = ChangeHistory::from(self.state.revision());
+        self.note_tree_gap();
         self.event_history.skip_to(meta.last.index.next());
         self.monitor.skip_to(self.state.revision(), effects);
         effects.note(format!("installed a snapshot of the state at {}", meta.last));

@@ -123,6 +123,7 @@ impl Replica {
                 changes.clear();
                 self.begin_mastering(effects);
             }
+            self.note_tree_changes(&mut changes);
             self.answer_watching(&mut changes, effects);
             self.answer_changed(&changes, effects);
             self.tell_master(&mut changes, &entry, effects);

@@ -38,6 +38,7 @@ mod restoration;
 mod roll_call;
 mod snapshot_sender;
 mod task_times;
+mod tree_news;
 mod upgrade;
 mod watches;
 
@@ -49,6 +50,7 @@ pub use reconcile::REPLACE_AFTER;
 pub use recovery::{Remembered, Successor, Unrecoverable};
 pub use restoration::SavedState;
 pub use task_times::{Durations, TaskTimes};
+pub use tree_news::TreeNews;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,6 +82,7 @@ use reconcile::KnownMaster;
 use requests::{Forwarded, Question};
 use roll_call::RollCall;
 use snapshot_sender::SnapshotSender;
+use tree_news::Untold;
 use upgrade::Raising;
 
 /// Settings of a replica.
@@ -182,6 +185,8 @@ pub struct Replica {
     blocking_queries: BlockingQueries,
     /// Recent changes of keys, for watches.
     change_history: ChangeHistory,
+    /// Changes of the tree for a server in this process, if one follows it.
+    untold: Option<Untold>,
     /// Recent events of the cluster, for clients that read them.
     event_history: EventHistory,
     /// Requests that were forwarded to the leader.
@@ -283,6 +288,7 @@ impl Replica {
             reads: BTreeMap::new(),
             blocking_queries: BlockingQueries::default(),
             change_history,
+            untold: None,
             event_history,
             forwarded: BTreeMap::new(),
             next_context: 0,
@@ -400,7 +406,7 @@ impl Replica {
         }
         self.install(now, effects);
         self.propose_batch(now, effects);
-        self.consensus.want_commits(self.blocking_queries.wants_commits());
+        self.consensus.want_commits(self.blocking_queries.wants_commits() || self.untold.is_some());
         self.tell_part(effects);
         self.tend_catch_up();
         self.end_roll_calls(now, effects);

@@ -183,6 +183,7 @@ impl Monitor {
                 }
                 ClusterChange::Right(change) => self.on_right(at, change, effects),
                 ClusterChange::Judged { recorded: false, .. }
+                | ClusterChange::Tree(_)
                 | ClusterChange::Submitted(_)
                 | ClusterChange::Void { .. }
                 | ClusterChange::NotOpened { .. }

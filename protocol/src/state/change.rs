@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::state::{
-    ClientEnd, Host, KeyChange, Offer, Refused, ReturnedTasks, RightChange, Setbacks, TaskSpec, Ticket, WaitingTasks,
+    ClientEnd, Host, KeyChange, Offer, Refused, ReturnedTasks, RightChange, Setbacks, TaskSpec, Ticket, TreeChange,
+    WaitingTasks,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, SessionId, TaskId};
 
@@ -156,6 +157,8 @@ pub enum ClusterChange {
     },
     /// A key changed. This is for watching clients, not for the master.
     Key(KeyChange),
+    /// The tree changed. This is for the process that follows it, not for the master.
+    Tree(TreeChange),
     /// A right changed. This is for clients that watch the right or wait for a claim, not for the master.
     Right(Box<RightChange>),
     /// The earliest time at which a session or record expires. Sent when it changes, and after every `Expire`. If the

@@ -201,6 +201,11 @@ impl Clients {
         self.sessions.renew(id, now)
     }
 
+    /// See [`Sessions::revive`].
+    pub(super) fn revive(&mut self, id: SessionId, ttl: Duration, now: ClusterTime) {
+        self.sessions.revive(id, ttl, now);
+    }
+
     /// Adds a session from a snapshot image. Returns false if its id is in use.
     pub(super) fn restore(
         &mut self,
@@ -290,6 +295,7 @@ fn weight(answer: &Answer) -> u64 {
         Answer::Submitted(tasks) => REPLY_BYTES + 16 * tasks.len() as u64,
         Answer::Sequenced { key, .. } => REPLY_BYTES + key.len() as u64,
         Answer::Transacted(transacted) => REPLY_BYTES + transacted.bytes(),
+        Answer::TreeChanged(results) => REPLY_BYTES + results.bytes(),
         Answer::Task(view) => REPLY_BYTES + TASK_BYTES + LINE_BYTES * view.history.len() as u64,
         _ => REPLY_BYTES,
     }

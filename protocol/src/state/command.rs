@@ -17,11 +17,12 @@ use super::limits::{MAX_BEGUN, MAX_KIND, Quota, cut};
 use crate::events::{EventPage, EventsAfter};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    Agenda, Changes, ClaimState, Claimed, Counted, CounterOperation, Delete, Description, FrozenId, FrozenState, Host,
-    Join, JoinedWorker, KeyPage, KindView, LimitOperation, LimitView, LimitWait, List, NewJoinToken, OpenSession,
-    Outcome, PauseOperation, PauseView, PlanView, Purge, Put, ReleaseCause, RightId, RightLine, RightOperation,
-    RightView, Roster, ScheduleOperation, ScheduleView, SessionView, Submitted, TaskFilter, TaskPlan, TaskRange,
-    TaskSpec, TaskView, Ticket, TokenHash, TokenOperation, TokenView, Transacted, Transaction, Value, Watch,
+    Agenda, Changes, ClaimState, Claimed, Connection, Counted, CounterOperation, Delete, Description, FrozenId,
+    FrozenState, Host, Join, JoinedWorker, KeyPage, KindView, LimitOperation, LimitView, LimitWait, List, NewJoinToken,
+    OpenSession, Outcome, PathView, PauseOperation, PauseView, PlanView, Purge, Put, ReadPath, ReleaseCause, RightId,
+    RightLine, RightOperation, RightView, Roster, ScheduleOperation, ScheduleView, SessionView, Submitted, TaskFilter,
+    TaskPlan, TaskRange, TaskSpec, TaskView, Ticket, TokenHash, TokenOperation, TokenView, Transacted, Transaction,
+    TreeOperation, TreeResults, Value, Watch,
 };
 use crate::types::{
     Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime,
@@ -162,6 +163,8 @@ pub enum Operation {
     Limit(LimitOperation),
     /// Orders that no attempts start, for a kind of task or on a worker. Since [`Version::LARGE_BACKLOG`].
     Pause(PauseOperation),
+    /// Changes keys as a tree, or connects a session for that. Since [`Version::LARGE_BACKLOG`].
+    Tree(TreeOperation),
 }
 
 impl Operation {
@@ -190,6 +193,7 @@ impl Operation {
             Self::Undo { by, .. } => 20 + by.size(),
             Self::Limit(operation) => 50 + operation.name().len(),
             Self::Pause(operation) => operation.size(),
+            Self::Tree(operation) => operation.size(),
             Self::Close | Self::EndSession { .. } | Self::Roster(_) | Self::SetQuota(_) => 0,
         }
     }
@@ -548,6 +552,8 @@ pub enum Query {
     /// The first claims that wait for a right, in their order. Answered with [`Answer::Waiters`]. Since
     /// [`Version::LARGE_BACKLOG`].
     Waiters(RightId),
+    /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::LARGE_BACKLOG`].
+    Path(ReadPath),
 }
 
 impl Query {
@@ -676,6 +682,12 @@ pub enum Answer {
     Events(Box<EventPage>),
     /// Some claims that wait, each with its session.
     Waiters(Vec<(ClaimId, SessionId)>),
+    /// A session was opened or resumed with a password.
+    Connected(Connection),
+    /// The results of transactions of the tree.
+    TreeChanged(TreeResults),
+    /// One path of the tree.
+    Path(Box<PathView>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

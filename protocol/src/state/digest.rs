@@ -107,6 +107,12 @@ pub(super) enum Tag {
     PausedKind,
     /// A drained worker.
     DrainedWorker,
+    /// The attributes of a key in the tree.
+    Attributes,
+    /// The date of the tree.
+    TreeDate,
+    /// The password and the connection of a session.
+    Password,
 }
 
 /// Returns the hash of the canonical encoding of a value.

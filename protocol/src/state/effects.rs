@@ -118,16 +118,16 @@ impl Metadata<'_> {
         let (revision, mut changes) = (step.upcoming(), Vec::new());
         for effect in effects {
             let limit = self.quota.left(self.others + counters.bytes());
+            let context = WriteContext { time: step.time, limit, clients: self.clients, rights: self.rights };
             match effect {
                 TaskEffect::Put { key, value } => {
                     keys.require_unowned(key)?;
-                    let context = WriteContext { time: step.time, limit, clients: self.clients, rights: self.rights };
                     keys.put(&Put::new(key.as_str(), value.clone()), revision, &context, &mut changes)?;
                 }
                 TaskEffect::Delete(key) => {
                     keys.require_unowned(key)?;
                     let delete = Delete { key: key.clone(), expect: Expect::Any };
-                    match keys.delete(&delete, revision, &mut changes) {
+                    match keys.delete(&delete, revision, &context, &mut changes) {
                         Ok(()) | Err(Refused::NotFound) => {}
                         Err(refused) => return Err(refused),
                     }

@@ -5,13 +5,15 @@
 //! 1. the head, with all counters and the digest;
 //! 2. the roster, the cluster version unless it is the first one, and the quota unless it is the standard one;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
-//! 4. node sessions, tasks, the date, the plans and undo records of tasks, limits, the tasks that name limits, and keys;
+//! 4. node sessions, tasks, the date, the plans and undo records of tasks, limits, the tasks that name limits, the
+//!    date of the tree, and keys;
 //! 5. rights, each with its items and claims;
 //! 6. counters and their marks;
 //! 7. join tokens, and the workers that have joined with one;
 //! 8. tokens of clients;
 //! 9. schedules;
-//! 10. paused kinds of task, and drained workers.
+//! 10. paused kinds of task, and drained workers;
+//! 11. passwords of sessions.
 //!
 //! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
 //! because they are computed from the records. The digest in the head shows whether the restored state is correct.
@@ -31,11 +33,13 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
+use super::keys::Attributes;
 use super::limits::{MAX_KIND, MAX_NODES, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_offer, check_size};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::schedules::ScheduleRecord;
 use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Totals, Undoing, Window};
 use super::tokens::Token;
+use super::tree::Password;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
 use crate::state::{About, Answer, KindPause, Limit, MAX_VOTERS, Offer, Roster, TaskSpec, TokenHash, Value};
@@ -67,6 +71,7 @@ impl State {
             tokens,
             schedules,
             pauses,
+            passwords,
             ..
         } = self.clone();
         let head = Head { time, revision, totals: tasks.totals(), digest: self.digest() };
@@ -83,7 +88,8 @@ impl State {
             .chain(joins.into_items())
             .chain(tokens.into_items())
             .chain(schedules.into_items())
-            .chain(pauses.into_items());
+            .chain(pauses.into_items())
+            .chain(passwords.into_items());
         before_tasks.map(Entry::Item).chain(tasks.into_entries()).chain(after_tasks.map(Entry::Item))
     }
 }
@@ -187,6 +193,12 @@ pub(super) enum Item {
     PausedKind(Arc<str>, KindPause),
     /// The node of a drained worker.
     DrainedWorker(NodeId),
+    /// The time in milliseconds by which the dates of keys are ahead of the cluster's clock. Absent without a tree.
+    TreeDate(u64),
+    /// A key with attributes, or the root of the tree.
+    TreeKey(Arc<str>, Value, Arc<Attributes>),
+    /// The password of a client session.
+    Password(SessionId, Password),
 }
 
 /// A record on its way into an image.
@@ -300,7 +312,15 @@ impl Restore {
                 true
             }
             Item::Task(record) => state.tasks.restore(Arc::unwrap_or_clone(record), self.payload.take()),
-            Item::Key(key, value) => state.keys.restore(key, value, state.revision, &state.clients),
+            Item::Key(key, value) => state.keys.restore(key, (value, None), state.revision, &state.clients),
+            Item::TreeDate(ahead_ms) => state.keys.restore_date(ahead_ms),
+            Item::TreeKey(key, value, attributes) => {
+                let attributes = Some(Arc::unwrap_or_clone(attributes));
+                state.keys.restore(key, (value, attributes), state.revision, &state.clients)
+            }
+            Item::Password(session, password) => {
+                state.clients.require(session).is_ok() && state.passwords.set(session, password)
+            }
             Item::Right(right, head) => {
                 self.right = Some(right.clone());
                 state.rights.restore(right, head)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::state::{Delivery, Offer, Operation, Query, Refused, TaskSpec};
+use crate::types::Revision;
 use crate::version::Version;
 use crate::wire::{MAX_COMMAND, MAX_VALUE};
 
@@ -76,6 +77,16 @@ pub const MAX_OWNED: usize = 4_096;
 /// The greatest total length of the names of all keys that one session owns, in bytes. They are reported together when
 /// the session ends.
 pub const MAX_OWNED_BYTES: usize = 512 * 1024;
+/// The greatest number of keys that one session can own through the tree, and the greatest total length of their names.
+pub const TREE_OWNED: (usize, usize) = (16_384, 1024 * 1024);
+/// The greatest length of a key that is created through the tree, in bytes.
+pub const MAX_PATH: usize = 4_096;
+/// The greatest [size](crate::state::AccessList::size) of an access list, in bytes.
+pub const MAX_ACCESS_BYTES: usize = 64 * 1024;
+/// The longest time for which a key of the tree can be idle. ZooKeeper has the same limit, about 35 years.
+pub const MAX_IDLE: Duration = Duration::from_millis((1 << 40) - 1);
+/// The greatest revision above which an import can continue. JSON numbers are exact up to twice this.
+pub const MAX_IMPORTED_REVISION: Revision = Revision(1 << 52);
 /// The greatest number of conditions in a transaction, and of operations in each of its branches.
 pub const MAX_STEPS: usize = 128;
 /// The greatest total size of the values that one transaction reads, in bytes. They are stored with the reply until the
@@ -136,6 +147,10 @@ pub(super) const PACKED_BYTES: u64 = 96;
 pub(super) const MAX_PACKED: usize = 4 * 1024;
 /// Memory of a key in addition to its content, in bytes.
 pub(super) const KEY_BYTES: u64 = 128;
+/// Memory of the attributes of a key, without its access list, in bytes.
+pub(super) const ATTRIBUTE_BYTES: u64 = 128;
+/// The greatest total size of the names on one page of children, in bytes.
+pub(super) const MAX_CHILDREN_BYTES: usize = 256 * 1024;
 /// Memory of a right in addition to its name, claims and items, in bytes.
 pub(super) const RIGHT_BYTES: u64 = 384;
 /// Memory of a claim in addition to its value, in bytes.
@@ -351,7 +366,10 @@ pub fn check_operation(operation: &Operation) -> Result<(), Refused> {
 pub fn check_query(query: &Query) -> Result<(), Refused> {
     match query {
         Query::Get(key) => check_size(key.len(), MAX_KEY),
-        Query::List(list) => check_size(list.prefix.len().max(list.after.len()), MAX_KEY),
+        // A page may end with a key of the tree, which can be longer than others.
+        Query::List(list) => check_size(list.prefix.len(), MAX_KEY).and(check_size(list.after.len(), MAX_PATH)),
+        Query::Path(read) => check_size(read.key.len().max(read.after.len()), MAX_PATH)
+            .and(check_size(read.caller.size(), MAX_ACCESS_BYTES)),
         Query::Watch(watch) => check_size(watch.prefix.len(), MAX_KEY),
         Query::Events(events) => check_size(events.prefix.len(), MAX_KEY),
         Query::Counter(name) => check_size(name.len(), MAX_KEY),

@@ -36,6 +36,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod tree;
 mod version;
 
 use std::collections::BTreeMap;
@@ -61,6 +62,11 @@ pub use rights::{
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
 pub use schedules::{Agenda, MAX_TICKS, Missed, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView, Timing};
 pub use tokens::{NewToken, TokenOperation, TokenView};
+pub use tree::{
+    AccessList, AccessRule, CONTAINER_GRACE, Caller, Connect, Connection, ImportedKey, Life, Network, PathEvent,
+    PathView, Permissions, Principal, ReadPath, Stat, Stepped, Tree, TreeBatch, TreeChange, TreeFault, TreeImport,
+    TreeOperation, TreeResult, TreeResults, TreeStep, is_name, is_path, parent_of,
+};
 
 use self::clients::{Admission, Clients};
 use self::counters::Counters;
@@ -84,6 +90,7 @@ pub use self::tasks::{
     replayed_task,
 };
 use self::tokens::Tokens;
+use self::tree::Passwords;
 use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
@@ -107,6 +114,7 @@ pub struct State {
     tokens: Tokens,
     schedules: Schedules,
     pauses: Pauses,
+    passwords: Passwords,
     /// The expiry time that the master was told last. It can be computed from the other fields.
     next_expiry: Option<ClusterTime>,
 }
@@ -217,7 +225,10 @@ impl State {
             },
             Query::Tasks { after, limit } => Answer::Tasks(self.tasks.page(*after, *limit)),
             Query::NewestTasks { before, limit } => Answer::Tasks(self.tasks.newest(*before, *limit)),
-            Query::Get(key) => Answer::Value { found: self.keys.get(key).cloned(), at: self.revision },
+            Query::Get(key) => {
+                self.keys.read(key).map_or_else(Answer::Refused, |found| Answer::Value { found, at: self.revision })
+            }
+            Query::Path(read) => self.tree().read(read),
             Query::List(list) => {
                 let (entries, more) = self.keys.page(list);
                 Answer::Keys(KeyPage { entries, more, at: self.revision })
@@ -468,9 +479,11 @@ impl State {
             return;
         }
         changes.push(ClusterChange::ClientEnded { session, cause });
+        if self.passwords.remove(session) {
+            changes.push(ClusterChange::Tree(TreeChange::Disconnected(session)));
+        }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let revision = step.grant();
-        self.keys.end_session(session, revision, step.changes);
+        self.keys.end_session(session, step);
         self.rights.end_session(session, step);
     }
 
@@ -500,6 +513,7 @@ impl State {
             Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
             Operation::Undo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
             Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => self.change_keys(operation, changes),
+            Operation::Tree(operation) => self.change_tree(operation, changes),
             Operation::OpenSession(opening) => self.register(opening),
             Operation::EndSession { session, cause } => self.end_named(*session, *cause, changes),
             Operation::Close => unreachable!("the caller closes"),
@@ -557,14 +571,19 @@ impl State {
         }
     }
 
+    /// Returns the greatest total size of all keys, in bytes.
+    fn room_for_keys(&self) -> u64 {
+        self.quota.left(self.bytes() - self.keys.bytes())
+    }
+
     fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let limit = self.quota.left(self.bytes() - self.keys.bytes());
+        let limit = self.room_for_keys();
         let context = WriteContext { time: self.time, limit, clients: &self.clients, rights: &self.rights };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let revision = step.upcoming();
         match operation {
             Operation::Put(put) => self.keys.put(put, revision, &context, step.changes)?,
-            Operation::Delete(delete) => self.keys.delete(delete, revision, step.changes)?,
+            Operation::Delete(delete) => self.keys.delete(delete, revision, &context, step.changes)?,
             Operation::Transact(transaction) => {
                 return self.keys.transact(transaction, &context, step).map(Answer::Transacted);
             }
@@ -809,6 +828,7 @@ impl State {
             self.tokens.digest(),
             self.schedules.digest(),
             self.pauses.digest(),
+            self.passwords.digest(),
         ]
         .into_iter()
         .fold(0, u64::wrapping_add)

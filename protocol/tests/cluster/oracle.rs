@@ -409,6 +409,7 @@ impl Oracle {
                 | ClusterChange::HeldBack(_)
                 | ClusterChange::Readmitted(_)
                 | ClusterChange::Key(_)
+                | ClusterChange::Tree(_)
                 | ClusterChange::Right(_)
                 | ClusterChange::NextExpiry(_) => {}
             }

@@ -376,7 +376,7 @@ impl Stage {
             Work::Write(Operation::EndSession { .. }) => format!("end {}", words.plain[1]),
             Work::Write(_) => format!("put {}", words.plain[1]),
             Work::Keep(_) => format!("open {}", words.plain[1]),
-            Work::Renew(_) => panic!("no script renews by hand"),
+            Work::Renew(_) | Work::RenewAll(_) => panic!("no script renews by hand"),
         };
         let name = format!("{name} by {}", words.plain[0]);
         self.calls.insert(call, (name, Vec::new()));

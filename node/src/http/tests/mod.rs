@@ -239,6 +239,7 @@ impl Backend for Toy {
                 Work::HandOver { .. } => Ok(Answer::Ok),
                 Work::Read(query, _) => Ok(self.state.lock().unwrap().0.query(&query)),
                 Work::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
+                Work::RenewAll(sessions) => Ok(self.apply(&Command::Renew { sessions })),
                 Work::Keep(_) => panic!("nobody keeps sessions here"),
             }
         }

@@ -5,7 +5,10 @@
 //! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
 //! * `owned` contains exactly the keys with an owner, and `expiries` exactly those with an expiry, each once.
 //! * Every change of a key is reported with its revision. All changes of one revision are reported together.
+//! * Plain reads, writes and watches see only what the access lists of the tree allow to anyone (K5 in `docs/rules.md`).
 
+mod paths;
+mod steps;
 mod transaction;
 mod types;
 
@@ -14,16 +17,19 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+pub(super) use self::paths::Attributes;
 pub use self::types::*;
 
+use self::paths::Writing;
 use super::clients::Clients;
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::limits::{
-    KEY_BYTES, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE, MAX_PAGE_BYTES, check_key, check_life, check_size, full,
+    KEY_BYTES, MAX_ACCESS_BYTES, MAX_IDLE, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE, MAX_PAGE_BYTES, MAX_PATH, TREE_OWNED,
+    check_key, check_life, check_size, full,
 };
 use super::rights::Rights;
-use super::{ClusterChange, Refused, Step};
+use super::{ClusterChange, Life, Permissions, Refused, Step};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, Revision, SessionId};
 use crate::wire::MAX_VALUE;
@@ -35,6 +41,8 @@ pub(super) struct Keys {
     /// The keys that each session owns.
     owned: OrdMap<SessionId, Owned>,
     expiries: OrdSet<(ClusterTime, Arc<str>)>,
+    /// The time in milliseconds by which the date is ahead of the cluster's clock. `None` until the tree has a root.
+    date_ahead_ms: Option<u64>,
     bytes: u64,
     digest: Sum,
 }
@@ -56,6 +64,7 @@ pub(super) struct WriteContext<'a> {
 struct Stored {
     value: Value,
     digest: u64,
+    attributes: Option<Arc<Attributes>>,
 }
 
 /// The keys of one session.
@@ -80,24 +89,28 @@ impl Keys {
         check_key(&key)?;
         check_size(put.value.len(), MAX_VALUE)?;
         put.ttl.map_or(Ok(()), check_life)?;
-        let old = self.values.get(&*key).map(|stored| &stored.value);
+        self.require_open(&key, Permissions::WRITE)?;
+        let old = self.get(&key);
         expected(put.expect, old.map_or(Revision(0), |old| old.modified))?;
-        let (bytes, freed) = (weight(&key, &put.value), old.map_or(0, |old| weight(&key, &old.value)));
-        if bytes > freed && self.bytes - freed + bytes > context.limit {
+        let created = old.map_or(revision, |old| old.created);
+        let expires = put.ttl.map(|ttl| context.time + ttl);
+        let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
+        let writing = &mut Writing { revision, time: context.time, changes };
+        let plain = || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, writing) };
+        let attributes = self.has_tree().then(plain);
+        if !self.has_room(&key, weight(&key, &value, attributes.as_ref()), context.limit) {
             return Err(full());
         }
         if let Some(owner) = put.owner {
             context.clients.require(owner)?;
-            if old.is_none_or(|old| old.owner != Some(owner)) {
-                self.check_owner(owner, &key)?;
+            if old.is_none_or(|old| old.owner != Some(owner))
+                && !self.may_own(owner, &key, (MAX_OWNED, MAX_OWNED_BYTES))
+            {
+                let limit = MAX_OWNED_BYTES >> 10;
+                return Err(Refused::Quota(format!("a session owns {MAX_OWNED} keys of {limit} KiB together at most")));
             }
         }
-        let created = old.map_or(revision, |old| old.created);
-        let expires = put.ttl.map(|ttl| context.time + ttl);
-        let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
-        let key: Arc<str> = key.into();
-        self.set(key.clone(), value.clone());
-        changes.push(ClusterChange::Key(KeyChange { revision, key, what: KeyEvent::Put(value) }));
+        self.store(key.into(), value, attributes, writing);
         Ok(())
     }
 
@@ -106,6 +119,7 @@ impl Keys {
         &mut self,
         delete: &Delete,
         revision: Revision,
+        context: &WriteContext<'_>,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<(), Refused> {
         let current = self.revision_of(&delete.key);
@@ -115,8 +129,9 @@ impl Keys {
                 _ => Err(Refused::NotFound),
             };
         }
+        self.require_open(&delete.key, Permissions::DELETE)?;
         expected(delete.expect, current)?;
-        self.remove(&delete.key, revision, KeyEnd::Deleted, changes);
+        self.remove(&delete.key, KeyEnd::Deleted, &mut Writing { revision, time: context.time, changes });
         Ok(())
     }
 
@@ -129,11 +144,12 @@ impl Keys {
     }
 
     /// Removes all keys of a session that has ended, under one revision.
-    pub(super) fn end_session(&mut self, session: SessionId, revision: Revision, changes: &mut Vec<ClusterChange>) {
+    pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
+        let writing = &mut Writing { revision: step.grant(), time: step.time, changes: step.changes };
         let Some(owned) = self.owned.get(&session).cloned() else { return };
         let spared = usize::from(is_on(Bug::EphemeralOutlivesSession));
         for key in owned.keys.iter().skip(spared) {
-            self.remove(key, revision, KeyEnd::SessionEnded, changes);
+            self.remove(key, KeyEnd::SessionEnded, writing);
         }
     }
 
@@ -142,33 +158,52 @@ impl Keys {
         let Some((_, key)) = self.expiries.get_min().filter(|(expires, _)| *expires <= time).cloned() else {
             return false;
         };
-        let revision = step.grant();
-        self.remove(&key, revision, KeyEnd::Expired, step.changes);
+        let writing = &mut Writing { revision: step.grant(), time: step.time, changes: step.changes };
+        self.remove(&key, KeyEnd::Expired, writing);
         true
     }
 
+    /// Takes over the date of the tree from a snapshot image. Returns false if it is a duplicate.
+    pub(super) fn restore_date(&mut self, ahead_ms: u64) -> bool {
+        self.date_ahead_ms.replace(ahead_ms).is_none()
+    }
+
     /// Adds a key from a snapshot image. Returns false if it is invalid or a duplicate.
-    pub(super) fn restore(&mut self, key: Arc<str>, value: Value, newest: Revision, clients: &Clients) -> bool {
-        let is_sound = check_key(&key).is_ok()
+    pub(super) fn restore(
+        &mut self,
+        key: Arc<str>,
+        (value, attributes): (Value, Option<Attributes>),
+        newest: Revision,
+        clients: &Clients,
+    ) -> bool {
+        let fits = |attributes: &Attributes| {
+            let has_valid_life = !matches!(attributes.life, Life::Idle(ttl) if ttl > MAX_IDLE);
+            self.has_tree() && key.len() <= MAX_PATH && attributes.access.size() <= MAX_ACCESS_BYTES && has_valid_life
+        };
+        let is_sound = attributes.as_ref().map_or_else(|| check_key(&key).is_ok(), fits)
             && value.value.len() <= MAX_VALUE
             && value.created <= value.modified
             && value.modified <= newest
-            && value.owner.is_none_or(|owner| clients.require(owner).is_ok() && self.check_owner(owner, &key).is_ok());
+            && value.owner.is_none_or(|owner| clients.require(owner).is_ok() && self.may_own(owner, &key, TREE_OWNED));
         if !is_sound || self.values.contains_key(&key) {
             return false;
         }
-        self.set(key, value);
+        self.set(key, value, attributes);
         true
     }
 
     /// Returns all keys as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.values.into_iter().map(|(key, stored)| Item::Key(key, stored.value))
+        let keys = self.values.into_iter().map(|(key, stored)| match stored.attributes {
+            Some(attributes) => Item::TreeKey(key, stored.value, attributes),
+            None => Item::Key(key, stored.value),
+        });
+        self.date_ahead_ms.map(Item::TreeDate).into_iter().chain(keys)
     }
 
-    /// Returns a key's value.
-    pub(super) fn get(&self, key: &str) -> Option<&Value> {
-        self.values.get(key).map(|stored| &stored.value)
+    /// Returns a key's value for a plain read.
+    pub(super) fn read(&self, key: &str) -> Result<Option<Value>, Refused> {
+        self.require_open(key, Permissions::READ).map(|()| self.get(key).cloned())
     }
 
     /// Returns a page of keys in their order, and true if there are more. The page contains at least one key if there is one.
@@ -181,7 +216,8 @@ impl Keys {
         };
         let rest = self.values.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        for (key, stored) in rest.take_while(|(key, _)| key.starts_with(&list.prefix)) {
+        let is_shown = |(key, stored): &(&Arc<str>, &Stored)| !key.is_empty() && stored.is_open();
+        for (key, stored) in rest.take_while(|(key, _)| key.starts_with(&list.prefix)).filter(is_shown) {
             let mut value = stored.value.clone();
             if list.keys_only {
                 value.value.clear();
@@ -200,9 +236,19 @@ impl Keys {
         self.owned.get(&session).map_or(0, |owned| owned.keys.len() as u32)
     }
 
-    /// Returns the number of keys.
+    /// Returns the keys that this session owns.
+    pub(super) fn keys_of(&self, session: SessionId) -> impl Iterator<Item = &str> {
+        self.owned.get(&session).into_iter().flat_map(|owned| owned.keys.iter().map(AsRef::as_ref))
+    }
+
+    /// Returns the number of keys that have an owner.
+    pub(super) fn owned_count(&self) -> usize {
+        self.owned.values().map(|owned| owned.keys.len()).sum()
+    }
+
+    /// Returns the number of keys, without the root of the tree.
     pub(super) fn len(&self) -> usize {
-        self.values.len()
+        self.values.len().saturating_sub(self.has_tree().into())
     }
 
     /// Returns the size of all keys, in bytes.
@@ -217,7 +263,18 @@ impl Keys {
 
     /// Returns the hash of all keys.
     pub(super) fn digest(&self) -> u64 {
-        self.digest.value()
+        let date = self.date_ahead_ms.map_or(0, |ahead_ms| fingerprint(Tag::TreeDate, &ahead_ms));
+        self.digest.value().wrapping_add(date)
+    }
+
+    /// Returns a key's value, whatever its access list says. The root of the tree is no key.
+    fn get(&self, key: &str) -> Option<&Value> {
+        self.values.get(key).filter(|_| !key.is_empty()).map(|stored| &stored.value)
+    }
+
+    /// Returns a key's value, if plain reads may see it.
+    fn readable(&self, key: &str) -> Option<&Value> {
+        self.values.get(key).filter(|stored| !key.is_empty() && stored.is_open()).map(|stored| &stored.value)
     }
 
     /// Returns the revision of a key's last write; zero if the key does not exist.
@@ -225,21 +282,46 @@ impl Keys {
         self.get(key).map_or(Revision(0), |value| value.modified)
     }
 
-    fn check_owner(&self, owner: SessionId, key: &str) -> Result<(), Refused> {
-        let Some(owned) = self.owned.get(&owner) else { return Ok(()) };
-        if owned.keys.len() >= MAX_OWNED || owned.bytes + key.len() > MAX_OWNED_BYTES {
-            let limit = MAX_OWNED_BYTES >> 10;
-            return Err(Refused::Quota(format!("a session owns {MAX_OWNED} keys of {limit} KiB together at most")));
-        }
-        Ok(())
+    /// Returns true if a session may own one more key, within a limit for their number and for the bytes of their names.
+    fn may_own(&self, owner: SessionId, key: &str, (keys, bytes): (usize, usize)) -> bool {
+        self.owned.get(&owner).is_none_or(|owned| owned.keys.len() < keys && owned.bytes + key.len() <= bytes)
     }
 
-    fn set(&mut self, key: Arc<str>, value: Value) {
+    /// Returns true if a key may have this size. A write that frees room is always possible.
+    fn has_room(&self, key: &str, bytes: u64, limit: u64) -> bool {
+        let freed = || self.values.get(key).map_or(0, |old| weight(key, &old.value, old.attributes.as_deref()));
+        self.bytes + bytes <= limit || bytes <= freed() || self.bytes - freed() + bytes <= limit
+    }
+
+    /// Sets a key, and reports the change to plain watches and to the tree.
+    fn store(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>, writing: &mut Writing<'_>) {
+        let Some(attributes) = attributes else {
+            self.set(key.clone(), value.clone(), None);
+            let change = KeyChange { revision: writing.revision, key, what: KeyEvent::Put(value) };
+            return writing.changes.push(ClusterChange::Key(change));
+        };
+        let was_readable = self.readable(&key).is_some();
+        self.before_store(&key, &attributes.access, writing);
+        self.set(key.clone(), value, Some(attributes));
+        self.report(key, was_readable, KeyEnd::Deleted, writing);
+    }
+
+    /// Reports the present value of a key to plain watches, or its end if they could see it and no longer can.
+    fn report(&self, key: Arc<str>, was_readable: bool, why: KeyEnd, writing: &mut Writing<'_>) {
+        let what = self.readable(&key).cloned().map(KeyEvent::Put).or(was_readable.then_some(KeyEvent::Deleted(why)));
+        let change = what.map(|what| KeyChange { revision: writing.revision, key, what });
+        writing.changes.extend(change.map(ClusterChange::Key));
+    }
+
+    /// Sets a key with its indexes, size and hash, and reports nothing.
+    fn set(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>) {
         let (owner, expires) = (value.owner, value.expires);
         let digest = value.fingerprint(&key);
         self.digest.add(digest);
-        self.bytes += weight(&key, &value.value);
-        if let Some(earlier) = self.values.insert(key.clone(), Stored { value, digest }) {
+        self.digest.add(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(&key)));
+        self.bytes += weight(&key, &value, attributes.as_ref());
+        let stored = Stored { value, digest, attributes: attributes.map(Arc::new) };
+        if let Some(earlier) = self.values.insert(key.clone(), stored) {
             self.forget(&key, &earlier);
         }
         if let Some(owner) = owner {
@@ -252,16 +334,20 @@ impl Keys {
         }
     }
 
-    fn remove(&mut self, key: &str, revision: Revision, why: KeyEnd, changes: &mut Vec<ClusterChange>) {
+    fn remove(&mut self, key: &str, why: KeyEnd, writing: &mut Writing<'_>) {
         let Some((key, stored)) = self.values.remove_with_key(key) else { return };
         self.forget(&key, &stored);
-        changes.push(ClusterChange::Key(KeyChange { revision, key, what: KeyEvent::Deleted(why) }));
+        if self.has_tree() {
+            self.after_removal(&key, stored.access(), writing);
+        }
+        self.report(key, stored.is_open(), why, writing);
     }
 
     /// Removes a value from the indexes, the size and the hash.
-    fn forget(&mut self, key: &Arc<str>, Stored { value, digest }: &Stored) {
+    fn forget(&mut self, key: &Arc<str>, Stored { value, digest, attributes }: &Stored) {
         self.digest.remove(*digest);
-        self.bytes -= weight(key, &value.value);
+        self.digest.remove(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(key)));
+        self.bytes -= weight(key, value, attributes.as_deref());
         if let Some(owner) = value.owner
             && let Some(owned) = self.owned.get_mut(&owner)
         {
@@ -278,6 +364,11 @@ impl Keys {
 }
 
 impl Value {
+    /// Returns the value of a key that is created at this revision, without content, owner or expiry.
+    fn empty(revision: Revision) -> Self {
+        Self { value: bytes::Bytes::new(), created: revision, modified: revision, owner: None, expires: None }
+    }
+
     fn fingerprint(&self, key: &str) -> u64 {
         fingerprint(Tag::Key, &(key, self))
     }
@@ -295,19 +386,22 @@ fn expected(expect: Expect, current: Revision) -> Result<(), Refused> {
     if holds { Ok(()) } else { Err(Refused::Conflict { current }) }
 }
 
-fn weight(key: &str, value: &[u8]) -> u64 {
-    KEY_BYTES + (key.len() + value.len()) as u64
+fn weight(key: &str, value: &Value, attributes: Option<&Attributes>) -> u64 {
+    KEY_BYTES + (key.len() + value.value.len()) as u64 + attributes.map_or(0, Attributes::weight)
 }
 
 #[cfg(test)]
 impl Keys {
     /// Computes hash, size and indexes again from the values, and compares them.
     pub(super) fn assert_coherent(&self, clients: &Clients) {
-        let mut again = Self::default();
+        let mut again = Self { date_ahead_ms: self.date_ahead_ms, ..Self::default() };
         for (key, stored) in &self.values {
             assert_eq!(stored.value.fingerprint(key), stored.digest, "the digest of {key} drifted");
             assert!(stored.value.created <= stored.value.modified);
-            again.set(key.clone(), stored.value.clone());
+            again.set(key.clone(), stored.value.clone(), stored.attributes.as_deref().cloned());
+            if let Some(attributes) = &stored.attributes {
+                assert_eq!(attributes.children as usize, self.children(key, "").count(), "the children of {key:?}");
+            }
         }
         assert_eq!(again, *self, "hash, size or an index of the keys drifted");
         for owner in self.owned.keys() {

@@ -46,7 +46,7 @@ impl Keys {
             results.push(match operation {
                 KeyOperation::Get(key) => {
                     let keys = if is_on(Bug::TransactionReadsOld) { before } else { &*self };
-                    let found = keys.get(key).cloned();
+                    let found = keys.read(key)?;
                     read += found.as_ref().map_or(0, |value| value.value.len());
                     check_size(read, MAX_TRANSACTION_READ)?;
                     KeyResult::Found(found)
@@ -59,7 +59,7 @@ impl Keys {
                 }
                 KeyOperation::Delete(delete) => {
                     write_once(&mut written, &delete.key)?;
-                    match self.delete(delete, revision, changes) {
+                    match self.delete(delete, revision, context, changes) {
                         Err(Refused::NotFound) => KeyResult::Deleted(false),
                         done => done.map(|()| KeyResult::Deleted(true))?,
                     }
@@ -72,7 +72,7 @@ impl Keys {
     fn holds(&self, condition: &Condition, context: &WriteContext<'_>) -> bool {
         match condition {
             Condition::Key { key, expect } => expected(*expect, self.revision_of(key)).is_ok(),
-            Condition::Value { key, value } => self.get(key).is_some_and(|found| found.value == *value),
+            Condition::Value { key, value } => self.readable(key).is_some_and(|found| found.value == *value),
             Condition::Lives(session) => context.clients.require(*session).is_ok(),
             Condition::Held { right, fence } => context.rights.is_held(right, *fence),
         }

@@ -230,7 +230,8 @@ impl Naive {
             | Operation::Schedule(_)
             | Operation::Undo { .. }
             | Operation::Limit(_)
-            | Operation::Pause(_) => {
+            | Operation::Pause(_)
+            | Operation::Tree(_) => {
                 panic!("these have tests of their own")
             }
         }

@@ -255,6 +255,7 @@ impl Run {
                 }
                 ClusterChange::NextExpiry(time) => self.heard.next_expiry = time,
                 ClusterChange::Key(_)
+                | ClusterChange::Tree(_)
                 | ClusterChange::Judged { .. }
                 | ClusterChange::Void { .. }
                 | ClusterChange::NotOpened { .. }

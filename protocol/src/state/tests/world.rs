@@ -160,7 +160,7 @@ impl State {
         self.tokens.assert_coherent();
         self.schedules.assert_coherent();
         self.pauses.assert_coherent();
-        for session in self.rights.owners() {
+        for session in self.rights.owners().into_iter().chain(self.passwords.sessions()) {
             assert!(self.clients.sessions().get(session).is_some(), "{session} is over and claims something");
         }
         assert_eq!(self.next_expiry, self.upcoming(), "the master was not told of the next expiry");

@@ -1,0 +1,119 @@
+//! The tree: keys as paths, with parents, children, versions and access lists.
+//!
+//! The tree is a second view of the same keys, and no second store. `a/b` is a child of `a`, and `a` is a child of the
+//! root, whose key is empty. A path exists if it is a key, or if a key lies below it. In the second case it is a
+//! *folder*: it has no value, and it disappears with the last key below it.
+//!
+//! The first operation on the tree creates the root. From then on every write records a version and two dates with its
+//! key, also a plain [`Put`](super::Put). A cluster that never uses the tree pays nothing for it.
+//!
+//! This module has the operations and the sessions of the tree. The records are in `keys`.
+//!
+//! # Invariants
+//!
+//! * A session has one connection at a time. Changes of an older connection are refused (K4 in `docs/rules.md`).
+//! * Every live password belongs to a live client session.
+
+mod access;
+mod passwords;
+mod path;
+mod types;
+mod view;
+
+pub use self::access::{AccessList, AccessRule, Caller, Network, Permissions, Principal};
+pub(super) use self::passwords::{Password, Passwords};
+pub use self::path::{is_name, is_path, parent_of};
+pub use self::types::*;
+pub use self::view::Tree;
+
+use super::keys::WriteContext;
+use super::limits::MAX_IMPORTED_REVISION;
+use super::{About, Answer, ClientEnd, ClusterChange, OpenSession, Refused, State, Step};
+use crate::mutants::{Bug, is_on};
+use crate::types::{Revision, SessionId, UnixTime};
+
+impl State {
+    /// Returns a copy of the tree, which is cheap.
+    #[must_use]
+    pub fn tree(&self) -> Tree {
+        Tree::new(self.keys.clone(), self.passwords.clone(), self.revision)
+    }
+
+    pub(super) fn change_tree(
+        &mut self,
+        operation: &TreeOperation,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        match operation {
+            TreeOperation::Connect(connect) => self.connect(connect, changes).map(Answer::Connected),
+            TreeOperation::Close(connection) => {
+                self.require_current(*connection)?;
+                self.end_client(connection.session, ClientEnd::Closed, changes);
+                Ok(Answer::Written(self.revision))
+            }
+            TreeOperation::Change(batch) => self.transact_all(batch, changes).map(Answer::TreeChanged),
+            TreeOperation::Import(import) => self.import(import, changes).map(Answer::Written),
+        }
+    }
+
+    /// Opens a session, or resumes one. Either way the connection gets a revision of its own.
+    fn connect(&mut self, connect: &Connect, changes: &mut Vec<ClusterChange>) -> Result<Connection, Refused> {
+        let about = About { label: connect.label.clone(), ..About::default() };
+        let opening = OpenSession { ttl: connect.ttl, about };
+        let since = self.revision.next();
+        let session = match connect.resumes {
+            None => {
+                self.register(&opening)?;
+                SessionId::from(since)
+            }
+            Some(session) => {
+                opening.check()?;
+                // A wrong password gets the answer of an ended session, so it does not show which sessions exist.
+                self.passwords.admit(session, &connect.password).ok_or(Refused::NoSession(session))?;
+                self.clients.revive(session, connect.ttl, self.time);
+                self.revision = since;
+                changes.push(ClusterChange::Tree(TreeChange::Disconnected(session)));
+                session
+            }
+        };
+        self.keys.plant(connect.date, self.time);
+        self.passwords.set(session, Password { hash: connect.password, since });
+        Ok(Connection { session, since })
+    }
+
+    fn require_current(&self, connection: Connection) -> Result<(), Refused> {
+        match self.passwords.connection(connection.session) {
+            Some(current) if current == connection || is_on(Bug::ObeysOldConnections) => Ok(()),
+            _ => Err(Refused::NoSession(connection.session)),
+        }
+    }
+
+    fn transact_all(&mut self, batch: &TreeBatch, changes: &mut Vec<ClusterChange>) -> Result<TreeResults, Refused> {
+        batch.connection.map_or(Ok(()), |connection| self.require_current(connection))?;
+        let limit = self.prepare_tree(batch.date);
+        let context = WriteContext { time: self.time, limit, clients: &self.clients, rights: &self.rights };
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        let transact = |steps: &Vec<TreeStep>| self.keys.transact_tree(steps, &batch.caller, &context, step);
+        let results = batch.transactions.iter().map(transact).collect();
+        Ok(TreeResults { results, revision: self.revision })
+    }
+
+    fn import(&mut self, import: &TreeImport, changes: &mut Vec<ClusterChange>) -> Result<Revision, Refused> {
+        if import.above > MAX_IMPORTED_REVISION {
+            let above = import.above;
+            return Err(Refused::Invalid(format!("the revision {above} is above {MAX_IMPORTED_REVISION}")));
+        }
+        let limit = self.prepare_tree(import.date);
+        let context = WriteContext { time: self.time, limit, clients: &self.clients, rights: &self.rights };
+        let revision = self.revision.max(import.above).next();
+        self.keys.import(&import.keys, revision, &context, changes)?;
+        self.revision = revision;
+        Ok(revision)
+    }
+
+    /// Creates the root if there is none, and records the date. Returns the greatest total size of all keys.
+    fn prepare_tree(&mut self, date: UnixTime) -> u64 {
+        self.keys.plant(date, self.time);
+        self.room_for_keys()
+    }
+}
