@@ -7,7 +7,7 @@ use protocol::effects::Role;
 use protocol::replica::Compaction;
 use protocol::{ClusterId, Profile};
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::{Node, SNAPSHOT_EVERY_MIN, parse};
+use tenure::{Node, SNAPSHOT_EVERY_MIN, ZooKeeperPort, parse};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::audit_log::AuditLog;
@@ -139,6 +139,21 @@ pub(super) struct StartArgs {
     /// Serve HTTP at this Unix socket, too; it needs no token, and only root and the user of this node can use it
     #[arg(long, env = "TENURE_HTTP_SOCKET", value_name = "PATH")]
     http_socket: Option<PathBuf>,
+    /// Answer the clients of ZooKeeper at this address, for example 127.0.0.1:2181
+    #[arg(long, env = "TENURE_ZOOKEEPER", value_name = "ADDR")]
+    zookeeper: Option<String>,
+    /// Accept ZooKeeper's clients only from these networks; needed unless --zookeeper is a loopback address
+    #[arg(long, env = "TENURE_ZOOKEEPER_ALLOW", value_delimiter = ',', value_name = "NETWORK,NETWORK,…")]
+    zookeeper_allow: Vec<String>,
+    /// Shortest session timeout that a client of ZooKeeper gets
+    #[arg(long, env = "TENURE_ZOOKEEPER_MIN_SESSION", value_parser = parse::duration, default_value = "4s", value_name = "TIME")]
+    zookeeper_min_session: Duration,
+    /// Longest session timeout that a client of ZooKeeper gets
+    #[arg(long, env = "TENURE_ZOOKEEPER_MAX_SESSION", value_parser = parse::duration, default_value = "40s", value_name = "TIME")]
+    zookeeper_max_session: Duration,
+    /// Largest reply to a read of ZooKeeper's clients; Java clients accept only what their jute.maxbuffer allows
+    #[arg(long, env = "TENURE_ZOOKEEPER_MAX_REPLY", value_parser = parse::size, default_value = "1048575", value_name = "SIZE")]
+    zookeeper_max_reply: u64,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -185,7 +200,8 @@ async fn start(args: StartArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
         () = notifier.loading() => unreachable!("it never ends"),
     };
     let http = node.http_address().map(|address| address.to_string()).unwrap_or_default();
-    tracing::info!(node = %node.id(), run = node.incarnation().0, listen = %node.address(), http, "started as {}", node.name());
+    let zookeeper = node.zookeeper_address().map(tracing::field::display);
+    tracing::info!(node = %node.id(), run = node.incarnation().0, listen = %node.address(), http, zookeeper, "started as {}", node.name());
     let fatal = async {
         let why = node.fatal().await;
         if full_disk::leaves_reads(&node, &why).await {
@@ -348,6 +364,13 @@ fn builder(args: StartArgs) -> tenure::Builder {
     }
     if let Some(socket) = args.http_socket {
         builder = builder.http_socket(socket);
+    }
+    if let Some(address) = args.zookeeper {
+        let port = ZooKeeperPort::at(address)
+            .session_timeouts(args.zookeeper_min_session, args.zookeeper_max_session)
+            .max_reply(usize::try_from(args.zookeeper_max_reply).unwrap_or(usize::MAX));
+        let networks = args.zookeeper_allow.iter().flat_map(|networks| parse::list(networks));
+        builder = builder.zookeeper(networks.fold(port, ZooKeeperPort::allow));
     }
     builder
 }

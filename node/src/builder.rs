@@ -21,6 +21,7 @@ use crate::http::protection;
 use crate::node::{Node, Plan};
 use crate::parse::{self, NAME_MAX};
 use crate::task::{RawHandler, TaskHandler, Typed};
+use crate::zookeeper::{self, ZooKeeperPort};
 use crate::{joining, secrets, start, task_logs};
 
 /// Settings of a node that is about to start. Created by [`Node::builder`].
@@ -68,6 +69,7 @@ pub struct Builder {
     is_https: bool,
     needs_token: bool,
     http_socket: Option<PathBuf>,
+    zookeeper: Option<ZooKeeperPort>,
     task_logs: task_logs::Limits,
     is_tracing: bool,
 }
@@ -123,6 +125,7 @@ impl Builder {
             is_https: false,
             needs_token: false,
             http_socket: None,
+            zookeeper: None,
             task_logs: task_logs::Limits::default(),
             is_tracing: false,
         }
@@ -591,6 +594,21 @@ impl Builder {
         self
     }
 
+    /// Answers the clients of ZooKeeper at this address. They see the keys of the cluster as their tree. Only a node that
+    /// holds the log serves them. [`ZooKeeperPort`] has further settings.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").zookeeper("127.0.0.1:2181").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn zookeeper(mut self, port: impl Into<ZooKeeperPort>) -> Self {
+        self.zookeeper = Some(port.into());
+        self
+    }
+
     /// Starts the node. The node is running when this returns, but may not be in a cluster yet. [`Node::ready`] waits
     /// for that.
     ///
@@ -678,6 +696,7 @@ impl Builder {
         let advertise_http =
             self.advertise_http.as_deref().map(|address| resolve("advertise-http", address)).transpose()?;
         let http = self.http_settings(keyring.is_some())?;
+        let zookeeper = self.zookeeper.take().map(|port| self.bind_zookeeper(port)).transpose()?;
         if let Some(wrapping) = &self.exec {
             let own = http.as_ref().and_then(protection::Settings::reached_at);
             let folder = match &self.storage {
@@ -706,6 +725,7 @@ impl Builder {
             advertise,
             http,
             advertise_http,
+            zookeeper,
             join: self.join,
             voters: self.voters,
             offer,
@@ -720,6 +740,11 @@ impl Builder {
             task_logs: self.task_logs,
             is_tracing: self.is_tracing,
         })
+    }
+
+    fn bind_zookeeper(&self, port: ZooKeeperPort) -> Result<zookeeper::Bound, Diagnostic> {
+        let address = resolve("zookeeper", port.address())?;
+        port.bind(address, self.needs_token || !(address.ip().is_loopback() || self.is_insecure))
     }
 
     /// Binds the HTTP port, and checks that the node can protect it. Returns `None` if the node does not serve HTTP.

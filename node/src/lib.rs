@@ -154,6 +154,7 @@ mod tokens;
 mod traces;
 mod undo;
 mod waiting;
+mod zookeeper;
 
 pub use builder::Builder;
 #[doc(hidden)]
@@ -230,6 +231,8 @@ pub use submit::{Handle, Submit};
 pub use task::{RawHandler, Returned, TaskHandler};
 pub use task_cx::TaskCx;
 pub use task_error::TaskError;
+
+pub use self::zookeeper::ZooKeeperPort;
 
 /// The types that most programs need.
 pub mod prelude {

@@ -75,7 +75,7 @@ use crate::readiness_state::{DISK_MAX, Readiness};
 use crate::service_thread::ServiceThread;
 use crate::task::RawHandler;
 use crate::task_logs::{self, TaskLogs};
-use crate::{address, gossip, joining, process_watch, secrets, start, timekeeper, waiting};
+use crate::{address, gossip, joining, process_watch, secrets, start, timekeeper, waiting, zookeeper};
 
 /// A running node.
 ///
@@ -94,6 +94,7 @@ pub struct Node {
     inside: Arc<Inside>,
     node_runtime: NodeRuntime,
     server: Option<Server>,
+    zookeeper: Option<zookeeper::Serving>,
     _service_thread: ServiceThread,
 }
 
@@ -105,6 +106,8 @@ pub(crate) struct Plan {
     pub(crate) advertise: Option<SocketAddr>,
     pub(crate) http: Option<protection::Settings>,
     pub(crate) advertise_http: Option<SocketAddr>,
+    /// The port for the clients of ZooKeeper.
+    pub(crate) zookeeper: Option<zookeeper::Bound>,
     pub(crate) join: Vec<String>,
     pub(crate) voters: Option<u8>,
     pub(crate) offer: Offer,
@@ -318,11 +321,13 @@ impl Node {
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
         service_thread.handle().spawn(waiting::say(Arc::downgrade(&node)));
+        let zookeeper = plan.zookeeper.map(|port| port.serve(node.clone(), &node_runtime, plan.profile));
+        let zookeeper = zookeeper.transpose().map_err(start::thread)?;
         let server = match plan.http {
             Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
             None => None,
         };
-        Ok(Self { inside, node_runtime, server, _service_thread: service_thread })
+        Ok(Self { inside, node_runtime, server, zookeeper, _service_thread: service_thread })
     }
 
     /// Lets the HTTP server answer every read from the data of this node, and refuse every write.
@@ -409,6 +414,21 @@ impl Node {
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.server.as_ref().map(Server::address)
+    }
+
+    /// Returns the address at which the node answers the clients of ZooKeeper, if it does.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # fn example(node: Node) {
+    /// if let Some(address) = node.zookeeper_address() {
+    ///     println!("zkCli.sh -server {address}");
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn zookeeper_address(&self) -> Option<SocketAddr> {
+        self.zookeeper.as_ref().map(|serving| serving.address)
     }
 
     /// Returns the members that this node sees, itself included, as a snapshot or as a stream that begins with one. The
@@ -578,7 +598,9 @@ impl Node {
     }
 
     async fn end(self, drain: Duration) {
-        let Self { inside, node_runtime, server, .. } = self;
+        let Self { inside, node_runtime, server, zookeeper, .. } = self;
+        // These clients take their sessions to other nodes.
+        drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
         let last_answers = async {
             if let Some(server) = server {

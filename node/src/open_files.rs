@@ -60,6 +60,11 @@ pub fn for_http() -> u64 {
     share(limit(), IS_OWN.load(Ordering::Relaxed))
 }
 
+/// Returns the number of files that connections of ZooKeeper's clients may take: half of those that HTTP leaves.
+pub(crate) fn for_zookeeper() -> u64 {
+    limit().saturating_sub(for_http()) / 2
+}
+
 /// Returns the advice for a limit that follows from the number of files.
 pub fn advice() -> String {
     format!(

@@ -14,11 +14,16 @@ pub(crate) struct ServiceThread {
 impl ServiceThread {
     /// Starts the thread.
     pub(crate) fn start() -> io::Result<Self> {
+        Self::named("tenure-door")
+    }
+
+    /// Starts another such thread, for a server that must not wait behind HTTP.
+    pub(crate) fn named(name: &str) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        std::thread::Builder::new().name("tenure-door".into()).spawn(move || {
+        std::thread::Builder::new().name(name.into()).spawn(move || {
             runtime.block_on(stopped.cancelled());
             runtime.shutdown_background();
         })?;

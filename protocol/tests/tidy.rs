@@ -61,7 +61,7 @@ fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {
 
 #[test]
 fn dependencies_form_a_diamond() {
-    let ours = ["protocol", "security", "membership", "actors"];
+    let ours = ["protocol", "security", "membership", "actors", "zookeeper"];
     let known = |package| {
         let all = dependencies(package);
         ours.into_iter().filter(|name| all.contains(*name)).collect::<Vec<_>>()
@@ -70,6 +70,7 @@ fn dependencies_form_a_diamond() {
     assert_eq!(known("security"), [""; 0]);
     assert_eq!(known("membership"), ["protocol", "security"]);
     assert_eq!(known("actors"), ["protocol", "security"]);
+    assert_eq!(known("zookeeper"), ["protocol"]);
     assert_eq!(known("node"), ours);
     assert_eq!(known("macros"), [""; 0]);
 }
@@ -87,22 +88,26 @@ fn each_foreign_world_is_known_by_one_package() {
         ("clap", "node"),
         ("syn", "macros"),
     ] {
-        for package in ["protocol", "security", "membership", "actors", "macros", "node"] {
+        for package in ["protocol", "security", "membership", "actors", "zookeeper", "macros", "node"] {
             assert_eq!(dependencies(package).contains(library), package == owner, "{package} and {library}");
         }
     }
 }
 
 #[test]
-fn protocol_is_pure() {
+fn the_state_machines_are_pure() {
     assert_eq!(
         dependencies("protocol").into_iter().collect::<Vec<_>>(),
         ["bincode", "bytes", "crc32c", "imbl", "serde", "thiserror"],
         "a machine needs nothing else"
     );
+    assert_eq!(
+        dependencies("zookeeper").into_iter().collect::<Vec<_>>(),
+        ["base64", "bytes", "protocol", "sha1", "sha2"]
+    );
     let impure =
         ["HashMap", "HashSet", "Instant", "SystemTime", "std::net", "std::fs", "std::env", "std::thread", "println!"];
-    let mut found = lines_with("protocol/src", &impure);
+    let mut found = [lines_with("protocol/src", &impure), lines_with("zookeeper/src", &impure)].concat();
     // These files are used only by tests, which may read files.
     let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs", "src/forms.rs"];
     let is_test = |line: &String| tests.iter().any(|file| line.contains(file));
@@ -120,7 +125,7 @@ fn only_the_links_know_what_carries_them() {
 #[test]
 fn nothing_is_left_for_later() {
     let words = ["todo!", "unimplemented!", "dbg!"];
-    let packages = ["protocol", "security", "membership", "actors", "macros", "node"];
+    let packages = ["protocol", "security", "membership", "actors", "zookeeper", "macros", "node"];
     let folders = packages.map(|package| format!("{package}/src")).into_iter().chain(["node/cli".to_owned()]);
     let found: Vec<String> = folders.flat_map(|folder| lines_with(&folder, &words)).collect();
     assert_eq!(found, [""; 0]);
@@ -335,7 +340,7 @@ fn every_public_item_of_the_library_has_an_example() {
 /// Comments that begin with a question word hide their subject, and riddles about "somebody" hide the actor.
 #[test]
 fn comments_name_their_subject() {
-    let folders = ["protocol", "security", "membership", "actors", "macros", "node", "examples", "tests"];
+    let folders = ["protocol", "security", "membership", "actors", "zookeeper", "macros", "node", "examples", "tests"];
     let (mut questions, mut riddles) = (Vec::new(), Vec::new());
     for path in folders.iter().flat_map(|folder| sources(&root().join(folder))) {
         let text = read(&path);

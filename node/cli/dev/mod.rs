@@ -8,6 +8,7 @@
 //! * A context file names this cluster as long as it runs, so that a second terminal needs no flags.
 //! * Nothing is left behind: no process, and no folder unless `--data` names one.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -44,6 +45,9 @@ pub struct Args {
     /// Do not restart a node that has ended
     #[arg(long)]
     no_restart: bool,
+    /// Answer the clients of ZooKeeper: the first node at this address, the others at the next ports [default: 127.0.0.1:2181]
+    #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:2181", value_name = "ADDR")]
+    zookeeper: Option<SocketAddr>,
 }
 
 /// Runs the verb.
@@ -58,6 +62,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     settings.profile.clone_from(&args.profile);
     settings.folder.clone_from(&args.data);
     settings.allow_exec = true;
+    settings.zookeeper = args.zookeeper;
     let begin = Instant::now();
     let patience = frame.timeout.unwrap_or(START_PATIENCE + NODE_PATIENCE * u32::from(args.n));
     let started = tokio::select! {
@@ -105,6 +110,7 @@ fn nodes(text: &str) -> Result<u8, String> {
 
 async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
     let status = led(processes).await;
+    let zookeepers: Vec<String> = processes.zookeepers().iter().map(ToString::to_string).collect();
     if output.is_json() {
         let nodes: Vec<_> = (0..processes.len())
             .map(|place| {
@@ -113,6 +119,7 @@ async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
                     "pid": processes.pid(place),
                     "link": processes.link(place).to_string(),
                     "http": processes.http(place).to_string(),
+                    "zookeeper": zookeepers.get(place),
                     "log": processes.log(place).display().to_string(),
                 })
             })
@@ -131,6 +138,9 @@ async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
         return;
     }
     output.note(format!("open http://{}/ui in a browser", processes.http(0)));
+    if !zookeepers.is_empty() {
+        output.note(format!("clients of ZooKeeper connect to {}", zookeepers.join(",")));
+    }
     let (head, rows) = table(processes, output).await;
     output.table(&head, &rows);
     if let Some(Status { master_label: Some(master), epoch, .. }) = status {

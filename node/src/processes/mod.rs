@@ -53,6 +53,9 @@ pub struct Settings {
     /// The network in which the nodes run, instead of the machine's loopback interface. Each node has its own
     /// namespace. The nodes can be reached only from inside of the network ([`Network::inside`]).
     pub network: Option<Arc<Network>>,
+    /// The address at which the first node answers the clients of ZooKeeper. The others take the next ports. With port 0,
+    /// all take free ones.
+    pub zookeeper: Option<SocketAddr>,
 }
 
 /// The reason why a cluster did not start.
@@ -116,6 +119,7 @@ struct Node {
     label: String,
     link: SocketAddr,
     http: SocketAddr,
+    zookeeper: Option<SocketAddr>,
     child: Option<Child>,
 }
 
@@ -138,6 +142,7 @@ impl Settings {
             folder: None,
             flags: Vec::new(),
             network: None,
+            zookeeper: None,
         })
     }
 }
@@ -161,8 +166,15 @@ impl Processes {
             (None, None) => unreachable!("one of the two was just made"),
         };
         std::fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
+        let mut free = ports::free(settings.nodes * 3).map_err(io("find free ports"))?;
+        let spare = free.split_off(settings.nodes * 2);
+        let zookeeper = |place: usize| {
+            let first = settings.zookeeper?;
+            let port = if first.port() == 0 { spare[place].port() } else { first.port().saturating_add(place as u16) };
+            Some(SocketAddr::new(first.ip(), port))
+        };
         let addresses = match &settings.network {
-            None => ports::free(settings.nodes * 2).map_err(io("find free ports"))?,
+            None => free,
             Some(network) => {
                 let places = (0..settings.nodes).map(|place| network.address(place));
                 places.flat_map(|address| PORTS.map(|port| SocketAddr::new(address, port))).collect()
@@ -171,7 +183,13 @@ impl Processes {
         let nodes = addresses
             .chunks_exact(2)
             .enumerate()
-            .map(|(place, pair)| Node { label: format!("n{}", place + 1), link: pair[0], http: pair[1], child: None })
+            .map(|(place, pair)| Node {
+                label: format!("n{}", place + 1),
+                link: pair[0],
+                http: pair[1],
+                zookeeper: zookeeper(place),
+                child: None,
+            })
             .collect();
         let mut processes = Self { settings, nodes, folder, temporary };
         for place in 0..processes.nodes.len() {
@@ -443,6 +461,12 @@ impl Processes {
         &self.folder
     }
 
+    /// Returns the addresses at which the nodes answer the clients of ZooKeeper, if they do.
+    #[must_use]
+    pub fn zookeepers(&self) -> Vec<SocketAddr> {
+        self.nodes.iter().filter_map(|node| node.zookeeper).collect()
+    }
+
     /// Returns the path of the file with everything that a node has printed, also before restarts.
     #[must_use]
     pub fn log(&self, place: usize) -> PathBuf {
@@ -461,6 +485,7 @@ impl Processes {
         args.extend(["--label".into(), format!("name={}", node.label)]);
         args.extend(["--slots".into(), self.settings.slots.to_string()]);
         args.extend(["--profile".into(), self.settings.profile.clone()]);
+        args.extend(node.zookeeper.map(|address| format!("--zookeeper={address}")));
         args.extend(self.settings.allow_exec.then(|| "--allow-exec".into()));
         args.extend(self.settings.network.is_some().then(|| "--insecure".into()));
         args.extend(self.settings.flags.iter().cloned());

@@ -1,0 +1,58 @@
+//! The place of this node in the cluster, as the gateway needs it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use protocol::Profile;
+use protocol::effects::{Part, Role};
+use protocol::replica::Status;
+use protocol::version::Version;
+use zookeeper::{Ensemble, Input, Mode, Service};
+
+use super::server::Server;
+use crate::node_access::NodeAccess;
+use crate::open_files;
+
+/// Tells the gateway again and again what this node can serve.
+///
+/// Clients keep their connections during an election. Only a node that has had no master for a slow failover sends
+/// them away, so that they try the other nodes.
+pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: Server) {
+    let (failover, mut led_at, mut has_served) = (profile.election_timeout * 4, Instant::now(), false);
+    loop {
+        if let Some(status) = node.status().await {
+            if status.master_fresh {
+                led_at = Instant::now();
+            }
+            let service = match status.part {
+                Part::Outside => Service::None,
+                _ if status.version < Version::LARGE_BACKLOG => Service::None,
+                _ if led_at.elapsed() > failover => Service::ReadOnly,
+                _ if status.master_fresh || has_served => Service::Full,
+                _ => Service::None,
+            };
+            has_served |= service == Service::Full;
+            server.step(Input::Ensemble(ensemble(&*node, &status, service)));
+        }
+        tokio::time::sleep(if has_served { LOOK } else { profile.heartbeat }).await;
+    }
+}
+
+fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensemble {
+    let members = node.members().into_iter().filter(|member| status.voters.contains(&member.node));
+    let mut voters: Vec<_> = members.map(|member| member.link).collect();
+    voters.sort_unstable();
+    let mode = match (status.role, status.part) {
+        (Role::Leader, _) if status.voters.len() == 1 => Mode::Standalone,
+        (Role::Leader, _) => Mode::Leader,
+        (_, Part::Voter) => Mode::Follower,
+        _ => Mode::Observer,
+    };
+    // Since Linux 6.2 the size of this folder is the number of its entries. Counting them would take too long here.
+    let open_files = std::fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len());
+    let synced_followers = status.heard.len().saturating_sub(1);
+    Ensemble { service, mode, voters, synced_followers, open_files, max_open_files: open_files::limit() }
+}
+
+/// The time between two looks at the node.
+const LOOK: Duration = Duration::from_millis(200);

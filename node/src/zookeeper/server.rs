@@ -1,0 +1,283 @@
+//! The driver of the gateway: it passes bytes, news, answers and time to it, and carries out its effects.
+//!
+//! All tasks run on one thread and share the gateway. The task that has an input also writes the replies, so a request
+//! passes no queue.
+
+use std::collections::{HashMap, VecDeque};
+use std::io::{self, ErrorKind};
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::{Duration, Instant};
+
+use actors::{ClientHandle, TreeFeed};
+use bytes::{Buf as _, Bytes};
+use protocol::{Nanos, UnixTime};
+use tokio::io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, Semaphore};
+use zookeeper::{Config, ConnectionId, Effect, Gateway, Input};
+
+/// The gateway with its sockets. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Server(Arc<Shared>);
+
+struct Shared {
+    state: Mutex<State>,
+    feed: TreeFeed,
+    client: ClientHandle,
+    /// Signals that the gateway has an earlier deadline than the timer.
+    is_sooner: Notify,
+    /// One permit for each socket, also for one that is being closed.
+    files: Arc<Semaphore>,
+}
+
+struct State {
+    gateway: Gateway,
+    sockets: HashMap<ConnectionId, Socket>,
+    /// The deadline that the timer waits for.
+    timer: Nanos,
+    /// The buffer for all reads.
+    buffer: Vec<u8>,
+    /// The beginning of the present second of the log, and the number of notes in it.
+    notes: (Instant, u32),
+}
+
+struct Socket {
+    stream: TcpStream,
+    unsent: VecDeque<Bytes>,
+    is_paused: bool,
+    is_closed: bool,
+    task: Waker,
+}
+
+impl Server {
+    /// Creates the gateway, and starts the tasks that bring it news and time. Must be called on a tokio runtime.
+    pub(super) fn start(config: Config, feed: TreeFeed, client: ClientHandle) -> Self {
+        let files = Arc::new(Semaphore::new(config.max_connections + 1));
+        let state = State {
+            gateway: Gateway::new(config),
+            sockets: HashMap::new(),
+            timer: Nanos::NEVER,
+            buffer: vec![0; READ_BYTES],
+            notes: (Instant::now(), 0),
+        };
+        let server = Self(Arc::new(Shared { state: Mutex::new(state), feed, client, is_sooner: Notify::new(), files }));
+        tokio::spawn(server.clone().follow_tree());
+        tokio::spawn(server.clone().keep_time());
+        server
+    }
+
+    /// Serves the clients that connect.
+    pub(super) async fn accept(self, listener: TcpListener, is_allowed: impl Fn(IpAddr) -> bool) {
+        for id in (1..).map(ConnectionId) {
+            let file = self.0.files.clone().acquire_owned().await.expect("the semaphore is never closed");
+            let (stream, peer) = match listener.accept().await {
+                Ok((_, peer)) if !is_allowed(peer.ip()) => {
+                    self.state().note(&format!("refused {peer}: it is in no network of --zookeeper-allow"));
+                    continue;
+                }
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    self.state().note(&format!("cannot accept a connection: {error}"));
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            // Without it the connection works, too, only slower.
+            let _ = stream.set_nodelay(true);
+            let task = Waker::noop().clone();
+            self.state()
+                .sockets
+                .insert(id, Socket { stream, unsent: VecDeque::new(), is_paused: false, is_closed: false, task });
+            self.step(Input::Opened { id, peer, password: rand::random() });
+            let server = self.clone();
+            tokio::spawn(async move {
+                server.serve(id).await;
+                drop(file);
+            });
+        }
+    }
+
+    /// Passes one input to the gateway.
+    pub(super) fn step(&self, input: Input<'_>) {
+        self.step_in(&mut self.state(), input);
+    }
+
+    async fn follow_tree(self) {
+        loop {
+            self.0.feed.changed().await;
+            self.step(Input::Tick);
+        }
+    }
+
+    async fn keep_time(self) {
+        loop {
+            let wait = {
+                let mut state = self.state();
+                state.timer = state.gateway.next_deadline();
+                state.timer.since(actors::now()).min(TIMER_MAX)
+            };
+            if tokio::time::timeout(wait, self.0.is_sooner.notified()).await.is_err() {
+                self.step(Input::Tick);
+            }
+        }
+    }
+
+    async fn serve(&self, id: ConnectionId) {
+        let is_broken = std::future::poll_fn(|cx| self.poll_socket(id, cx)).await.is_err();
+        let socket = self.state().sockets.remove(&id);
+        self.step(Input::Closed(id));
+        if let Some(socket) = socket.filter(|_| !is_broken) {
+            // The client has had its chance.
+            let _ = tokio::time::timeout(LINGER, socket.close()).await;
+        }
+    }
+
+    /// Moves bytes in both directions, until the gateway or the client closes the connection.
+    fn poll_socket(&self, id: ConnectionId, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let state = &mut *self.state();
+        loop {
+            let Some(socket) = state.sockets.get_mut(&id).filter(|socket| !socket.is_closed) else {
+                return Poll::Ready(Ok(()));
+            };
+            socket.task.clone_from(cx.waker());
+            if !socket.unsent.is_empty() && socket.stream.poll_write_ready(cx)?.is_ready() {
+                let sent = socket.write()?;
+                self.step_in(state, Input::Sent(id, sent));
+                continue;
+            }
+            if socket.is_paused {
+                return Poll::Pending;
+            }
+            let mut read = ReadBuf::new(&mut state.buffer);
+            ready!(Pin::new(&mut socket.stream).poll_read(cx, &mut read))?;
+            let len = read.filled().len();
+            if len == 0 {
+                return Poll::Ready(Ok(()));
+            }
+            let buffer = std::mem::take(&mut state.buffer);
+            self.step_in(state, Input::Received(id, &buffer[..len]));
+            state.buffer = buffer;
+            // A client that never stops sending must not keep the thread.
+            if len == READ_BYTES {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Passes the news of the tree and then one input to the gateway, and carries out the effects.
+    fn step_in(&self, state: &mut State, input: Input<'_>) {
+        let mut inputs: VecDeque<_> = self.0.feed.take().map(Input::News).into_iter().chain([input]).collect();
+        let mut effects = Vec::new();
+        while let Some(input) = inputs.pop_front() {
+            state.gateway.step(actors::now(), UnixTime(actors::unix_ms()), input, &mut effects);
+            inputs.extend(effects.drain(..).filter_map(|effect| self.carry_out(state, effect)));
+        }
+        let deadline = state.gateway.next_deadline();
+        if deadline < state.timer {
+            state.timer = deadline;
+            self.0.is_sooner.notify_one();
+        }
+    }
+
+    /// Carries out an effect. Returns the input that follows from it at once.
+    fn carry_out(&self, state: &mut State, effect: Effect) -> Option<Input<'static>> {
+        match effect {
+            Effect::Send(id, bytes) => {
+                return state.sockets.get_mut(&id)?.send(bytes).map(|sent| Input::Sent(id, sent));
+            }
+            Effect::Pause(id) => state.sockets.get_mut(&id)?.is_paused = true,
+            Effect::Resume(id) => state.sockets.get_mut(&id)?.wake().is_paused = false,
+            Effect::Close(id) => state.sockets.get_mut(&id)?.wake().is_closed = true,
+            Effect::Call { call, work, timeout } => {
+                let server = self.clone();
+                tokio::spawn(async move {
+                    let answer = server.0.client.call(work, timeout).await.ok();
+                    server.step(Input::Answered(call, answer));
+                });
+            }
+            Effect::Note(line) => state.note(&line),
+        }
+        None
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().expect("no step of the gateway panics")
+    }
+}
+
+impl State {
+    /// Writes a line to the log, unless clients have caused too many in this second.
+    fn note(&mut self, line: &str) {
+        if self.notes.0.elapsed() >= Duration::from_secs(1) {
+            self.notes = (Instant::now(), 0);
+        }
+        self.notes.1 = self.notes.1.saturating_add(1);
+        if self.notes.1 <= NOTES_PER_SECOND {
+            tracing::warn!(target: "tenure::zookeeper", "{line}");
+        }
+    }
+}
+
+impl Socket {
+    /// Sends as much as the system takes at once, and returns that number of bytes. The task of the socket sends the
+    /// rest, and finds an error again.
+    fn send(&mut self, bytes: Bytes) -> Option<usize> {
+        self.unsent.push_back(bytes);
+        let sent = self.write().ok().filter(|sent| *sent > 0);
+        if !self.unsent.is_empty() {
+            self.wake();
+        }
+        sent
+    }
+
+    fn write(&mut self) -> io::Result<usize> {
+        let mut total = 0;
+        while let Some(first) = self.unsent.front_mut() {
+            let sent = match self.stream.try_write(first) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                sent => sent?,
+            };
+            first.advance(sent);
+            total += sent;
+            self.unsent.pop_front_if(|first| first.is_empty());
+        }
+        Ok(total)
+    }
+
+    fn wake(&mut self) -> &mut Self {
+        self.task.wake_by_ref();
+        self
+    }
+
+    /// Sends the last replies, unless the client is far behind, and waits until the client closes, too. Unread requests
+    /// would make the system reset the connection, and the client could miss that its session has expired.
+    async fn close(self) -> io::Result<()> {
+        let Self { mut stream, unsent, .. } = self;
+        if unsent.iter().map(Bytes::len).sum::<usize>() > READ_BYTES {
+            return Ok(());
+        }
+        for bytes in unsent {
+            stream.write_all(&bytes).await?;
+        }
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+    }
+}
+
+/// The greatest number of bytes that one connection brings in one turn.
+const READ_BYTES: usize = 64 * 1024;
+
+/// The time that a client has to take the last bytes of a closed connection.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The pause after the system has refused a connection, usually for lack of files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The longest wait of the timer. The clock of the gateway also runs while the machine sleeps, and that of tokio does not.
+const TIMER_MAX: Duration = Duration::from_secs(1);
+
+const NOTES_PER_SECOND: u32 = 10;

@@ -1,0 +1,86 @@
+//! Access lists and identities, in ZooKeeper's spelling and in that of the tree.
+
+use std::collections::BTreeSet;
+
+use base64::Engine as _;
+use protocol::state::{AccessList, AccessRule, Caller, Network, Permissions, Principal};
+use sha1::{Digest as _, Sha1};
+
+use crate::wire::{Acl, Code};
+
+/// Returns an access list as the tree stores it. The scheme `auth` stands for all users of the caller.
+///
+/// # Errors
+///
+/// [`Code::INVALID_ACL`] for an empty list, and for a rule that the tree cannot enforce. To accept such a rule and
+/// ignore it could expose data.
+pub fn to_list(acl: &[Acl], caller: &Caller) -> Result<AccessList, Code> {
+    let (mut seen, mut rules) = (BTreeSet::new(), Vec::new());
+    for Acl { permissions, scheme, id } in acl.iter().filter(|rule| seen.insert(*rule)) {
+        let rule = |principal| AccessRule { principal, permissions: Permissions(permissions.cast_unsigned()) };
+        match scheme.as_str() {
+            "world" if id == "anyone" => rules.push(rule(Principal::Anyone)),
+            "digest" if id.split_terminator(':').count() == 2 => rules.push(rule(Principal::Digest(id.clone()))),
+            "ip" if id.parse::<Network>().is_ok() => rules.push(rule(Principal::Network(id.clone()))),
+            "auth" if !caller.digests.is_empty() && rules.len() < RULES_MAX => {
+                rules.extend(caller.digests.iter().cloned().map(Principal::Digest).map(rule));
+            }
+            _ => return Err(Code::INVALID_ACL),
+        }
+    }
+    match rules[..] {
+        [] => Err(Code::INVALID_ACL),
+        [AccessRule { principal: Principal::Anyone, permissions: Permissions::ALL }] => Ok(AccessList::OPEN),
+        _ => Ok(AccessList(rules)),
+    }
+}
+
+/// Returns an access list as a caller sees it. The hashes of passwords are only for callers that may set the list.
+#[must_use]
+pub fn from_list(list: &AccessList, caller: &Caller) -> Vec<Acl> {
+    let shows_hashes = list.allows(caller, Permissions::ADMIN);
+    let rule = |AccessRule { principal, permissions }: &AccessRule| {
+        let (scheme, id) = match principal {
+            Principal::Anyone => ("world", "anyone".to_owned()),
+            Principal::Digest(digest) if shows_hashes => ("digest", digest.clone()),
+            Principal::Digest(digest) => ("digest", format!("{}:x", user_of(digest))),
+            Principal::Network(network) => ("ip", network.clone()),
+        };
+        Acl { permissions: permissions.0.cast_signed(), scheme: scheme.to_owned(), id }
+    };
+    if list.0.is_empty() { Acl::open() } else { list.0.iter().map(rule).collect() }
+}
+
+/// Returns the identity of a client that shows `user:password`.
+#[must_use]
+pub fn digest_of(secret: &[u8]) -> String {
+    let hash = base64::engine::general_purpose::STANDARD.encode(Sha1::digest(secret));
+    format!("{}:{hash}", user_of(&String::from_utf8_lossy(secret)))
+}
+
+/// Adds an identity to a caller. Any password is accepted: a wrong one gives an identity that no list names.
+pub(crate) fn authenticate(caller: &mut Caller, scheme: &str, secret: &[u8]) -> Result<(), Code> {
+    match scheme {
+        // Every connection has its address as an identity already.
+        "ip" => Ok(()),
+        "digest" => {
+            let digest = digest_of(secret);
+            if !caller.digests.contains(&digest) {
+                caller.digests.push(digest);
+            }
+            if caller.size() > IDENTITY_BYTES_MAX { Err(Code::AUTH_FAILED) } else { Ok(()) }
+        }
+        _ => Err(Code::AUTH_FAILED),
+    }
+}
+
+/// Returns the user in `user:hash`.
+pub(crate) fn user_of(digest: &str) -> &str {
+    digest.split_once(':').map_or(digest, |(user, _)| user)
+}
+
+/// The greatest total size of the identities of a connection, in bytes. They are a part of each of its writes.
+const IDENTITY_BYTES_MAX: usize = 16 * 1024;
+
+/// The number of rules after which `auth` is no longer expanded. A longer list would be too large for the tree anyway.
+const RULES_MAX: usize = 2048;

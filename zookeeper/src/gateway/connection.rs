@@ -1,0 +1,218 @@
+//! One connection: its buffers, its session, and the requests that wait.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use protocol::state::{self, Caller, TreeResult};
+use protocol::{Nanos, Revision, SessionId};
+
+use super::freshness::Ticket;
+use super::lease::Lease;
+use crate::wire::{Code, Hello, Password, Reply};
+use crate::words::Traffic;
+use crate::writes::Write;
+
+/// A connection of a client.
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) peer: SocketAddr,
+    pub(super) caller: Caller,
+    /// The password of its session, or of the one that it may open.
+    pub(super) password: Password,
+    pub(super) phase: Phase,
+    pub(super) session: Option<Session>,
+    /// Received bytes that are no complete frame yet.
+    pub(super) received: BytesMut,
+    /// Requests in the order of their arrival. They are decoded when it is their turn, so their size is exact.
+    requests: VecDeque<Arrival>,
+    request_bytes: usize,
+    /// The number of pings without a reply. They do not wait behind other requests.
+    pub(super) pings: usize,
+    /// Replies and events of the present step.
+    pub(super) out: BytesMut,
+    /// The number of bytes that were handed to the caller and have not left the process.
+    pub(super) unsent: usize,
+    /// The newest zxid in a reply.
+    pub(super) zxid: i64,
+    pub(super) traffic: Traffic,
+    pub(super) is_paused: bool,
+    /// The time by which the client must have a session.
+    pub(super) greeting_ends: Nanos,
+    /// The deadline and the memory under which the gateway lists the connection.
+    pub(super) listed: (Nanos, usize),
+}
+
+/// The session of a connection.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) id: SessionId,
+    /// The connection as the cluster knows it. `None` if the client only reads old data, which the cluster never learns.
+    pub(super) current: Option<state::Connection>,
+    pub(super) lease: Lease,
+    /// True if the client has asked for less than linearizable reads.
+    pub(super) accepts_old_data: bool,
+}
+
+/// A request that has not been executed.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    pub(super) xid: i32,
+    pub(super) op: i32,
+    pub(super) frame: Bytes,
+    pub(super) ticket: Ticket,
+    pub(super) at: Nanos,
+}
+
+/// The event that a connection waits for. A connection has one call at a time, because the log could apply two in
+/// another order.
+#[derive(Debug)]
+pub(super) enum Phase {
+    /// The first frame.
+    Greeting,
+    /// A request.
+    Ready,
+    /// The answer of the cluster.
+    Calling(Call),
+    /// The copy of the tree at this revision. The events of a write must come before its reply.
+    Settling(Revision, Outcome),
+}
+
+/// A call of a connection.
+#[derive(Debug)]
+pub(super) enum Call {
+    /// Opens or resumes the session, as it was asked at this time.
+    Connect(Hello, Duration, Nanos),
+    /// Executes writes.
+    Write(Vec<Pending>),
+    /// Ends the session, for the request with this number.
+    Close(i32),
+}
+
+/// The answer to a [`Call`].
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Connected(Hello, Lease, state::Connection),
+    Written(Vec<(Pending, TreeResult)>),
+    Closed(i32),
+}
+
+/// A write in a call.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) xid: i32,
+    pub(super) at: Nanos,
+    pub(super) bytes: usize,
+    pub(super) write: Write,
+}
+
+impl Connection {
+    pub(super) fn new(peer: SocketAddr, password: Password, now: Nanos) -> Self {
+        Self {
+            peer,
+            caller: Caller::at(peer.ip()),
+            password,
+            phase: Phase::Greeting,
+            session: None,
+            received: BytesMut::new(),
+            requests: VecDeque::new(),
+            request_bytes: 0,
+            pings: 0,
+            out: BytesMut::new(),
+            unsent: 0,
+            zxid: 0,
+            traffic: Traffic::default(),
+            is_paused: false,
+            greeting_ends: now + GREETING,
+            listed: (Nanos::NEVER, 0),
+        }
+    }
+
+    pub(super) fn push(&mut self, arrival: Arrival) {
+        self.request_bytes += ARRIVAL_BYTES + arrival.frame.len();
+        self.requests.push_back(arrival);
+    }
+
+    /// Returns the oldest request.
+    pub(super) fn next(&self) -> Option<&Arrival> {
+        self.requests.front()
+    }
+
+    /// Removes the oldest request.
+    pub(super) fn pop(&mut self) -> Option<Arrival> {
+        let arrival = self.requests.pop_front()?;
+        self.request_bytes -= ARRIVAL_BYTES + arrival.frame.len();
+        Some(arrival)
+    }
+
+    /// Appends a reply. Its zxid never goes back, because the client names the last one when it reconnects.
+    pub(super) fn reply(&mut self, xid: i32, revision: Revision, result: &Result<Reply, Code>) {
+        self.zxid = self.zxid.max(revision.0.cast_signed());
+        Reply::encode(result.as_ref().map_err(|code| *code), xid, self.zxid, &mut self.out);
+        self.traffic.sent += 1;
+    }
+
+    /// Returns true if the lease allows a reply.
+    pub(super) fn may_reply(&mut self, now: Nanos) -> bool {
+        self.session.as_mut().is_none_or(|session| session.lease.allows_reply(now))
+    }
+
+    /// Returns true if the client must read its replies before further requests are executed.
+    pub(super) fn is_congested(&self) -> bool {
+        self.unsent + self.out.len() > BUFFER_MAX
+    }
+
+    /// Returns true if enough requests wait.
+    pub(super) fn is_full(&self) -> bool {
+        self.request_bytes + self.pings * ARRIVAL_BYTES > BUFFER_MAX
+    }
+
+    /// Returns the number of requests without a reply.
+    pub(super) fn outstanding(&self) -> usize {
+        self.requests.len() + self.writes().count()
+    }
+
+    /// Returns the approximate memory, without watches, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let writes = self.writes().map(|write| write.bytes).sum::<usize>();
+        self.received.capacity() + self.request_bytes + writes + self.unsent + self.out.len() + self.caller.size()
+    }
+
+    /// Returns the time from which the connection is closed.
+    pub(super) fn end(&self) -> Nanos {
+        self.session.as_ref().map_or(self.greeting_ends, |session| session.lease.end())
+    }
+
+    pub(super) fn next_deadline(&self) -> Nanos {
+        self.session.as_ref().map_or(self.greeting_ends, |session| session.lease.next_deadline())
+    }
+
+    /// Releases the buffers of a burst.
+    pub(super) fn shrink(&mut self) {
+        if self.received.is_empty() {
+            self.received = BytesMut::new();
+        }
+        if self.requests.is_empty() {
+            self.requests.shrink_to(4);
+        }
+    }
+
+    fn writes(&self) -> impl Iterator<Item = &Pending> {
+        let (called, settling) = match &self.phase {
+            Phase::Calling(Call::Write(writes)) => (&writes[..], &[][..]),
+            Phase::Settling(_, Outcome::Written(writes)) => (&[][..], &writes[..]),
+            _ => (&[][..], &[][..]),
+        };
+        called.iter().chain(settling.iter().map(|(write, _)| write))
+    }
+}
+
+/// The time in which a new connection must get a session. ZooKeeper allows as much.
+const GREETING: Duration = Duration::from_secs(10);
+
+/// The size of waiting requests, and that of unsent replies, above which a connection is slowed down, in bytes.
+const BUFFER_MAX: usize = 1024 * 1024;
+
+/// The memory of a waiting request in addition to its frame, in bytes.
+const ARRIVAL_BYTES: usize = 128;

@@ -1,0 +1,190 @@
+//! Events: the gateway sets the watches of its clients, and fires them for the news of the tree.
+
+use std::fmt::Write as _;
+
+use protocol::replica::TreeNews;
+use protocol::state::{AccessList, PathEvent, Permissions, TreeChange, parent_of};
+
+use super::connection::{Call, Connection, Outcome, Phase};
+use super::{ConnectionId, Ensemble, Gateway, Service};
+use crate::watches::Kinds;
+use crate::wire::{Code, Event, EventKind, Reply, Request, Watches};
+use crate::znodes::{CONFIG, is_reserved, key_of, path_of};
+
+impl Gateway {
+    /// Takes over a newer copy of the tree, and sends the events for its changes before any reply can show them.
+    pub(super) fn on_news(&mut self, news: TreeNews) {
+        self.current_until = news.current_until;
+        let Some(tree) = news.tree else { return };
+        self.znodes.tree = tree;
+        if news.has_gap {
+            // The clients connect again, and `setWatches` tells them what they have missed.
+            self.hang_up_if(|connection| connection.session.is_some());
+        }
+        for change in news.changes {
+            match change {
+                TreeChange::Path { key, .. } if is_reserved(&key) => {}
+                TreeChange::Path { key, event, access } => self.on_path_changed(&key, event, &access),
+                TreeChange::Disconnected(session) => {
+                    let Some(&id) = self.sessions.get(&session) else { continue };
+                    if !self.connections.get(&id).is_some_and(is_closing) {
+                        self.hang_up(id, None);
+                    }
+                }
+            }
+        }
+        self.wake_waiting();
+    }
+
+    /// Closes the connections that this node can no longer serve as they were promised.
+    pub(super) fn on_ensemble(&mut self, ensemble: Ensemble) {
+        let service = ensemble.service;
+        if service != self.ensemble.service {
+            let is_for = |connection: &Connection| match &connection.session {
+                Some(session) if session.current.is_none() => Service::ReadOnly,
+                _ if matches!(connection.phase, Phase::Greeting) => service,
+                _ => Service::Full,
+            };
+            self.hang_up_if(|connection| is_for(connection) != service);
+        }
+        let config = config_of(&ensemble);
+        self.ensemble = ensemble;
+        if config != self.znodes.config {
+            self.znodes.config = config.into();
+            self.fire(CONFIG, EventKind::DataChanged, &AccessList::OPEN);
+        }
+    }
+
+    /// Sets the watch that a read has asked for. Only `exists` sets it for a znode that is missing.
+    pub(super) fn watch_after(&mut self, id: ConnectionId, read: &Request, result: Result<&Reply, Code>) {
+        let (path, kinds) = match (read, result) {
+            (Request::Exists { path, watch: true }, Ok(_) | Err(Code::NO_NODE))
+            | (Request::GetData { path, watch: true }, Ok(_)) => (path, Kinds::DATA),
+            (Request::GetChildren { path, watch: true, .. }, Ok(_)) => (path, Kinds::CHILDREN),
+            (Request::MultiRead(reads), Ok(Reply::Multi(parts))) => {
+                for (read, part) in reads.iter().zip(parts) {
+                    self.watch_after(id, read, part.as_ref().map(|(_, reply)| reply).map_err(|code| *code));
+                }
+                return;
+            }
+            _ => return,
+        };
+        if let Some(key) = key_of(path) {
+            self.watches.add(id, key, kinds);
+        }
+    }
+
+    pub(super) fn add_watch(&mut self, id: ConnectionId, path: &str, mode: i32) -> Result<Reply, Code> {
+        let kinds = match mode {
+            0 => Kinds::PERSISTENT,
+            1 => Kinds::RECURSIVE,
+            _ => return Err(Code::BAD_ARGUMENTS),
+        };
+        self.watches.add(id, key_of(path).ok_or(Code::BAD_ARGUMENTS)?, kinds);
+        Ok(Reply::Number(0))
+    }
+
+    pub(super) fn remove_watches(
+        &mut self,
+        id: ConnectionId,
+        path: &str,
+        kind: i32,
+        only_checks: bool,
+    ) -> Result<Reply, Code> {
+        let kinds = Kinds::numbered(kind).ok_or(Code::BAD_ARGUMENTS)?;
+        let key = key_of(path).filter(|key| self.watches.has(id, key, kinds)).ok_or(Code::NO_WATCHER)?;
+        if !only_checks {
+            self.watches.remove(id, key, kinds);
+        }
+        Ok(Reply::Empty)
+    }
+
+    /// Sets the watches of an earlier connection again. One that has missed its change fires at once. Watches that stay
+    /// get no events for the time in between, as in ZooKeeper.
+    pub(super) fn restore_watches(
+        &mut self,
+        (id, connection): (ConnectionId, &mut Connection),
+        watches: &Watches,
+    ) -> Result<Reply, Code> {
+        let Watches { zxid, data, absent, children, persistent, recursive } = watches;
+        let Self { znodes, watches: table, .. } = self;
+        let mut restore = |paths: &[String], kinds: Kinds, missed: &dyn Fn(&str) -> Option<EventKind>| {
+            for key in paths.iter().filter_map(|path| key_of(path)) {
+                match missed(key) {
+                    Some(kind) => notify(connection, &Event { kind, path: path_of(key) }),
+                    None => table.add(id, key, kinds),
+                }
+            }
+        };
+        restore(data, Kinds::DATA, &|key| match znodes.stat(key) {
+            None => Some(EventKind::Deleted),
+            Some(stat) => (stat.mzxid > *zxid).then_some(EventKind::DataChanged),
+        });
+        restore(absent, Kinds::DATA, &|key| znodes.stat(key).map(|_| EventKind::Created));
+        // A folder does not know when it lost a child.
+        let is_unknown = |key: &str| !is_reserved(key) && !znodes.tree.counts_children(key);
+        restore(children, Kinds::CHILDREN, &|key| match znodes.stat(key) {
+            None => Some(EventKind::Deleted),
+            Some(stat) => (stat.pzxid > *zxid || is_unknown(key)).then_some(EventKind::ChildrenChanged),
+        });
+        restore(persistent, Kinds::PERSISTENT, &|_| None);
+        restore(recursive, Kinds::RECURSIVE, &|_| None);
+        Ok(Reply::Empty)
+    }
+
+    fn on_path_changed(&mut self, key: &str, event: PathEvent, access: &AccessList) {
+        let kind = match event {
+            PathEvent::Created => EventKind::Created,
+            PathEvent::Changed => return self.fire(key, EventKind::DataChanged, access),
+            PathEvent::Deleted => EventKind::Deleted,
+        };
+        self.fire(key, kind, access);
+        let parent = parent_of(key);
+        self.fire(parent, EventKind::ChildrenChanged, &self.znodes.access(parent).clone());
+    }
+
+    /// Sends an event to the connections that watch a key. A client gets none for a znode that it may not read, as in
+    /// ZooKeeper since CVE-2024-23944.
+    fn fire(&mut self, key: &str, kind: EventKind, access: &AccessList) {
+        let fired = self.watches.fire(key, kind);
+        if fired.is_empty() {
+            return;
+        }
+        let event = Event { kind, path: path_of(key) };
+        for id in fired {
+            let Some(connection) = self.connections.get_mut(&id) else { continue };
+            if access.allows(&connection.caller, Permissions::READ) {
+                notify(connection, &event);
+            }
+            self.touched.insert(id);
+            if connection.out.len() > EVENTS_MAX {
+                self.flush();
+            }
+        }
+    }
+}
+
+fn notify(connection: &mut Connection, event: &Event) {
+    event.encode(&mut connection.out);
+    connection.traffic.sent += 1;
+}
+
+/// Returns true if the client has asked to end its session, and waits for the reply.
+fn is_closing(connection: &Connection) -> bool {
+    matches!(connection.phase, Phase::Calling(Call::Close(_)) | Phase::Settling(_, Outcome::Closed(_)))
+}
+
+/// Returns the data of `/zookeeper/config`. It has no addresses for clients, like the static configuration of
+/// ZooKeeper. Curator would replace its own list by them, and they may be wrong behind a proxy. There is no second port
+/// for elections, and Curator refuses a line that names one port twice.
+fn config_of(ensemble: &Ensemble) -> String {
+    let mut config = String::new();
+    for (number, address) in (1..).zip(&ensemble.voters) {
+        let _ = writeln!(config, "server.{number}={address}:0:participant");
+    }
+    config + "version=0"
+}
+
+/// The size of the events of a connection after which they are counted at once, in bytes. One step can bring many
+/// changes for many connections, and the limit for memory must hold in it, too.
+const EVENTS_MAX: usize = 16 * 1024;

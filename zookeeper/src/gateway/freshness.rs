@@ -1,0 +1,82 @@
+//! Freshness: the proof that the gateway's copy of the tree is new enough for a linearizable read.
+//!
+//! Requests get tickets in the order of their arrival. A read may be answered when the copy has every write that was
+//! acknowledged before it arrived (K6 in `docs/rules.md`). There are three proofs, each for all earlier tickets at once:
+//!
+//! * This node leads, and its lease was valid when the request arrived. That costs nothing.
+//! * A write was sent after the request arrived, and the copy has reached its revision.
+//! * The same with a linearizable query, which the gateway sends only if a read needs it.
+
+use std::collections::BTreeMap;
+
+use protocol::Revision;
+
+/// The place of a request in the order of arrival, over all connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket(u64);
+
+/// The tickets for which the copy is new enough.
+#[derive(Debug, Default)]
+pub(super) struct Freshness {
+    last: Ticket,
+    proven: Ticket,
+    /// The newest ticket of a read that waits.
+    wanted: Ticket,
+    /// The newest ticket for which a query was sent and has not failed.
+    asked: Ticket,
+    /// Tickets that are proven as soon as the copy has reached a revision.
+    pending: BTreeMap<Revision, Ticket>,
+}
+
+impl Freshness {
+    /// Returns the ticket of a request that has just arrived.
+    pub(super) fn issue(&mut self) -> Ticket {
+        self.last.0 += 1;
+        self.last
+    }
+
+    /// Returns the ticket of the last request that has arrived.
+    pub(super) fn last(&self) -> Ticket {
+        self.last
+    }
+
+    /// Records that the copy is the newest tree at this moment.
+    pub(super) fn prove_all(&mut self) {
+        self.proven = self.last;
+    }
+
+    /// Records that the cluster was at most at this revision when the request with this ticket arrived.
+    pub(super) fn prove_at(&mut self, revision: Revision, ticket: Ticket) {
+        let pending = self.pending.entry(revision).or_default();
+        *pending = ticket.max(*pending);
+    }
+
+    /// Records the revision of the copy.
+    pub(super) fn reach(&mut self, revision: Revision) {
+        while let Some(first) = self.pending.first_entry().filter(|first| *first.key() <= revision) {
+            self.proven = self.proven.max(first.remove());
+        }
+    }
+
+    /// Returns true if a read with this ticket may be answered. If not, the gateway will ask for a proof.
+    pub(super) fn covers(&mut self, ticket: Ticket) -> bool {
+        self.wanted = self.wanted.max(ticket);
+        ticket <= self.proven
+    }
+
+    /// Returns true if a read waits for a query that has not been sent.
+    pub(super) fn needs_query(&self) -> bool {
+        self.wanted > self.proven.max(self.asked)
+    }
+
+    /// Records that a query is sent, and returns the ticket that it will prove.
+    pub(super) fn ask(&mut self) -> Ticket {
+        self.asked = self.last;
+        self.asked
+    }
+
+    /// Records that the last query has failed.
+    pub(super) fn ask_again(&mut self) {
+        self.asked = self.proven;
+    }
+}

@@ -1,0 +1,144 @@
+//! Settings, inputs and effects of the gateway.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::client::Work;
+use protocol::replica::TreeNews;
+use protocol::state::Answer;
+
+use crate::wire::{FRAME_MAX, Password};
+
+/// Settings of a gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// The address of the port, for four-letter words.
+    pub address: SocketAddr,
+    /// The shortest session timeout. A client that asks for less gets this.
+    pub min_timeout: Duration,
+    /// The longest session timeout. A client that asks for more gets this.
+    pub max_timeout: Duration,
+    /// The greatest size of the reply to a read, in bytes. Java clients reconnect without end if a reply exceeds their
+    /// `jute.maxbuffer`.
+    pub max_reply: usize,
+    /// The greatest number of connections.
+    pub max_connections: usize,
+    /// The memory for the requests, replies and watches of all connections, in bytes. Above it, the connection that
+    /// holds the most is closed.
+    pub max_bytes: usize,
+}
+
+impl Default for Config {
+    /// Returns ZooKeeper's own defaults, where it has some.
+    fn default() -> Self {
+        Self {
+            address: SocketAddr::from(([127, 0, 0, 1], 2181)),
+            min_timeout: Duration::from_secs(4),
+            max_timeout: Duration::from_secs(40),
+            max_reply: FRAME_MAX,
+            max_connections: 16_384,
+            max_bytes: 512 * 1024 * 1024,
+        }
+    }
+}
+
+/// The number of a connection. The caller never uses one twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ConnectionId(pub u64);
+
+/// An input of the gateway.
+#[derive(Debug)]
+pub enum Input<'a> {
+    /// A client has connected.
+    Opened {
+        /// The connection.
+        id: ConnectionId,
+        /// The address of the client.
+        peer: SocketAddr,
+        /// Random bytes. They become the password if the client opens a session.
+        password: Password,
+    },
+    /// Bytes have arrived. The caller must first pass all [`Input::News`] that the replica had when they arrived,
+    /// because the gateway may answer reads from the lease in them.
+    Received(ConnectionId, &'a [u8]),
+    /// So many bytes of [`Effect::Send`] have left the process.
+    Sent(ConnectionId, usize),
+    /// The client has closed the connection, or it broke.
+    Closed(ConnectionId),
+    /// The replica of this node has news of the tree.
+    News(TreeNews),
+    /// A call has ended: with an answer, or with an unknown outcome.
+    Answered(u64, Option<Answer>),
+    /// The node reports its place in the cluster.
+    Ensemble(Ensemble),
+    /// A deadline may have passed.
+    Tick,
+}
+
+/// An effect of the gateway. The caller carries them out in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Sends bytes to a client, and reports them with [`Input::Sent`].
+    Send(ConnectionId, Bytes),
+    /// Stops reading from a client, because enough of its requests wait.
+    Pause(ConnectionId),
+    /// Reads from a client again.
+    Resume(ConnectionId),
+    /// Closes a connection after the bytes that can still be sent. The gateway has forgotten it.
+    Close(ConnectionId),
+    /// Calls the cluster, and reports the end with [`Input::Answered`].
+    Call {
+        /// The number of the call.
+        call: u64,
+        /// The work.
+        work: Work,
+        /// The time after which the caller gives up.
+        timeout: Duration,
+    },
+    /// Writes a line to the log. It names a cause that the protocol cannot tell the client.
+    Note(String),
+}
+
+/// The place of this node in the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ensemble {
+    /// The requests that this node can serve.
+    pub service: Service,
+    /// Its role.
+    pub mode: Mode,
+    /// The addresses at which the voters reach each other.
+    pub voters: Vec<SocketAddr>,
+    /// On the leader, the number of other voters that keep up.
+    pub synced_followers: usize,
+    /// The number of files that the process has open.
+    pub open_files: u64,
+    /// The greatest number of files that it may have open.
+    pub max_open_files: u64,
+}
+
+/// The requests that a node can serve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Service {
+    /// None, because the node does not hold the log, or is stopping.
+    #[default]
+    None,
+    /// Reads of clients that accept old data, because the node has had no master for a while.
+    ReadOnly,
+    /// All requests.
+    Full,
+}
+
+/// The role of a node, in ZooKeeper's words.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// The only voter.
+    Standalone,
+    /// The master among several voters.
+    Leader,
+    /// Another voter.
+    #[default]
+    Follower,
+    /// A node that holds the log and has no vote.
+    Observer,
+}

@@ -1,0 +1,321 @@
+//! The gateway: the ZooKeeper server of one node.
+//!
+//! Reads are answered from a copy of the tree, which the replica hands over together with the changes that led to it.
+//! Writes go through the log. A connection executes its requests strictly in order, and puts all writes that wait into
+//! one call.
+//!
+//! # Invariants
+//!
+//! * Replies have the order of the requests. Only pings overtake.
+//! * The events of a change are sent before any reply that shows the change, and after the reply that set the watch.
+//! * If the outcome of a write is unknown, or if changes were missed, the connection is closed. That is how
+//!   ZooKeeper's clients learn it.
+//! * The memory of all connections is bounded by [`Config::max_bytes`], plus the work of one step.
+
+mod connection;
+mod events;
+mod freshness;
+mod io;
+mod lease;
+mod requests;
+mod sessions;
+
+pub use io::{Config, ConnectionId, Effect, Ensemble, Input, Mode, Service};
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::client::{Consistency, Work};
+use protocol::state::{Answer, Query};
+use protocol::{Nanos, SessionId, UnixTime};
+
+use self::connection::{Arrival, Connection, Phase};
+use self::freshness::{Freshness, Ticket};
+use crate::watches::WatchTable;
+use crate::wire::{FRAME_MAX, Password, Request, op, take_frame};
+use crate::words::{self, Client, Figures, Latency, Traffic};
+use crate::znodes::Znodes;
+
+/// The ZooKeeper server of one node.
+#[derive(Debug, Default)]
+pub struct Gateway {
+    config: Config,
+    ensemble: Ensemble,
+    znodes: Znodes,
+    /// The end of the lease that vouches for the copy of the tree.
+    current_until: Nanos,
+    freshness: Freshness,
+    watches: WatchTable,
+    connections: BTreeMap<ConnectionId, Connection>,
+    /// The connection of each session that is known to the cluster.
+    sessions: BTreeMap<SessionId, ConnectionId>,
+    /// Connections that wait for a newer copy of the tree, or for the proof that it is new enough.
+    waiting: BTreeSet<ConnectionId>,
+    /// Connections that have changed in this step.
+    touched: BTreeSet<ConnectionId>,
+    deadlines: BTreeSet<(Nanos, ConnectionId)>,
+    /// The memory of all connections, in bytes.
+    bytes: usize,
+    calls: BTreeMap<u64, Purpose>,
+    last_call: u64,
+    /// Sessions for the next renewal.
+    due: BTreeSet<SessionId>,
+    /// The earliest times of the next renewal and the next query; never while one is in flight.
+    renew_at: Nanos,
+    query_at: Nanos,
+    /// The traffic of connections that were closed.
+    past: Traffic,
+    latency: Latency,
+    /// The times and the effects of the present step.
+    now: Nanos,
+    date: UnixTime,
+    effects: Vec<Effect>,
+}
+
+/// The reason for a call.
+#[derive(Debug)]
+enum Purpose {
+    /// A connection waits for it. It was sent after the request with this ticket had arrived.
+    Connection(ConnectionId, Ticket),
+    /// It proves the freshness of the copy up to this ticket.
+    Query(Ticket),
+    /// It renews these sessions, and was sent at this time.
+    Renewal(Vec<SessionId>, Nanos),
+}
+
+/// The end of a connection, with a line for the log if it needs one.
+struct HangUp(Option<String>);
+
+impl Gateway {
+    /// Creates a gateway without connections. It serves nothing before [`Input::Ensemble`] allows it.
+    #[must_use]
+    pub fn new(config: Config) -> Self {
+        Self { config, ..Self::default() }
+    }
+
+    /// Handles one input and adds the resulting effects to `effects`. `date` is the wall clock.
+    pub fn step(&mut self, now: Nanos, date: UnixTime, input: Input<'_>, effects: &mut Vec<Effect>) {
+        (self.now, self.date) = (now, date);
+        self.on_time();
+        match input {
+            Input::Opened { id, peer, password } => self.on_opened(id, peer, password),
+            Input::Received(id, bytes) => {
+                self.with(id, |gateway, connection| gateway.on_received(id, connection, bytes))
+            }
+            Input::Sent(id, bytes) => self.with(id, |_, connection| {
+                connection.unsent = connection.unsent.saturating_sub(bytes);
+                Ok(())
+            }),
+            Input::Closed(id) => self.hang_up(id, None),
+            Input::News(news) => self.on_news(news),
+            Input::Answered(call, answer) => self.on_answered(call, answer),
+            Input::Ensemble(ensemble) => self.on_ensemble(ensemble),
+            Input::Tick => {}
+        }
+        self.flush();
+        self.renew();
+        self.query();
+        effects.append(&mut self.effects);
+    }
+
+    /// Returns the time at which [`Input::Tick`] has something to do.
+    #[must_use]
+    pub fn next_deadline(&self) -> Nanos {
+        let first = self.deadlines.first().map(|(deadline, _)| *deadline);
+        let renewal = (!self.due.is_empty()).then_some(self.renew_at);
+        let query = self.freshness.needs_query().then_some(self.query_at);
+        [first, renewal, query].into_iter().flatten().min().unwrap_or(Nanos::NEVER)
+    }
+
+    /// Returns the number of connections.
+    #[must_use]
+    pub fn connections(&self) -> usize {
+        self.connections.len()
+    }
+
+    /// Returns the memory of all connections, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn on_time(&mut self) {
+        while let Some(&(_, id)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= self.now) {
+            self.deadlines.pop_first();
+            self.with(id, |gateway, connection| {
+                connection.listed.0 = Nanos::NEVER;
+                if connection.end() <= gateway.now { Err(HangUp(None)) } else { Ok(()) }
+            });
+        }
+    }
+
+    fn on_opened(&mut self, id: ConnectionId, peer: std::net::SocketAddr, password: Password) {
+        let is_full = self.connections.len() >= self.config.max_connections;
+        self.connections.insert(id, Connection::new(peer, password, self.now));
+        self.touched.insert(id);
+        if is_full {
+            self.hang_up(id, Some(format!("this node has {} connections already", self.config.max_connections)));
+        }
+    }
+
+    fn on_received(&mut self, id: ConnectionId, connection: &mut Connection, bytes: &[u8]) -> Result<(), HangUp> {
+        connection.received.extend_from_slice(bytes);
+        if matches!(connection.phase, Phase::Greeting) {
+            if let Some(word) = connection.received.first_chunk().and_then(words::parse) {
+                connection.out.extend_from_slice(words::answer(word, &self.figures()).as_bytes());
+                return Err(HangUp(None));
+            }
+            let Some(frame) = take_frame(&mut connection.received, HELLO_MAX)? else { return Ok(()) };
+            self.on_hello(id, connection, &frame)?;
+        }
+        while let Some(frame) = take_frame(&mut connection.received, FRAME_MAX)? {
+            connection.traffic.received += 1;
+            self.note_sign_of_life(connection);
+            match Request::header(&frame)? {
+                (_, op::PING) => connection.pings += 1,
+                (xid, op) => connection.push(Arrival { xid, op, frame, ticket: self.freshness.issue(), at: self.now }),
+            }
+        }
+        if self.now < self.current_until {
+            self.freshness.prove_all();
+        }
+        Ok(())
+    }
+
+    fn on_answered(&mut self, call: u64, answer: Option<Answer>) {
+        match (self.calls.remove(&call), answer) {
+            (Some(Purpose::Connection(id, ticket)), answer) => {
+                self.with(id, |gateway, connection| gateway.on_outcome(connection, ticket, answer));
+            }
+            (Some(Purpose::Query(ticket)), Some(Answer::Summary(summary))) => {
+                self.query_at = self.now;
+                self.freshness.prove_at(summary.revision, ticket);
+                self.wake_waiting();
+            }
+            (Some(Purpose::Query(_)), _) => {
+                self.query_at = self.now + RETRY_PAUSE;
+                self.freshness.ask_again();
+            }
+            (Some(Purpose::Renewal(sessions, sent)), answer) => self.on_renewed(&sessions, sent, answer),
+            (None, _) => {}
+        }
+    }
+
+    /// Changes a connection, and then executes its requests as far as possible.
+    fn with(&mut self, id: ConnectionId, change: impl FnOnce(&mut Self, &mut Connection) -> Result<(), HangUp>) {
+        let Some(mut connection) = self.connections.remove(&id) else { return };
+        let result = change(self, &mut connection).and_then(|()| self.advance(id, &mut connection));
+        self.connections.insert(id, connection);
+        self.touched.insert(id);
+        if let Err(HangUp(why)) = result {
+            self.hang_up(id, why);
+        }
+    }
+
+    /// Continues the connections that wait for the tree.
+    fn wake_waiting(&mut self) {
+        self.freshness.reach(self.znodes.tree.revision());
+        for id in std::mem::take(&mut self.waiting) {
+            self.with(id, |_, _| Ok(()));
+        }
+    }
+
+    /// Closes a connection after the replies that it has already. Its session stays.
+    fn hang_up(&mut self, id: ConnectionId, why: Option<String>) {
+        let Some(connection) = self.connections.remove(&id) else { return };
+        self.leave_session(id, &connection);
+        self.watches.forget(id);
+        self.waiting.remove(&id);
+        self.deadlines.remove(&(connection.listed.0, id));
+        self.bytes -= connection.listed.1;
+        self.past.add(connection.traffic);
+        let peer = connection.peer;
+        self.effects.extend(why.map(|why| Effect::Note(format!("closed the connection of {peer}: {why}"))));
+        self.effects.extend((!connection.out.is_empty()).then(|| Effect::Send(id, connection.out.freeze())));
+        self.effects.push(Effect::Close(id));
+    }
+
+    /// Closes the connections that meet a condition.
+    fn hang_up_if(&mut self, is_meant: impl Fn(&Connection) -> bool) {
+        let meant = self.connections.iter().filter(|(_, connection)| is_meant(connection));
+        meant.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.hang_up(id, None));
+    }
+
+    /// Hands over the output of this step, and updates deadlines and sizes.
+    fn flush(&mut self) {
+        while let Some(id) = self.touched.pop_first() {
+            let Some(connection) = self.connections.get_mut(&id) else { continue };
+            if !connection.out.is_empty() {
+                connection.unsent += connection.out.len();
+                self.effects.push(Effect::Send(id, std::mem::take(&mut connection.out).freeze()));
+            }
+            if connection.is_full() != connection.is_paused {
+                connection.is_paused = !connection.is_paused;
+                self.effects.push(if connection.is_paused { Effect::Pause(id) } else { Effect::Resume(id) });
+            }
+            connection.shrink();
+            let listed = (connection.next_deadline(), connection.bytes() + self.watches.bytes_of(id));
+            let before = std::mem::replace(&mut connection.listed, listed);
+            if before.0 != listed.0 {
+                self.deadlines.remove(&(before.0, id));
+                self.deadlines.insert((listed.0, id));
+            }
+            self.bytes = self.bytes - before.1 + listed.1;
+        }
+        while self.bytes > self.config.max_bytes {
+            let sizes = self.connections.iter().map(|(id, connection)| (connection.listed.1, *id));
+            let Some((bytes, id)) = sizes.max() else { break };
+            let limit = self.config.max_bytes;
+            let why = format!("its requests, unread replies and watches take {bytes} bytes, and all may take {limit}");
+            self.hang_up(id, Some(why));
+        }
+    }
+
+    /// Asks for the revision of the cluster, if a read needs it. One query serves all reads that wait.
+    fn query(&mut self) {
+        if self.freshness.needs_query() && self.query_at <= self.now {
+            self.query_at = Nanos::NEVER;
+            let purpose = Purpose::Query(self.freshness.ask());
+            self.call(purpose, Work::Read(Query::Summary, Consistency::Linearizable), PATIENCE);
+        }
+    }
+
+    fn call(&mut self, purpose: Purpose, work: Work, timeout: Duration) {
+        self.last_call += 1;
+        self.calls.insert(self.last_call, purpose);
+        self.effects.push(Effect::Call { call: self.last_call, work, timeout });
+    }
+
+    fn figures(&self) -> Figures<'_> {
+        let client = |connection: &Connection| Client {
+            peer: connection.peer,
+            traffic: connection.traffic,
+            outstanding: connection.outstanding(),
+            session: connection.session.as_ref().map(|session| (session.id, session.lease.timeout())),
+        };
+        Figures {
+            config: &self.config,
+            ensemble: &self.ensemble,
+            tree: &self.znodes.tree,
+            clients: self.connections.values().map(client).collect(),
+            past: self.past,
+            latency: self.latency,
+            watches: self.watches.counts(),
+        }
+    }
+}
+
+impl<E: std::error::Error> From<E> for HangUp {
+    fn from(error: E) -> Self {
+        Self(Some(error.to_string()))
+    }
+}
+
+/// The greatest size of the first frame, in bytes. A valid one has 45.
+const HELLO_MAX: usize = 1024;
+
+/// The time after which a query or a renewal is sent again.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The pause after a query or a renewal has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);

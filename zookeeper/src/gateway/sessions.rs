@@ -1,0 +1,172 @@
+//! Sessions: a connection opens or resumes one, the gateway renews it, and the cluster ends it.
+
+use std::time::Duration;
+
+use protocol::client::Work;
+use protocol::state::limits::MAX_RENEWED;
+use protocol::state::{self, Answer, Connect, Operation, TokenHash, TreeOperation};
+use protocol::{Nanos, SessionId};
+use sha2::{Digest as _, Sha256};
+
+use super::connection::{Call, Connection, Phase, Session};
+use super::lease::Lease;
+use super::{ConnectionId, Gateway, HangUp, PATIENCE, Purpose, RETRY_PAUSE, Service};
+use crate::wire::{Hello, Password, Welcome};
+
+impl Gateway {
+    /// Handles the first frame. A client whose connection is closed without an answer tries another server.
+    pub(super) fn on_hello(
+        &mut self,
+        id: ConnectionId,
+        connection: &mut Connection,
+        frame: &[u8],
+    ) -> Result<(), HangUp> {
+        let hello = Hello::decode(frame)?;
+        let wanted = Duration::from_millis(hello.timeout_ms.max(0).cast_unsigned().into());
+        let timeout = wanted.min(self.config.max_timeout).max(self.config.min_timeout);
+        let resumes = (hello.session != 0).then(|| SessionId(hello.session.cast_unsigned()));
+        if resumes.is_some() {
+            connection.password = hello.password;
+        }
+        match self.ensemble.service {
+            Service::Full => {}
+            Service::ReadOnly if hello.read_only == Some(true) => {
+                return self.admit_reader(id, connection, hello, timeout);
+            }
+            Service::ReadOnly | Service::None => return Err(HangUp(None)),
+        }
+        // The cluster decides about a session that is resumed. A client that comes from another cluster with greater
+        // zxids must learn that its session has expired, or it would try for ever.
+        if resumes.is_none() {
+            self.require_seen(&hello)?;
+        }
+        let label = format!("zookeeper {}", connection.peer);
+        let connect = Connect { resumes, password: hash(&connection.password), ttl: timeout, label, date: self.date };
+        connection.phase = Phase::Calling(Call::Connect(hello, timeout, self.now));
+        self.call_for(id, TreeOperation::Connect(connect), timeout * 2 / 3);
+        Ok(())
+    }
+
+    /// Welcomes a client whose session the copy of the tree has reached.
+    pub(super) fn on_connected(
+        &mut self,
+        (id, connection): (ConnectionId, &mut Connection),
+        hello: Hello,
+        mut lease: Lease,
+        current: state::Connection,
+    ) -> Result<(), HangUp> {
+        self.require_seen(&hello)?;
+        // The session may have moved on in the meantime.
+        if self.znodes.tree.connection(current.session) != Some(current) || !lease.allows_reply(self.now) {
+            return Err(HangUp(None));
+        }
+        self.sessions.insert(current.session, id);
+        let accepts_old_data = hello.read_only == Some(true);
+        welcome(connection, hello, Session { id: current.session, current: Some(current), lease, accepts_old_data });
+        Ok(())
+    }
+
+    /// Records that a client has sent a request.
+    pub(super) fn note_sign_of_life(&self, connection: &mut Connection) {
+        match &mut connection.session {
+            Some(Session { current: Some(_), lease, .. }) => lease.want(),
+            Some(Session { current: None, lease, .. }) => lease.confirm(self.now),
+            None => {}
+        }
+    }
+
+    /// Passes on the last sign of life of a connection that ends, so that its client has the whole timeout to return.
+    pub(super) fn leave_session(&mut self, id: ConnectionId, connection: &Connection) {
+        let Some(session) = &connection.session else { return };
+        if self.sessions.get(&session.id) == Some(&id) {
+            self.sessions.remove(&session.id);
+            self.due.extend(session.lease.is_wanted().then_some(session.id));
+        }
+    }
+
+    /// Renews the sessions that are due, in one call.
+    pub(super) fn renew(&mut self) {
+        if self.due.is_empty() || self.renew_at > self.now {
+            return;
+        }
+        self.renew_at = Nanos::NEVER;
+        let sessions: Vec<_> = std::iter::from_fn(|| self.due.pop_first()).take(MAX_RENEWED).collect();
+        self.call(Purpose::Renewal(sessions.clone(), self.now), Work::RenewAll(sessions), PATIENCE);
+    }
+
+    pub(super) fn on_renewed(&mut self, sessions: &[SessionId], sent: Nanos, answer: Option<Answer>) {
+        let Some(Answer::Renewed { ended }) = answer else {
+            self.renew_at = self.now + RETRY_PAUSE;
+            return self.due.extend(sessions.iter().filter(|session| self.sessions.contains_key(session)));
+        };
+        self.renew_at = self.now;
+        for session in sessions {
+            let Some(&id) = self.sessions.get(session) else { continue };
+            self.with(id, |_, connection| {
+                // The news of the tree closes the connection of an ended session.
+                if let Some(live) = connection.session.as_mut().filter(|_| !ended.contains(session)) {
+                    live.lease.confirm(sent);
+                }
+                Ok(())
+            });
+        }
+    }
+
+    /// Calls the cluster for a connection.
+    pub(super) fn call_for(&mut self, id: ConnectionId, operation: TreeOperation, timeout: Duration) {
+        self.call(Purpose::Connection(id, self.freshness.last()), Work::Write(Operation::Tree(operation)), timeout);
+    }
+
+    /// Welcomes a client that accepts old data while there is no master. The cluster never learns of the connection.
+    fn admit_reader(
+        &self,
+        id: ConnectionId,
+        connection: &mut Connection,
+        hello: Hello,
+        timeout: Duration,
+    ) -> Result<(), HangUp> {
+        self.require_seen(&hello)?;
+        let session = SessionId(if hello.session == 0 { LOCAL | id.0 } else { hello.session.cast_unsigned() });
+        // This node cannot know that a session has expired.
+        if session.0 & LOCAL == 0 && !self.znodes.tree.has_password(session, &hash(&hello.password)) {
+            return Err(HangUp(None));
+        }
+        let lease = Lease::new(timeout, self.now);
+        welcome(connection, hello, Session { id: session, current: None, lease, accepts_old_data: true });
+        Ok(())
+    }
+
+    /// Refuses a client that has seen a newer tree than this node has.
+    fn require_seen(&self, hello: &Hello) -> Result<(), HangUp> {
+        let (seen, ours) = (hello.last_zxid, self.znodes.tree.revision().0.cast_signed());
+        if seen <= ours {
+            Ok(())
+        } else {
+            Err(HangUp(Some(format!("the client has seen zxid {seen:#x}, and this node only {ours:#x}"))))
+        }
+    }
+}
+
+/// Tells a client that its session has expired, or that its password is wrong.
+pub(super) fn expired(connection: &mut Connection, hello: Hello) -> HangUp {
+    Welcome { read_only: hello.read_only.map(|_| false), ..Welcome::default() }.encode(&mut connection.out);
+    HangUp(None)
+}
+
+fn welcome(connection: &mut Connection, hello: Hello, session: Session) {
+    let welcome = Welcome {
+        timeout_ms: i32::try_from(session.lease.timeout().as_millis()).unwrap_or(i32::MAX),
+        session: session.id.0.cast_signed(),
+        password: connection.password,
+        read_only: hello.read_only.map(|_| session.current.is_none()),
+    };
+    welcome.encode(&mut connection.out);
+    (connection.phase, connection.session, connection.zxid) = (Phase::Ready, Some(session), hello.last_zxid.max(0));
+}
+
+fn hash(password: &Password) -> TokenHash {
+    TokenHash(Sha256::digest(password).into())
+}
+
+/// The bit in the ids of sessions that only this node knows. No revision reaches it.
+const LOCAL: u64 = 1 << 62;

@@ -1,0 +1,146 @@
+//! Writes: each request becomes a transaction of the tree, and its result becomes the reply.
+
+use std::cmp::Ordering;
+use std::time::Duration;
+
+use protocol::SessionId;
+use protocol::state::limits::{MAX_IDLE, MAX_PATH};
+use protocol::state::{Caller, Life, Stepped, TreeFault, TreeResult, TreeStep};
+
+use crate::acl;
+use crate::wire::{Code, Create, Reply, Request, op};
+use crate::znodes::{Znodes, is_reserved, is_system, path_of};
+
+/// The facts about a write that its reply needs.
+#[derive(Debug)]
+pub(crate) struct Write {
+    /// The operation of each step.
+    ops: Vec<i32>,
+    /// For each step, true if it changes the root, whose `Stat` also counts `/zookeeper`.
+    at_root: Vec<bool>,
+    /// The place of the first invalid part, and its error.
+    invalid: Option<(usize, Code)>,
+    is_multi: bool,
+}
+
+impl Write {
+    /// Returns the steps of a write. A part that is invalid whatever the tree holds becomes a last step that the tree
+    /// refuses, because an earlier part may fail first.
+    pub(crate) fn plan(request: Request, caller: &Caller, session: SessionId) -> (Self, Vec<TreeStep>) {
+        let (parts, is_multi) = match request {
+            Request::Multi(parts) => (parts, true),
+            single => (vec![single], false),
+        };
+        let (ops, mut invalid) = (parts.iter().map(Request::op).collect(), None);
+        let plan = |(place, part)| step(part, caller, session).map_err(|code| invalid = Some((place, code))).ok();
+        let mut steps: Vec<_> = parts.into_iter().enumerate().map_while(plan).collect();
+        steps.extend(invalid.map(|_| TreeStep::Check { key: "/".into(), version: None }));
+        let at_root = steps
+            .iter()
+            .map(|step| matches!(step, TreeStep::Set { key, .. } | TreeStep::SetAccess { key, .. } if key.is_empty()))
+            .collect();
+        (Self { ops, at_root, invalid, is_multi }, steps)
+    }
+
+    /// Returns the reply for the result of the transaction.
+    pub(crate) fn reply(&self, result: TreeResult, znodes: &Znodes) -> Result<Reply, Code> {
+        let steps = match result {
+            TreeResult::Done(steps) => steps,
+            TreeResult::Refused { step, why } => {
+                let step = step as usize;
+                return self.refusal(self.invalid.filter(|(place, _)| *place == step).unwrap_or((step, code_of(why))));
+            }
+        };
+        let mut parts = self.ops.iter().zip(&self.at_root).zip(steps).map(|((&op, &is_root), stepped)| match stepped {
+            Stepped::Created(key, _) if op == op::CREATE => (op, Reply::Path(path_of(&key), None)),
+            // Clients know only this number for a part with a path and a `Stat`.
+            Stepped::Created(key, stat) => {
+                (op::CREATE2, Reply::Path(path_of(&key), Some(znodes.stat_of(&stat, false))))
+            }
+            Stepped::Changed(stat) => (op, Reply::Stat(znodes.stat_of(&stat, is_root))),
+            Stepped::Passed => (op, Reply::Empty),
+        });
+        if self.is_multi {
+            Ok(Reply::Multi(parts.map(Ok).collect()))
+        } else {
+            parts.next().map(|(_, reply)| reply).ok_or(Code::SYSTEM)
+        }
+    }
+
+    /// Returns the reply if a step has failed. A `multi` has no error itself, but one for each part.
+    fn refusal(&self, (failed, code): (usize, Code)) -> Result<Reply, Code> {
+        let error = |place: usize| match place.cmp(&failed) {
+            Ordering::Less => Code::OK,
+            Ordering::Equal => code,
+            Ordering::Greater => Code::ROLLED_BACK,
+        };
+        if self.is_multi { Ok(Reply::Multi((0..self.ops.len()).map(error).map(Err).collect())) } else { Err(code) }
+    }
+}
+
+/// Returns true if ZooKeeper has no code for this reason, so that only the log can name it.
+pub(crate) fn is_unheard_of(fault: TreeFault) -> bool {
+    matches!(fault, TreeFault::TooLarge | TreeFault::Full | TreeFault::OwnsTooMuch)
+}
+
+fn step(request: Request, caller: &Caller, session: SessionId) -> Result<TreeStep, Code> {
+    let expected = |version: i32| (version != -1).then(|| version.cast_unsigned());
+    Ok(match request {
+        Request::Create(create) => {
+            let (life, is_numbered) = kind(&create, session).ok_or(Code::BAD_ARGUMENTS)?;
+            let key = match key(&create.path) {
+                Err(Code::NO_AUTH) if is_system(&create.path[1..]) => return Err(Code::NODE_EXISTS),
+                key => key?,
+            };
+            TreeStep::Create { key, value: create.data, access: acl::to_list(&create.acl, caller)?, life, is_numbered }
+        }
+        Request::Delete { path, .. } if path.strip_prefix('/').is_some_and(is_system) => {
+            return Err(Code::BAD_ARGUMENTS);
+        }
+        Request::Delete { path, version } => TreeStep::Delete { key: key(&path)?, version: expected(version) },
+        Request::SetData { path, data, version } => {
+            TreeStep::Set { key: key(&path)?, value: data, version: expected(version) }
+        }
+        Request::SetAcl { path, acl, version } => {
+            TreeStep::SetAccess { key: key(&path)?, access: acl::to_list(&acl, caller)?, version: expected(version) }
+        }
+        Request::Check { path, version } => TreeStep::Check { key: key(&path)?, version: expected(version) },
+        _ => return Err(Code::UNIMPLEMENTED),
+    })
+}
+
+/// Returns the key of a path that clients may change. The tree checks its names, because the path of a sequential
+/// znode is complete only there.
+fn key(path: &str) -> Result<String, Code> {
+    let key = path.strip_prefix('/').filter(|key| key.len() <= MAX_PATH).ok_or(Code::BAD_ARGUMENTS)?;
+    if is_reserved(key) { Err(Code::NO_AUTH) } else { Ok(key.to_owned()) }
+}
+
+/// Returns the life of a new znode, and true if it is sequential.
+fn kind(create: &Create, session: SessionId) -> Option<(Life, bool)> {
+    let life = match (create.flags, create.ttl_ms) {
+        (0 | 2, None) => Life::Lasting,
+        (1 | 3, None) => Life::Session(session),
+        (4, None) => Life::Container,
+        (5 | 6, Some(ttl_ms @ 1..)) => {
+            Life::Idle(Some(Duration::from_millis(ttl_ms.cast_unsigned())).filter(|ttl| *ttl <= MAX_IDLE)?)
+        }
+        _ => return None,
+    };
+    Some((life, matches!(create.flags, 2 | 3 | 6)))
+}
+
+fn code_of(fault: TreeFault) -> Code {
+    match fault {
+        TreeFault::Missing => Code::NO_NODE,
+        TreeFault::Exists => Code::NODE_EXISTS,
+        TreeFault::Version => Code::BAD_VERSION,
+        TreeFault::NotEmpty => Code::NOT_EMPTY,
+        TreeFault::OwnedParent => Code::NO_CHILDREN_FOR_EPHEMERALS,
+        TreeFault::Forbidden => Code::NO_AUTH,
+        TreeFault::Invalid | TreeFault::TooLarge => Code::BAD_ARGUMENTS,
+        // The code for a quota is younger than many clients, which would fail on it.
+        TreeFault::Full | TreeFault::OwnsTooMuch => Code::SYSTEM,
+        TreeFault::NoSession => Code::SESSION_EXPIRED,
+    }
+}

@@ -1,0 +1,189 @@
+//! Znodes: the paths of the tree as ZooKeeper's clients see them, and the answers to their reads.
+//!
+//! The znode `/app/x` is the key `app/x`. The znodes `/zookeeper`, `/zookeeper/config` and `/zookeeper/quota` are no
+//! keys. They exist only here, cannot be changed, and hide keys with the same names.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use protocol::SessionId;
+use protocol::state::{self, AccessList, AccessRule, Caller, Life, Permissions, Principal, Tree, is_path};
+
+use crate::acl;
+use crate::wire::{Code, Part, Reply, Request, Stat};
+
+/// The znodes at one revision.
+#[derive(Debug, Default)]
+pub(crate) struct Znodes {
+    pub(crate) tree: Tree,
+    /// The data of `/zookeeper/config`.
+    pub(crate) config: Bytes,
+}
+
+/// The caller of a read, and the number of bytes that the reply may still have.
+pub(crate) struct Reading<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) session: SessionId,
+    pub(crate) room: usize,
+}
+
+impl Znodes {
+    /// Answers a request that only reads znodes. A reply that is too large is [`Code::MARSHALLING`]. It is found before
+    /// the reply is complete, so its size does not matter.
+    pub(crate) fn read(&self, request: &Request, reading: &mut Reading<'_>) -> Result<Reply, Code> {
+        reading.take(REPLY_BYTES)?;
+        match request {
+            Request::Exists { path, .. } => self.find(path).map(|(_, stat)| Reply::Stat(stat)),
+            Request::GetData { path, .. } => {
+                let (key, stat) = self.open(path, reading.caller, Permissions::READ)?;
+                let data = self.data(key);
+                reading.take(data.as_ref().map_or(0, Bytes::len)).map(|()| Reply::Data(data, stat))
+            }
+            Request::GetChildren { path, with_stat, .. } => {
+                let (key, stat) = self.open(path, reading.caller, Permissions::READ)?;
+                Ok(Reply::Names(reading.collect(self.children(key).map(str::to_owned))?, with_stat.then_some(stat)))
+            }
+            Request::GetAcl { path } => {
+                let (key, stat) = self.open(path, reading.caller, Permissions::READ | Permissions::ADMIN)?;
+                Ok(Reply::Acl(acl::from_list(self.access(key), reading.caller), stat))
+            }
+            Request::GetEphemerals { prefix } => {
+                let paths = self.tree.owned_by(reading.session).map(path_of);
+                Ok(Reply::Names(reading.collect(paths.filter(|path| path.starts_with(prefix.trim())))?, None))
+            }
+            Request::GetAllChildrenNumber { path } => {
+                self.open(path, reading.caller, Permissions::READ).map(|(key, _)| Reply::Number(self.count_below(key)))
+            }
+            Request::MultiRead(parts) => {
+                let read = |part: &Request| match self.read(part, reading) {
+                    Err(Code::MARSHALLING) => Err(Code::MARSHALLING),
+                    result => Ok(result.map(|reply| (part.op(), reply))),
+                };
+                parts.iter().map(read).collect::<Result<Vec<Part>, _>>().map(Reply::Multi)
+            }
+            _ => Err(Code::UNIMPLEMENTED),
+        }
+    }
+
+    /// Returns the `Stat` of a key, if its znode exists.
+    pub(crate) fn stat(&self, key: &str) -> Option<Stat> {
+        let own =
+            |children: i32, len: usize| Stat { num_children: children, data_length: len as i32, ..Stat::default() };
+        match key {
+            SYSTEM => Some(own(2, 0)),
+            CONFIG => Some(own(0, self.config.len())),
+            QUOTA => Some(own(0, 0)),
+            _ if is_reserved(key) => None,
+            _ => self.tree.stat(key).map(|stat| self.stat_of(&stat, key.is_empty())),
+        }
+    }
+
+    /// Returns the `Stat` for the history of a key.
+    pub(crate) fn stat_of(&self, stat: &state::Stat, is_root: bool) -> Stat {
+        let has_system = is_root && self.tree.stat(SYSTEM).is_none();
+        Stat {
+            czxid: stat.created.0.cast_signed(),
+            mzxid: stat.modified.0.cast_signed(),
+            ctime: stat.created_at.0.cast_signed(),
+            mtime: stat.modified_at.0.cast_signed(),
+            version: stat.version.cast_signed(),
+            cversion: stat.children_created.wrapping_mul(2).wrapping_sub(stat.children.into()) as i32,
+            aversion: stat.access_version.cast_signed(),
+            ephemeral_owner: if let Life::Session(owner) = stat.life { owner.0.cast_signed() } else { 0 },
+            data_length: stat.len.cast_signed(),
+            num_children: stat.children.cast_signed().saturating_add(has_system.into()),
+            pzxid: stat.children_modified.0.cast_signed(),
+        }
+    }
+
+    /// Returns the access list of a key.
+    pub(crate) fn access(&self, key: &str) -> &AccessList {
+        static READ_ONLY: LazyLock<AccessList> = LazyLock::new(|| {
+            AccessList(vec![AccessRule { principal: Principal::Anyone, permissions: Permissions::READ }])
+        });
+        if is_reserved(key) { &READ_ONLY } else { self.tree.access(key) }
+    }
+
+    fn find<'a>(&self, path: &'a str) -> Result<(&'a str, Stat), Code> {
+        key_of(path).and_then(|key| Some((key, self.stat(key)?))).ok_or(Code::NO_NODE)
+    }
+
+    /// Finds a znode at which the caller has at least one of these permissions.
+    fn open<'a>(&self, path: &'a str, caller: &Caller, any_of: Permissions) -> Result<(&'a str, Stat), Code> {
+        let (key, stat) = self.find(path)?;
+        if self.access(key).allows(caller, any_of) { Ok((key, stat)) } else { Err(Code::NO_AUTH) }
+    }
+
+    fn data(&self, key: &str) -> Option<Bytes> {
+        match key {
+            CONFIG => Some(self.config.clone()),
+            SYSTEM | QUOTA => Some(Bytes::new()),
+            _ => self.tree.value(key),
+        }
+    }
+
+    fn children<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let own: &[&str] = match key {
+            "" => &[SYSTEM],
+            SYSTEM => &["config", "quota"],
+            _ => &[],
+        };
+        let stored = (!is_reserved(key)).then(|| self.tree.children(key)).into_iter().flatten();
+        own.iter().copied().chain(stored.filter(|name| !own.contains(name)))
+    }
+
+    /// Counts the znodes below a key. It holds one iterator for each level, however many children there are.
+    fn count_below(&self, key: &str) -> i32 {
+        let (mut count, mut levels) = (0i32, vec![(key.to_owned(), self.children(key))]);
+        while let Some((parent, children)) = levels.last_mut() {
+            let Some(name) = children.next() else {
+                levels.pop();
+                continue;
+            };
+            let child = if parent.is_empty() { name.to_owned() } else { format!("{parent}/{name}") };
+            let below = self.children(&child);
+            levels.push((child, below));
+            count = count.saturating_add(1);
+        }
+        count
+    }
+}
+
+impl Reading<'_> {
+    fn take(&mut self, bytes: usize) -> Result<(), Code> {
+        self.room.checked_sub(bytes).map(|left| self.room = left).ok_or(Code::MARSHALLING)
+    }
+
+    fn collect(&mut self, texts: impl Iterator<Item = String>) -> Result<Vec<String>, Code> {
+        texts.map(|text| self.take(4 + text.len()).map(|()| text)).collect()
+    }
+}
+
+/// Returns the key of a valid path. ZooKeeper also reads the empty path as the root.
+pub(crate) fn key_of(path: &str) -> Option<&str> {
+    path.strip_prefix('/').or(path.is_empty().then_some("")).filter(|key| is_path(key))
+}
+
+/// Returns the path of a key.
+pub(crate) fn path_of(key: &str) -> String {
+    format!("/{key}")
+}
+
+/// Returns true for `zookeeper` and the keys below it.
+pub(crate) fn is_reserved(key: &str) -> bool {
+    key.strip_prefix(SYSTEM).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Returns true for the three znodes that always exist beside the root.
+pub(crate) fn is_system(key: &str) -> bool {
+    [SYSTEM, CONFIG, QUOTA].contains(&key)
+}
+
+const SYSTEM: &str = "zookeeper";
+const QUOTA: &str = "zookeeper/quota";
+
+/// The key of the znode that lists the servers.
+pub(crate) const CONFIG: &str = "zookeeper/config";
+
+/// The size of a reply's header, a `Stat` and one length, in bytes.
+const REPLY_BYTES: usize = 16 + 68 + 4;
