@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use base64::Engine as _;
+use protocol::state::limits::MAX_ACCESS_BYTES;
 use protocol::state::{AccessList, AccessRule, Caller, Network, Permissions, Principal};
 use sha1::{Digest as _, Sha1};
 
@@ -15,14 +16,16 @@ use crate::wire::{Acl, Code};
 /// [`Code::INVALID_ACL`] for an empty list, and for a rule that the tree cannot enforce. To accept such a rule and
 /// ignore it could expose data.
 pub fn to_list(acl: &[Acl], caller: &Caller) -> Result<AccessList, Code> {
-    let (mut seen, mut rules) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut rules, mut expanded) = (BTreeSet::new(), Vec::new(), 0);
     for Acl { permissions, scheme, id } in acl.iter().filter(|rule| seen.insert(*rule)) {
         let rule = |principal| AccessRule { principal, permissions: Permissions(permissions.cast_unsigned()) };
         match scheme.as_str() {
             "world" if id == "anyone" => rules.push(rule(Principal::Anyone)),
             "digest" if id.split_terminator(':').count() == 2 => rules.push(rule(Principal::Digest(id.clone()))),
             "ip" if id.parse::<Network>().is_ok() => rules.push(rule(Principal::Network(id.clone()))),
-            "auth" if !caller.digests.is_empty() && rules.len() < RULES_MAX => {
+            // A longer list would be too large for the tree anyway.
+            "auth" if !caller.digests.is_empty() && expanded <= MAX_ACCESS_BYTES => {
+                expanded += caller.size();
                 rules.extend(caller.digests.iter().cloned().map(Principal::Digest).map(rule));
             }
             _ => return Err(Code::INVALID_ACL),
@@ -81,6 +84,3 @@ pub(crate) fn user_of(digest: &str) -> &str {
 
 /// The greatest total size of the identities of a connection, in bytes. They are a part of each of its writes.
 const IDENTITY_BYTES_MAX: usize = 16 * 1024;
-
-/// The number of rules after which `auth` is no longer expanded. A longer list would be too large for the tree anyway.
-const RULES_MAX: usize = 2048;

@@ -24,22 +24,36 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Returns the steps of a write. A part that is invalid whatever the tree holds becomes a last step that the tree
-    /// refuses, because an earlier part may fail first.
-    pub(crate) fn plan(request: Request, caller: &Caller, session: SessionId) -> (Self, Vec<TreeStep>) {
+    /// Returns the steps of a write, and their size in the log. A part that is invalid whatever the tree holds becomes a
+    /// last step that the tree refuses, because an earlier part may fail first.
+    ///
+    /// Returns `None` as soon as the size exceeds `room` bytes. With the scheme `auth`, a step can be a thousand times
+    /// as large as its part of the request.
+    pub(crate) fn plan(
+        request: Request,
+        caller: &Caller,
+        session: SessionId,
+        room: usize,
+    ) -> Option<(Self, Vec<TreeStep>, usize)> {
         let (parts, is_multi) = match request {
             Request::Multi(parts) => (parts, true),
             single => (vec![single], false),
         };
         let (ops, mut invalid) = (parts.iter().map(Request::op).collect(), None);
-        let plan = |(place, part)| step(part, caller, session).map_err(|code| invalid = Some((place, code))).ok();
-        let mut steps: Vec<_> = parts.into_iter().enumerate().map_while(plan).collect();
-        steps.extend(invalid.map(|_| TreeStep::Check { key: "/".into(), version: None }));
+        let (mut parts, mut steps, mut size) = (parts.into_iter(), Vec::new(), TRANSACTION_BYTES);
+        while let Some(part) = parts.next().filter(|_| invalid.is_none() && size <= room) {
+            let step = step(part, caller, session).unwrap_or_else(|code| {
+                invalid = Some((steps.len(), code));
+                TreeStep::Check { key: "/".into(), version: None }
+            });
+            size += step.size();
+            steps.push(step);
+        }
         let at_root = steps
             .iter()
             .map(|step| matches!(step, TreeStep::Set { key, .. } | TreeStep::SetAccess { key, .. } if key.is_empty()))
             .collect();
-        (Self { ops, at_root, invalid, is_multi }, steps)
+        (size <= room).then_some((Self { ops, at_root, invalid, is_multi }, steps, size))
     }
 
     /// Returns the reply for the result of the transaction.
@@ -144,3 +158,6 @@ fn code_of(fault: TreeFault) -> Code {
         TreeFault::NoSession => Code::SESSION_EXPIRED,
     }
 }
+
+/// The size of a transaction without its steps, in bytes.
+const TRANSACTION_BYTES: usize = 10;

@@ -40,6 +40,8 @@ pub(super) struct Connection {
     pub(super) is_paused: bool,
     /// The time by which the client must have a session.
     pub(super) greeting_ends: Nanos,
+    /// The time since which the connection has waited for the copy of the tree.
+    pub(super) waits_since: Option<Nanos>,
     /// The deadline and the memory under which the gateway lists the connection.
     pub(super) listed: (Nanos, usize),
 }
@@ -125,6 +127,7 @@ impl Connection {
             traffic: Traffic::default(),
             is_paused: false,
             greeting_ends: now + GREETING,
+            waits_since: None,
             listed: (Nanos::NEVER, 0),
         }
     }
@@ -153,9 +156,9 @@ impl Connection {
         self.traffic.sent += 1;
     }
 
-    /// Returns true if the lease allows a reply.
+    /// Returns true if the lease allows a reply. A connection that the cluster does not know has nothing to renew.
     pub(super) fn may_reply(&mut self, now: Nanos) -> bool {
-        self.session.as_mut().is_none_or(|session| session.lease.allows_reply(now))
+        self.session.as_mut().is_none_or(|session| session.current.is_none() || session.lease.allows_reply(now))
     }
 
     /// Returns true if the client must read its replies before further requests are executed.
@@ -188,11 +191,8 @@ impl Connection {
         self.session.as_ref().map_or(self.greeting_ends, |session| session.lease.next_deadline())
     }
 
-    /// Releases the buffers of a burst.
+    /// Releases the queue of a burst.
     pub(super) fn shrink(&mut self) {
-        if self.received.is_empty() {
-            self.received = BytesMut::new();
-        }
         if self.requests.is_empty() {
             self.requests.shrink_to(4);
         }

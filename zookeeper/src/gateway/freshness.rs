@@ -26,6 +26,8 @@ pub(super) struct Freshness {
     asked: Ticket,
     /// Tickets that are proven as soon as the copy has reached a revision.
     pending: BTreeMap<Revision, Ticket>,
+    /// True if a proof has arrived while a read waited, and the reads have not been continued since.
+    has_progress: bool,
 }
 
 impl Freshness {
@@ -42,7 +44,7 @@ impl Freshness {
 
     /// Records that the copy is the newest tree at this moment.
     pub(super) fn prove_all(&mut self) {
-        self.proven = self.last;
+        self.prove(self.last);
     }
 
     /// Records that the cluster was at most at this revision when the request with this ticket arrived.
@@ -54,8 +56,14 @@ impl Freshness {
     /// Records the revision of the copy.
     pub(super) fn reach(&mut self, revision: Revision) {
         while let Some(first) = self.pending.first_entry().filter(|first| *first.key() <= revision) {
-            self.proven = self.proven.max(first.remove());
+            let ticket = first.remove();
+            self.prove(ticket);
         }
+    }
+
+    /// Returns true if the reads that wait must be continued, and takes that as done.
+    pub(super) fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_progress)
     }
 
     /// Returns true if a read with this ticket may be answered. If not, the gateway will ask for a proof.
@@ -78,5 +86,10 @@ impl Freshness {
     /// Records that the last query has failed.
     pub(super) fn ask_again(&mut self) {
         self.asked = self.proven;
+    }
+
+    fn prove(&mut self, ticket: Ticket) {
+        self.has_progress |= self.proven < ticket.min(self.wanted);
+        self.proven = self.proven.max(ticket);
     }
 }

@@ -10,6 +10,7 @@
 //! * The events of a change are sent before any reply that shows the change, and after the reply that set the watch.
 //! * If the outcome of a write is unknown, or if changes were missed, the connection is closed. That is how
 //!   ZooKeeper's clients learn it.
+//! * A connection that has waited for the copy of the tree for a session timeout is closed at its next ping.
 //! * The memory of all connections is bounded by [`Config::max_bytes`], plus the work of one step.
 
 mod connection;
@@ -112,6 +113,10 @@ impl Gateway {
             Input::Ensemble(ensemble) => self.on_ensemble(ensemble),
             Input::Tick => {}
         }
+        // The request or the write of one connection can be the proof for the reads of others.
+        if self.freshness.take_progress() {
+            self.wake_waiting();
+        }
         self.flush();
         self.renew();
         self.query();
@@ -160,6 +165,7 @@ impl Gateway {
 
     fn on_received(&mut self, id: ConnectionId, connection: &mut Connection, bytes: &[u8]) -> Result<(), HangUp> {
         connection.received.extend_from_slice(bytes);
+        let len = connection.received.len();
         if matches!(connection.phase, Phase::Greeting) {
             if let Some(word) = connection.received.first_chunk().and_then(words::parse) {
                 connection.out.extend_from_slice(words::answer(word, &self.figures()).as_bytes());
@@ -175,6 +181,10 @@ impl Gateway {
                 (_, op::PING) => connection.pings += 1,
                 (xid, op) => connection.push(Arrival { xid, op, frame, ticket: self.freshness.issue(), at: self.now }),
             }
+        }
+        if connection.received.len() < len {
+            // The rest would keep the whole buffer alive, which its capacity does not show.
+            connection.received = connection.received[..].into();
         }
         if self.now < self.current_until {
             self.freshness.prove_all();
@@ -215,6 +225,7 @@ impl Gateway {
     /// Continues the connections that wait for the tree.
     fn wake_waiting(&mut self) {
         self.freshness.reach(self.znodes.tree.revision());
+        self.freshness.take_progress();
         for id in std::mem::take(&mut self.waiting) {
             self.with(id, |_, _| Ok(()));
         }

@@ -62,20 +62,29 @@ impl Gateway {
         let newest = self.znodes.tree.revision();
         if connection.pings > 0 && connection.session.is_some() && connection.may_reply(self.now) {
             connection.pings -= 1;
-            connection.reply(PING_XID, newest, &Ok(Reply::Empty));
+            let revision = if connection.next().is_none() { newest } else { NOTHING_NEW };
+            connection.reply(PING_XID, revision, &Ok(Reply::Empty));
             return Ok(true);
         }
-        match connection.phase {
-            Phase::Greeting | Phase::Calling(_) => Ok(false),
-            Phase::Settling(revision, _) if revision > newest => Ok(self.wait(id)),
-            Phase::Settling(revision, _) => self.settle(id, connection, revision),
-            Phase::Ready => self.execute_next(id, connection),
-        }
+        let has_moved = match connection.phase {
+            Phase::Greeting | Phase::Calling(_) => false,
+            Phase::Settling(revision, _) if revision > newest => self.wait(id, connection)?,
+            Phase::Settling(revision, _) => self.settle(id, connection, revision)?,
+            Phase::Ready => self.execute_next(id, connection)?,
+        };
+        connection.waits_since.take_if(|_| has_moved);
+        Ok(has_moved)
     }
 
-    fn wait(&mut self, id: ConnectionId) -> bool {
+    /// Lets a connection wait for the copy of the tree, and returns false. The wait is bounded, because a client whose
+    /// pings are answered never tries another node.
+    fn wait(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<bool, HangUp> {
+        let waited = self.now.since(*connection.waits_since.get_or_insert(self.now));
+        if connection.session.as_ref().is_some_and(|session| waited >= session.lease.timeout()) {
+            return Err(HangUp(Some(format!("this node has been behind the cluster for {waited:.1?}"))));
+        }
         self.waiting.insert(id);
-        false
+        Ok(false)
     }
 
     /// Sends the replies for a call whose revision the copy of the tree has reached.
@@ -130,7 +139,7 @@ impl Gateway {
                 return Ok(false);
             }
             if (op == op::SYNC || (reads_znodes(op) && !accepts_old_data)) && !self.freshness.covers(ticket) {
-                return Ok(self.wait(id));
+                return self.wait(id, connection);
             }
         }
         if !connection.may_reply(self.now) {
@@ -142,7 +151,7 @@ impl Gateway {
             Some(_) if current.is_none() && (Request::is_write(op) || op == op::SYNC) => Err(Code::NOT_READ_ONLY),
             Some(request) => self.answer_here((id, connection), session, request),
         };
-        connection.reply(xid, self.znodes.tree.revision(), &result);
+        connection.reply(xid, if op == op::AUTH { NOTHING_NEW } else { self.znodes.tree.revision() }, &result);
         self.latency.record(self.now.since(at));
         match result {
             Err(code @ (Code::UNIMPLEMENTED | Code::AUTH_FAILED)) => {
@@ -215,12 +224,11 @@ fn gather_writes(connection: &mut Connection, session: SessionId) -> (Vec<Pendin
     let (mut writes, mut transactions, mut total) = (Vec::new(), Vec::new(), 0);
     while let Some(arrival) = connection.next().filter(|next| Request::is_write(next.op)) {
         let Ok(request) = Request::decode(&arrival.frame) else { break };
-        let (write, steps) = Write::plan(request, &connection.caller, session);
-        let bytes = 10 + steps.iter().map(TreeStep::size).sum::<usize>();
-        total += bytes;
-        if total > if writes.is_empty() { WRITE_MAX } else { BATCH_MAX } {
-            break;
-        }
+        let room = if writes.is_empty() { WRITE_MAX } else { BATCH_MAX }.saturating_sub(total);
+        let Some((write, steps, size)) = Write::plan(request, &connection.caller, session, room) else { break };
+        total += size;
+        // The parts after an invalid one have no step, but a place in the reply.
+        let bytes = size.max(arrival.frame.len());
         writes.push(Pending { xid: arrival.xid, at: arrival.at, bytes, write });
         transactions.push(steps);
         connection.pop();
@@ -242,6 +250,10 @@ fn describe(read: &Request) -> String {
         _ => "several znodes at once".to_owned(),
     }
 }
+
+/// The revision for a reply that may come before `setWatches` is executed: the connection repeats its last zxid. The C
+/// client takes the zxid of every frame, and would skip the missed changes if its connection broke in between.
+const NOTHING_NEW: Revision = Revision(0);
 
 /// The greatest size of one write in the log, in bytes. The rest of a command is for the identities of the caller.
 const WRITE_MAX: usize = MAX_COMMAND - 32 * 1024;

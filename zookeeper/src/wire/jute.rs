@@ -22,6 +22,8 @@ pub struct FrameError {
 
 /// Removes the first frame from received bytes, and returns it without its length. Returns `None` if it is incomplete.
 ///
+/// The frame is a copy, so a small one does not keep a large buffer alive.
+///
 /// # Errors
 ///
 /// [`FrameError`] as soon as the length has arrived. The bytes after it cannot be understood.
@@ -31,8 +33,9 @@ pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>
     if received.len() < 4 + len {
         return Ok(None);
     }
-    received.advance(4);
-    Ok(Some(received.split_to(len).freeze()))
+    let frame = Bytes::copy_from_slice(&received[4..4 + len]);
+    received.advance(4 + len);
+    Ok(Some(frame))
 }
 
 /// Reads the fields of a frame in order.
