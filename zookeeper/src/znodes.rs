@@ -3,6 +3,7 @@
 //! The znode `/app/x` is the key `app/x`. The znodes `/zookeeper`, `/zookeeper/config` and `/zookeeper/quota` are no
 //! keys. They exist only here, cannot be changed, and hide keys with the same names.
 
+use std::cell::Cell;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -18,6 +19,8 @@ pub(crate) struct Znodes {
     pub(crate) tree: Tree,
     /// The data of `/zookeeper/config`.
     pub(crate) config: Bytes,
+    /// The number of znodes that reads have visited since it was last taken.
+    visits: Cell<usize>,
 }
 
 /// The caller of a read, and the number of bytes that the reply may still have.
@@ -65,6 +68,11 @@ impl Znodes {
         }
     }
 
+    /// Returns the number of znodes that reads have visited since the last call.
+    pub(crate) fn take_visits(&self) -> usize {
+        self.visits.take()
+    }
+
     /// Returns the `Stat` of a key, if its znode exists.
     pub(crate) fn stat(&self, key: &str) -> Option<Stat> {
         let own =
@@ -74,7 +82,14 @@ impl Znodes {
             CONFIG => Some(own(0, self.config.len())),
             QUOTA => Some(own(0, 0)),
             _ if is_reserved(key) => None,
-            _ => self.tree.stat(key).map(|stat| self.stat_of(&stat, key.is_empty())),
+            _ => {
+                let stat = self.tree.stat(key)?;
+                // The children of a folder are counted for each read.
+                if stat.children > 0 && !self.tree.counts_children(key) {
+                    self.visits.update(|visits| visits + stat.children as usize);
+                }
+                Some(self.stat_of(&stat, key.is_empty()))
+            }
         }
     }
 
@@ -129,7 +144,10 @@ impl Znodes {
             _ => &[],
         };
         let stored = (!is_reserved(key)).then(|| self.tree.children(key)).into_iter().flatten();
-        own.iter().copied().chain(stored.filter(|name| !own.contains(name)))
+        own.iter()
+            .copied()
+            .chain(stored.filter(|name| !own.contains(name)))
+            .inspect(|_| self.visits.update(|visits| visits + 1))
     }
 
     /// Counts the znodes below a key. It holds one iterator for each level, however many children there are.

@@ -257,7 +257,7 @@ impl Socket {
     /// would make the system reset the connection, and the client could miss that its session has expired.
     async fn close(self) -> io::Result<()> {
         let Self { mut stream, unsent, .. } = self;
-        if unsent.iter().map(Bytes::len).sum::<usize>() > READ_BYTES {
+        if unsent.iter().map(Bytes::len).sum::<usize>() > LAST_BYTES {
             return Ok(());
         }
         for bytes in unsent {
@@ -270,6 +270,9 @@ impl Socket {
 
 /// The greatest number of bytes that one connection brings in one turn.
 const READ_BYTES: usize = 64 * 1024;
+
+/// The greatest number of bytes that are still sent on a closed connection: enough for `cons` with many clients.
+const LAST_BYTES: usize = 2 * 1024 * 1024;
 
 /// The time that a client has to take the last bytes of a closed connection.
 const LINGER: Duration = Duration::from_secs(1);

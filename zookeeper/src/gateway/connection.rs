@@ -42,6 +42,8 @@ pub(super) struct Connection {
     pub(super) greeting_ends: Nanos,
     /// The time since which the connection has waited for the copy of the tree.
     pub(super) waits_since: Option<Nanos>,
+    /// The time until which no request is executed, because the last one has visited many znodes.
+    pub(super) rests_until: Option<Nanos>,
     /// The deadline and the memory under which the gateway lists the connection.
     pub(super) listed: (Nanos, usize),
 }
@@ -128,6 +130,7 @@ impl Connection {
             is_paused: false,
             greeting_ends: now + GREETING,
             waits_since: None,
+            rests_until: None,
             listed: (Nanos::NEVER, 0),
         }
     }
@@ -188,7 +191,8 @@ impl Connection {
     }
 
     pub(super) fn next_deadline(&self) -> Nanos {
-        self.session.as_ref().map_or(self.greeting_ends, |session| session.lease.next_deadline())
+        let session = self.session.as_ref().map_or(self.greeting_ends, |session| session.lease.next_deadline());
+        session.min(self.rests_until.unwrap_or(Nanos::NEVER))
     }
 
     /// Releases the queue of a burst.

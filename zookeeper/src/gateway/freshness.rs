@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use protocol::Revision;
+use protocol::mutants::{Bug, is_on};
 
 /// The place of a request in the order of arrival, over all connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +70,7 @@ impl Freshness {
     /// Returns true if a read with this ticket may be answered. If not, the gateway will ask for a proof.
     pub(super) fn covers(&mut self, ticket: Ticket) -> bool {
         self.wanted = self.wanted.max(ticket);
-        ticket <= self.proven
+        ticket <= self.proven || is_on(Bug::ReadsOldTree)
     }
 
     /// Returns true if a read waits for a query that has not been sent.

@@ -4,11 +4,15 @@
 //! the cluster has promised the session for at least that long. The client then gives up before the cluster does, also
 //! if this node is cut off or frozen: a session ends for its owner first (K7 in `docs/rules.md`).
 //!
+//! Events are not held back, because the watches of an idle client would be late. A client that has taken one for a sign
+//! of life learns of the end from its connection, which the gateway closes before the session can expire.
+//!
 //! The gateway renews a session only for signs of life of its client, and at most ten times per timeout.
 
 use std::time::Duration;
 
 use protocol::Nanos;
+use protocol::mutants::{Bug, is_on};
 use protocol::profile::shortened;
 
 /// The renewals of one session.
@@ -59,7 +63,7 @@ impl Lease {
 
     /// Returns true if the gateway may reply. If not, a renewal is in flight afterwards or soon will be.
     pub(super) fn allows_reply(&mut self, now: Nanos) -> bool {
-        let allows = now + self.timeout * 2 / 3 <= self.end();
+        let allows = now + self.timeout * 2 / 3 <= self.end() || is_on(Bug::RepliesWithoutLease);
         self.is_wanted |= !allows && self.asked <= self.confirmed;
         allows
     }

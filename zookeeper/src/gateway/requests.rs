@@ -1,5 +1,7 @@
 //! Requests: a connection executes them in order, reads from the copy of the tree and writes through the log.
 
+use std::time::Duration;
+
 use protocol::state::{Answer, Refused, TreeBatch, TreeOperation, TreeResult, TreeStep};
 use protocol::wire::MAX_COMMAND;
 use protocol::{Revision, SessionId};
@@ -16,7 +18,8 @@ use crate::znodes::Reading;
 impl Gateway {
     /// Executes the requests of a connection until one has to wait.
     pub(super) fn advance(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<(), HangUp> {
-        while !connection.is_congested() && self.take_turn(id, connection)? {}
+        connection.rests_until.take_if(|until| *until <= self.now);
+        while !connection.is_congested() && connection.rests_until.is_none() && self.take_turn(id, connection)? {}
         if let Some(session) = &mut connection.session
             && session.lease.take_due(self.now)
         {
@@ -201,7 +204,7 @@ impl Gateway {
 
     fn read(
         &mut self,
-        (id, connection): (ConnectionId, &Connection),
+        (id, connection): (ConnectionId, &mut Connection),
         session: SessionId,
         read: &Request,
     ) -> Result<Reply, Code> {
@@ -213,6 +216,9 @@ impl Gateway {
             self.effects.push(Effect::Note(format!(
                 "{peer} asked for {what}, and the reply would exceed {limit} bytes; {remedy}"
             )));
+        }
+        if self.znodes.take_visits() > VISITS_MAX {
+            connection.rests_until = Some(self.now + REST);
         }
         self.watch_after(id, read, result.as_ref().map_err(|code| *code));
         result
@@ -260,3 +266,10 @@ const WRITE_MAX: usize = MAX_COMMAND - 32 * 1024;
 
 /// The size up to which further writes join a call, in bytes. A larger call would delay the other clients.
 const BATCH_MAX: usize = 256 * 1024;
+
+/// The number of znodes that a read may visit before its connection has to let the others go first. A short reply can
+/// need a long search, and a thousand such requests fit into one packet.
+const VISITS_MAX: usize = 1_000;
+
+/// The pause after such a read. It ends the present step.
+const REST: Duration = Duration::from_micros(1);
