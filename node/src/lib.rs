@@ -152,6 +152,7 @@ pub mod testing;
 mod timekeeper;
 mod tokens;
 mod traces;
+pub mod tree;
 mod undo;
 mod waiting;
 mod zookeeper;

@@ -1,6 +1,8 @@
 //! Access lists and identities, in ZooKeeper's spelling and in that of the tree.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
 
 use base64::Engine as _;
 use protocol::state::limits::MAX_ACCESS_BYTES;
@@ -54,6 +56,30 @@ pub fn from_list(list: &AccessList, caller: &Caller) -> Vec<Acl> {
     if list.0.is_empty() { Acl::open() } else { list.0.iter().map(rule).collect() }
 }
 
+/// Writes a rule as `zkCli.sh` takes it, for example `digest:ada:aGFzaA==:cdrwa`.
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let has = |permission: Permissions| self.permissions.cast_unsigned() & permission.0 != 0;
+        let letters: String =
+            LETTERS.iter().filter(|(_, permission)| has(*permission)).map(|(letter, _)| letter).collect();
+        write!(f, "{}:{}:{letters}", self.scheme, self.id)
+    }
+}
+
+impl FromStr for Acl {
+    type Err = Code;
+
+    fn from_str(text: &str) -> Result<Self, Code> {
+        let (scheme, rest) = text.split_once(':').ok_or(Code::INVALID_ACL)?;
+        let (id, letters) = rest.rsplit_once(':').ok_or(Code::INVALID_ACL)?;
+        let add = |bits: u32, letter| {
+            LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, permission)| bits | permission.0)
+        };
+        let permissions = letters.chars().try_fold(0, add).ok_or(Code::INVALID_ACL)?.cast_signed();
+        Ok(Self { permissions, scheme: scheme.to_owned(), id: id.to_owned() })
+    }
+}
+
 /// Returns the identity of a client that shows `user:password`.
 #[must_use]
 pub fn digest_of(secret: &[u8]) -> String {
@@ -81,6 +107,14 @@ pub(crate) fn authenticate(caller: &mut Caller, scheme: &str, secret: &[u8]) -> 
 pub(crate) fn user_of(digest: &str) -> &str {
     digest.split_once(':').map_or(digest, |(user, _)| user)
 }
+
+const LETTERS: [(char, Permissions); 5] = [
+    ('c', Permissions::CREATE),
+    ('d', Permissions::DELETE),
+    ('r', Permissions::READ),
+    ('w', Permissions::WRITE),
+    ('a', Permissions::ADMIN),
+];
 
 /// The greatest total size of the identities of a connection, in bytes. They are a part of each of its writes.
 const IDENTITY_BYTES_MAX: usize = 16 * 1024;

@@ -96,6 +96,7 @@ mod task_answer;
 mod task_logs;
 mod tasks;
 mod tokens;
+mod tree;
 pub mod types;
 mod workers;
 
@@ -230,6 +231,8 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
         .route("/v1/kv", get(kv::list))
         .route("/v1/txn", post(kv::txn::run))
         .route("/v1/kv/{*key}", get(kv::read).put(kv::write).delete(kv::remove))
+        .route("/v1/tree", get(tree::read).post(tree::apply))
+        .route("/v1/tree:import", post(tree::import))
         .route("/v1/sessions", get(sessions::list).post(sessions::open))
         .route("/v1/sessions/{id}", get(sessions::show).put(sessions::renew).delete(sessions::end))
         .route("/v1/quota", get(quota::show).put(quota::set))

@@ -30,6 +30,7 @@ pub mod schedules;
 pub mod sessions;
 pub mod tasks;
 pub mod tokens;
+pub mod tree;
 pub mod workers;
 
 pub use cluster::*;
@@ -50,6 +51,7 @@ pub use schedules::*;
 pub use sessions::*;
 pub use tasks::*;
 pub use tokens::*;
+pub use tree::*;
 pub use workers::*;
 
 /// Returns a time as the fields with `_ms` have it.

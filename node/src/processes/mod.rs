@@ -514,6 +514,15 @@ pub async fn ask<T: DeserializeOwned>(http: SocketAddr, path: &str) -> Option<T>
     }
 }
 
+/// Finds loopback addresses with different free ports, for servers that are started later.
+///
+/// # Errors
+///
+/// If there are none.
+pub fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
+    ports::free(count)
+}
+
 /// Adds the failed action to an error of the operating system.
 fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> StartError {
     let what = what.into();

@@ -179,6 +179,19 @@ fn keys(api: &mut Document) {
     api.add("POST /v1/txn", "runTransaction", "Read and write several keys in one step")
         .body::<Transaction>()
         .returns::<TransactionAnswer>();
+
+    api.group("tree");
+    api.add("GET /v1/tree", "readPath", "Read a key with its history and its children")
+        .query("key", Text, "The key. The default is the root.")
+        .query("after", Text, "The `next` of the previous page of children.")
+        .query("admin", Flag, "No access list applies. This needs the role `admin`.")
+        .returns::<TreePath>();
+    api.add("POST /v1/tree", "changeTree", "Execute steps in order, all or none; an error names the step")
+        .body::<TreeTransaction>()
+        .returns::<TreeAnswer>();
+    api.add("POST /v1/tree:import", "importTree", "Store keys of another system with their history")
+        .body::<TreeImport>()
+        .returns::<TreeImported>();
 }
 
 /// Adds the parameters and answers of a watch of keys.

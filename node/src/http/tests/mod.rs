@@ -16,6 +16,7 @@ mod sessions;
 mod standards;
 mod task_logs;
 mod tasks;
+mod tree;
 mod workers;
 
 use std::collections::BTreeSet;
