@@ -60,6 +60,7 @@ mod manual;
 mod map;
 mod members;
 mod memory;
+mod moving;
 mod node;
 mod notify;
 mod output;
@@ -88,6 +89,7 @@ mod traces;
 mod value;
 mod words;
 mod worker;
+mod zookeeper_client;
 
 /// A cluster of identical nodes that elects a master, runs tasks, and provides locks and a key-value store
 #[derive(Debug, Parser)]
@@ -203,6 +205,12 @@ enum Verb {
     /// Save the data of a running cluster in a file, check the file, make a new cluster from it
     #[command(subcommand)]
     Backup(backup::Verb),
+    /// Copy the data of another system into the keys of a cluster
+    #[command(subcommand)]
+    Import(moving::Import),
+    /// Copy keys of a cluster into another system
+    #[command(subcommand)]
+    Export(moving::Export),
     /// Read and write keys
     #[command(subcommand)]
     Kv(kv::Verb),
@@ -409,6 +417,8 @@ async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::JoinToken(verb) => join_token::run(verb, frame).await,
         Verb::Quota(args) => quota::run(args, frame).await,
         Verb::Backup(verb) => backup::run(verb, frame).await,
+        Verb::Import(verb) => moving::import(verb, frame).await,
+        Verb::Export(verb) => moving::export(verb, frame).await,
         Verb::Kv(verb) => kv::run(verb, frame).await,
         Verb::Fence(verb) => fence::run(verb, frame),
         Verb::Session(verb) => session::run(verb, frame).await,

@@ -174,6 +174,12 @@ impl Reply {
 }
 
 impl Stat {
+    /// Returns the number of children that were ever created, which the next sequential child gets.
+    #[must_use]
+    pub fn children_created(&self) -> u32 {
+        self.cversion.wrapping_add(self.num_children).cast_unsigned() / 2
+    }
+
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(Self {
             czxid: from.long()?,

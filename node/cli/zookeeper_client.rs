@@ -1,0 +1,163 @@
+//! A small client of ZooKeeper, for import, export and benchmark. It has one connection, and never reconnects.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tenure::diagnostic::{Code, Diagnostic};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use zookeeper::wire::{self, AUTH_XID, Acl, Create, EVENT_XID, Event, Header, Hello, Reply, Request, Welcome, op};
+
+/// The answer of a server to one request.
+pub(crate) type Answer = Result<Reply, wire::Code>;
+
+/// A session on one connection.
+pub(crate) struct ZooKeeper {
+    address: String,
+    stream: TcpStream,
+    received: BytesMut,
+    unsent: BytesMut,
+    /// The number and the operation of each request without a reply.
+    pending: VecDeque<(i32, i32)>,
+    last_xid: i32,
+    events: VecDeque<Event>,
+    /// The session, with which it can be resumed.
+    pub(crate) session: Welcome,
+    /// The newest change that the server has reported.
+    pub(crate) zxid: i64,
+}
+
+impl ZooKeeper {
+    /// Opens a session with this timeout at one server.
+    pub(crate) async fn open(address: &str, timeout: Duration) -> Result<Self, Diagnostic> {
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        Self::connect(address, Hello { timeout_ms, ..Hello::default() }).await
+    }
+
+    /// Opens or resumes a session at one server.
+    pub(crate) async fn connect(address: &str, hello: Hello) -> Result<Self, Diagnostic> {
+        let stream = in_time(address, TcpStream::connect(address)).await?;
+        stream.set_nodelay(true).map_err(|error| broken(address, error))?;
+        let mut client = Self {
+            address: address.to_owned(),
+            stream,
+            received: BytesMut::new(),
+            unsent: BytesMut::new(),
+            pending: VecDeque::new(),
+            last_xid: 0,
+            events: VecDeque::new(),
+            session: Welcome::default(),
+            zxid: hello.last_zxid,
+        };
+        hello.encode(&mut client.unsent);
+        client.session = Welcome::decode(&client.frame().await?).map_err(|error| broken(address, error))?;
+        if client.session.timeout_ms <= 0 {
+            return Err(broken(address, wire::Code::SESSION_EXPIRED));
+        }
+        Ok(client)
+    }
+
+    /// Returns the request that resumes this session.
+    pub(crate) fn hello(&self) -> Hello {
+        let Welcome { timeout_ms, session, password, .. } = self.session;
+        Hello { last_zxid: self.zxid, timeout_ms, session, password, read_only: None }
+    }
+
+    /// Queues a request. It leaves when the client next waits for the server.
+    pub(crate) fn send(&mut self, request: &Request) {
+        self.last_xid = self.last_xid % i32::MAX + 1;
+        let xid = if request.op() == op::AUTH { AUTH_XID } else { self.last_xid };
+        request.encode(xid, &mut self.unsent);
+        self.pending.push_back((xid, request.op()));
+    }
+
+    /// Waits for the answer to the oldest request.
+    pub(crate) async fn receive(&mut self) -> Result<Answer, Diagnostic> {
+        loop {
+            if let Some(answer) = self.take().await? {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// Sends one request and waits for its answer.
+    pub(crate) async fn call(&mut self, request: &Request) -> Result<Answer, Diagnostic> {
+        self.send(request);
+        self.receive().await
+    }
+
+    /// Does the same for a request that must succeed.
+    pub(crate) async fn require(&mut self, request: &Request) -> Result<Reply, Diagnostic> {
+        let refused = |code| Diagnostic::new(Code::Invalid, format!("operation {} was refused: {code}", request.op()));
+        self.call(request).await?.map_err(refused)
+    }
+
+    /// Waits for the next event. No request may be pending.
+    pub(crate) async fn event(&mut self) -> Result<Event, Diagnostic> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Ok(event);
+            }
+            self.take().await?;
+        }
+    }
+
+    /// Handles one frame. Returns its answer, unless it is an event.
+    async fn take(&mut self) -> Result<Option<Answer>, Diagnostic> {
+        let frame = self.frame().await?;
+        let malformed = |error: wire::Malformed| broken(&self.address, error);
+        let (Header { xid, zxid, code }, body) = Header::decode(&frame).map_err(malformed)?;
+        if xid == EVENT_XID {
+            let event = Event::decode(body).map_err(malformed)?;
+            self.events.extend((self.events.len() < EVENTS_MAX).then_some(event));
+            return Ok(None);
+        }
+        let (_, op) =
+            self.pending.pop_front().filter(|(next, _)| *next == xid).ok_or(wire::Malformed).map_err(malformed)?;
+        self.zxid = self.zxid.max(zxid);
+        Ok(Some(if code == wire::Code::OK { Ok(Reply::decode(op, body).map_err(malformed)?) } else { Err(code) }))
+    }
+
+    async fn frame(&mut self) -> Result<Bytes, Diagnostic> {
+        let Self { address, stream, received, unsent, .. } = self;
+        loop {
+            if let Some(frame) = wire::take_frame(received, REPLY_MAX).map_err(|error| broken(address, error))? {
+                return Ok(frame);
+            }
+            in_time(address, stream.write_all_buf(unsent)).await?;
+            received.reserve(READ_BYTES);
+            if in_time(address, stream.read_buf(received)).await? == 0 {
+                return Err(broken(address, "it closed the connection"));
+            }
+        }
+    }
+}
+
+/// Returns the request to create a persistent znode that is open to anyone.
+pub(crate) fn create(path: String, data: Option<Bytes>) -> Create {
+    Create { op: op::CREATE, path, data, acl: Acl::open(), flags: 0, ttl_ms: None }
+}
+
+async fn in_time<T>(address: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T, Diagnostic> {
+    match tokio::time::timeout(PATIENCE, work).await {
+        Ok(result) => result.map_err(|error| broken(address, error)),
+        Err(_) => Err(broken(address, format!("no answer within {} s", PATIENCE.as_secs()))),
+    }
+}
+
+fn broken(address: &str, why: impl std::fmt::Display) -> Diagnostic {
+    Diagnostic::new(Code::Unreachable, format!("cannot talk to ZooKeeper at {address}: {why}")).hint(format!(
+        "check that it is the port for clients, and that the server has a quorum: send `srvr` to {address}"
+    ))
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The greatest size of a reply, in bytes: the names of some million children.
+const REPLY_MAX: usize = 256 * 1024 * 1024;
+
+const READ_BYTES: usize = 16 * 1024;
+
+/// The number of events that are kept until they are taken. A server sends only those that were asked for.
+const EVENTS_MAX: usize = 1024;
