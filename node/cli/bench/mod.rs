@@ -28,6 +28,7 @@ mod strangers;
 mod target;
 mod tasks;
 mod usage;
+mod zookeeper;
 
 use std::time::Duration;
 
@@ -86,7 +87,9 @@ pub enum Name {
     Secure,
     /// Writes to a cluster with a secret, while its nodes refuse invalid gossip and silent connections
     Strangers,
-    /// All of them except `backlog` and `decisions`, which need much memory, and `secure` and `strangers`, which take minutes
+    /// The port for ZooKeeper's clients, beside ZooKeeper itself; needs `java`, and ZooKeeper from Debian or in CLASSPATH
+    Zookeeper,
+    /// The first five; the others need much memory or take minutes
     All,
 }
 
@@ -163,6 +166,9 @@ async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     if args.name == Name::Strangers {
         figures.extend(strangers::measure(args.rounds, args.length, &frame.output).await?);
+    }
+    if args.name == Name::Zookeeper {
+        figures.extend(zookeeper::measure(args.rounds, args.length, &frame.output).await?);
     }
     if args.name == Name::Backlog {
         let mut rig = Rig::start(SLOTS_FEW).await?;

@@ -12,7 +12,9 @@ pub(super) enum Target {
 impl Target {
     /// Returns the target of the figure with this name, if it has one.
     pub(super) fn of(name: &str) -> Option<Self> {
-        TARGETS.iter().find(|(named, _)| *named == name).map(|(_, target)| *target)
+        // Tenure shall be at least as fast as ZooKeeper in every row.
+        let beside_zookeeper = (name.starts_with("zookeeper.") && name.ends_with(".ratio")).then_some(AtLeast(1.0));
+        TARGETS.iter().find(|(named, _)| *named == name).map(|(_, target)| *target).or(beside_zookeeper)
     }
 
     /// Returns true if a value meets the target. A value that was not measured (NaN) never does.
