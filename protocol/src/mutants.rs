@@ -212,4 +212,8 @@ deliberate_bugs! {
     ObeysOldConnections,
     /// Lets plain reads and writes pass every access list (K5).
     PlainIgnoresAccess,
+    /// Lets the ZooKeeper gateway answer reads from its copy of the tree without a proof that it is new enough (K6).
+    ReadsOldTree,
+    /// Lets the ZooKeeper gateway reply although the session may end before its client gives up (K7).
+    RepliesWithoutLease,
 }
