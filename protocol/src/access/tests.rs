@@ -8,9 +8,10 @@ use bytes::Bytes;
 use super::*;
 use crate::forms::samples;
 use crate::state::{
-    About, Claim, Delete, Expect, List, Mode, Put, RightId, RightKind, TaskFilter, TaskPlan, TaskRange,
+    About, AccessList, Claim, Delete, Expect, List, Mode, Put, ReadPath, RightId, RightKind, TaskFilter, TaskPlan,
+    TaskRange, TreeBatch,
 };
-use crate::types::{ClaimId, Revision};
+use crate::types::{ClaimId, Revision, UnixTime};
 
 /// The effect of a prefix on a request that names nothing with this prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -260,6 +261,55 @@ fn a_prefix_also_holds_for_the_sessions_to_which_a_client_attaches_something() {
         let judged = judged(Operation::Submit(vec![task(key.into())]));
         assert!(matches!(judged, Err(Forbidden::Name { .. })), "{key} names no session: {judged:?}");
     }
+}
+
+#[test]
+fn a_prefix_holds_for_every_step_in_the_tree_and_for_the_owner_of_a_new_key() {
+    let judged = |step: TreeStep| {
+        let inside = TreeStep::Check { key: "photos/a".into(), version: None };
+        let operation = tree_batch(Caller::ANYONE, vec![vec![inside.clone()], vec![inside, step]]);
+        judge(&access(Submitter, "photos/"), Request::Write(&operation))
+    };
+    let create = |key: &str, life| TreeStep::Create {
+        key: key.into(),
+        value: None,
+        access: AccessList::OPEN,
+        life,
+        is_numbered: true,
+    };
+    for (key, is_covered) in [("photos/a", true), ("photos/", true), ("photos", false), ("", false)] {
+        let steps = [
+            create(key, Life::Lasting),
+            TreeStep::Set { key: key.into(), value: None, version: None },
+            TreeStep::SetAccess { key: key.into(), access: AccessList::OPEN, version: None },
+            TreeStep::Delete { key: key.into(), version: None },
+            TreeStep::Check { key: key.into(), version: None },
+        ];
+        assert_eq!(steps.map(|step| judged(step).is_ok()), [is_covered; 5], "{key}");
+        let read = Query::Path(ReadPath { key: key.into(), caller: Caller::ANYONE, after: String::new() });
+        assert_eq!(judge(&access(Observer, "photos/"), Request::Read(&read)).is_ok(), is_covered, "{key}");
+    }
+    assert_eq!(judged(create("photos/a", Life::Session(SessionId(42)))), Ok(vec![Unnamed::Session(SessionId(42))]));
+}
+
+#[test]
+fn only_an_admin_without_a_prefix_claims_an_identity_in_the_tree() {
+    let user = Caller { digests: vec!["ada:x".into()], ..Caller::ANYONE };
+    for caller in [Caller::ANYONE, Caller::ADMIN, Caller::at([10, 0, 0, 1].into()), user] {
+        let is_anyone = caller == Caller::ANYONE;
+        let read = Query::Path(ReadPath { key: "photos/a".into(), caller: caller.clone(), after: String::new() });
+        let write = tree_batch(caller, vec![vec![TreeStep::Delete { key: "photos/a".into(), version: None }]]);
+        for (role, prefix) in ClientRole::ALL.into_iter().flat_map(|role| [(role, ""), (role, "photos/")]) {
+            let (access, passes) = (access(role, prefix), is_anyone || (role == Admin && prefix.is_empty()));
+            assert_eq!(judge(&access, Request::Read(&read)).is_ok(), passes, "{read:?} as {access:?}");
+            let may_write = passes && role >= Submitter;
+            assert_eq!(judge(&access, Request::Write(&write)).is_ok(), may_write, "{write:?} as {access:?}");
+        }
+    }
+}
+
+fn tree_batch(caller: Caller, transactions: Vec<Vec<TreeStep>>) -> Operation {
+    Operation::Tree(TreeOperation::Change(TreeBatch { caller, connection: None, date: UnixTime(0), transactions }))
 }
 
 #[test]
