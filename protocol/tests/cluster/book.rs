@@ -14,6 +14,7 @@ use protocol::state::{
 use protocol::{ClusterTime, Fence, Revision, SessionId};
 
 use crate::check::Verdict;
+use crate::gateway::PREFIX;
 use crate::oracle::token;
 
 /// The keys and their history.
@@ -57,11 +58,20 @@ impl Book {
     /// Follows a command of the log, and checks that the state has changed the keys correctly.
     pub fn follow(&mut self, command: &Command, answer: &Answer, changes: &[ClusterChange], at: Moment<'_>) -> Verdict {
         let told: Vec<&KeyChange> = changes.iter().filter_map(of_key).collect();
-        let expected = self.expect(command, answer, changes, at)?;
+        let mut expected = self.expect(command, answer, changes, at)?;
+        expected.retain(|change| !change.key.starts_with(PREFIX));
         if !told.iter().copied().eq(&expected) {
             return Err(format!("I3 {command:?} changed {told:?}, and should have changed {expected:?}"));
         }
-        expected.into_iter().try_for_each(|change| self.note(change))
+        for change in changes {
+            match change {
+                // Watches return these, too. The record of the tree has checked them.
+                ClusterChange::Key(change) if change.key.starts_with(PREFIX) => self.changes.push(change.clone()),
+                ClusterChange::Key(change) => self.note(change.clone())?,
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Returns a key's value.
@@ -254,7 +264,7 @@ fn has_written(done: &Transacted) -> bool {
 
 fn of_key(change: &ClusterChange) -> Option<&KeyChange> {
     match change {
-        ClusterChange::Key(change) => Some(change),
+        ClusterChange::Key(change) if !change.key.starts_with(PREFIX) => Some(change),
         _ => None,
     }
 }

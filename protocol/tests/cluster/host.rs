@@ -23,6 +23,7 @@ use protocol::{
 };
 
 use crate::backlog::PARKED;
+use crate::gateway::Server;
 use crate::guards::Guards;
 use crate::travel::place;
 
@@ -104,6 +105,8 @@ pub struct Machines {
     pub client: client::Client,
     /// Holds back messages until the data that they depend on is durable.
     pub gate: Gate,
+    /// The ZooKeeper server, on the nodes of some runs.
+    pub server: Option<Box<Server>>,
 }
 
 /// A disk with a queue. All batches that wait when a sync begins are synced together.
@@ -273,7 +276,8 @@ impl Host {
         let first_number = (self.run << 32) | (seed & 0xffff);
         let config = client::Config { node, local_replica: self.is_node, ttl, patience, first_number, now };
         let client = client::Client::new(config);
-        let mut machines = Machines { replica: None, mastership: None, worker: None, client, gate: Gate::default() };
+        let mut machines =
+            Machines { replica: None, mastership: None, worker: None, client, gate: Gate::default(), server: None };
         if self.is_node {
             machines.replica = Some(Replica::new(
                 replica::Config {

@@ -4,6 +4,7 @@
 //! `TENURE_SEEDS=500 cargo test -p tenure-protocol --test cluster swarm -- --nocapture` runs that many seeds.
 //! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster replay -- --nocapture` prints the events of one seed.
 //! With `TENURE_TRACE=1` the output includes every heartbeat.
+//! `TENURE_ZOOKEEPER=1` replays a seed with ZooKeeper's clients.
 
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 #![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
@@ -16,6 +17,7 @@ mod claims;
 #[path = "../core/dice.rs"]
 mod dice;
 mod faults;
+mod gateway;
 mod guards;
 mod host;
 mod keys;
@@ -23,6 +25,8 @@ mod load;
 mod locks;
 #[cfg(feature = "mutants")]
 mod mutants;
+#[path = "../../src/state/tests/naive_tree/mod.rs"]
+mod naive_tree;
 mod net;
 mod options;
 mod oracle;
@@ -42,6 +46,8 @@ mod work;
 mod world;
 
 use options::Options;
+// The shared module `naive_tree` names these as modules of its crate.
+use protocol::{state, types};
 
 #[test]
 fn a_calm_cluster_elects_replicates_and_runs_tasks() {
@@ -56,8 +62,9 @@ fn replay() {
     let Some(seed) = number("TENURE_SEED") else { return };
     #[cfg(feature = "mutants")]
     protocol::mutants::set(mutants::asked());
-    let report = run::run(seed, Options::draw(seed), true);
-    println!("{:#?}", Options::draw(seed));
+    let draw = if number("TENURE_ZOOKEEPER").is_some() { Options::draw_with_zookeeper } else { Options::draw };
+    let report = run::run(seed, draw(seed), true);
+    println!("{:#?}", draw(seed));
     println!("{:#?}", report.unwrap_or_else(|why| panic!("seed {seed} {why}")));
 }
 
@@ -70,6 +77,13 @@ fn swarm() {
     let count = number("TENURE_SEEDS").unwrap_or(300);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw);
+}
+
+#[test]
+fn swarm_with_zookeeper_clients() {
+    let count = number("TENURE_SEEDS").map_or(30, |count| count.div_ceil(3));
+    let first = number("TENURE_FIRST_SEED").unwrap_or(0);
+    swarm::run_all(first..first + count, Options::draw_with_zookeeper);
 }
 
 #[test]

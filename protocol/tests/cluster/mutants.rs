@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use protocol::mutants::{Bug, set};
 use protocol::version::Version;
 
-use crate::options::{Options, SECOND};
+use crate::options::{MS, Options, SECOND};
 use crate::run::run;
 use crate::swarm::cpu_seconds;
 
@@ -51,7 +51,7 @@ fn every_deliberate_bug_is_found() {
 }
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
-/// need a cluster that has some.
+/// need a cluster that has some, and bugs of the tree need ZooKeeper's clients.
 fn options(bug: Bug, seed: u64) -> Options {
     let drawn = Options::draw(seed);
     match bug {
@@ -74,6 +74,16 @@ fn options(bug: Bug, seed: u64) -> Options {
         | Bug::RunsBesideUndo
         | Bug::UndoesResults
         | Bug::UndoesForwards => Options { plans: 300, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn },
+        Bug::ReusesNumbers
+        | Bug::KeepsHalfATransaction
+        | Bug::ExpiresWithChildren
+        | Bug::ObeysOldConnections
+        | Bug::PlainIgnoresAccess
+        | Bug::ReadsOldTree => Options::draw_with_zookeeper(seed),
+        // A node must be cut off for longer than a session, while it keeps a client.
+        Bug::RepliesWithoutLease => {
+            Options { strike: 100 * MS, cut: 40, heal: 10, zookeeper: Some(8), ..Options::draw_with_zookeeper(seed) }
+        }
         _ => drawn,
     }
 }

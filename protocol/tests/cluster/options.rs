@@ -140,6 +140,8 @@ pub struct Options {
     /// Calls about tasks that wait for a time, for others or for limits, about schedules, and orders of operators. With
     /// them, handlers also add undo records.
     pub plans: u64,
+    /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
+    pub zookeeper: Option<usize>,
     /// The end of the faults.
     pub faults: u64,
     /// The end of the run.
@@ -202,6 +204,7 @@ impl Options {
             starvation: None,
             backlog: None,
             plans: 0,
+            zookeeper: None,
             faults: 10 * SECOND,
             end: 40 * SECOND,
         }

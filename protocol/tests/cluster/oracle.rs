@@ -22,7 +22,9 @@ use protocol::{Attempt, ClusterTime, Fence, Revision, SessionId, TaskId, wire};
 
 use crate::backlog::PARKED;
 use crate::book::{Book, Moment, Version};
+use crate::gateway::TreeRecord;
 use crate::host::KINDS;
+use crate::naive_tree::Applied;
 use crate::orders::Orders;
 use crate::plans::{Planned, Ticks};
 use crate::rights::Rights;
@@ -52,6 +54,8 @@ pub struct Oracle {
     pub tokens: BTreeMap<u64, TaskId>,
     /// The keys.
     pub book: Book,
+    /// The tree, in runs with ZooKeeper's clients.
+    pub tree: Option<TreeRecord>,
     /// Node sessions that expired in the last entry.
     pub expired: Vec<SessionId>,
     /// The client sessions.
@@ -166,6 +170,15 @@ impl Oracle {
                     let answer = self.state.apply(entry.time, command, &mut changes);
                     self.tell(command, &answer, &changes);
                     self.owners.follow(command, &answer, &changes)?;
+                    if let Some(tree) = self.tree.as_mut().filter(|_| !is_repeated) {
+                        tree.follow(&Applied {
+                            command,
+                            before,
+                            answer: &answer,
+                            changes: &changes,
+                            state: &self.state,
+                        })?;
+                    }
                     let (lives, holds) =
                         (|session| live.contains(&session), |right: &_, fence| self.rights.holds(right, fence));
                     let records = self.records(command) && !self.lacks_room_for_effects(command);

@@ -44,6 +44,10 @@ pub struct Report {
     pub purged: u64,
     /// Runs in which an operator filled the cluster.
     pub filled: usize,
+    /// Replies and events that ZooKeeper's clients have checked.
+    pub frames: u64,
+    /// Locks that they have taken.
+    pub locked: u64,
 }
 
 /// Runs one seed. A panic of a state machine counts as a violation.
@@ -69,6 +73,8 @@ pub fn run(seed: u64, options: Options, is_told: bool) -> Result<Report, String>
             watched: world.history.told_changes,
             purged: world.check.oracle.purged.values().sum(),
             filled: usize::from(world.is_filled),
+            frames: world.zookeeper.frames,
+            locked: world.zookeeper.locked,
         };
         verdict.map(|_| report).map_err(|why| format!("at {:.4} s: {why}", world.time as f64 / SECOND as f64))
     }));
@@ -109,6 +115,7 @@ fn live(world: &mut World) -> Verdict {
     every_seat_is_taken(world)?;
     world.sessions_live_with_their_owners()?;
     world.all_work_is_under_rights()?;
+    world.zookeeper_clients_are_served()?;
     world.history.certainly_not_done_is_not_done(&world.check.oracle)
 }
 

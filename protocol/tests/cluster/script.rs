@@ -116,6 +116,7 @@ impl Stage {
             replace_after: words.number("replace-after", 300) * SECOND,
             // The messages of a rise would change the output of every script.
             speaks: Version(words.number("speaks", Version::FIRST.0.into()) as u16),
+            zookeeper: words.plain.contains(&"zookeeper").then_some(0),
             ..Options::calm(nodes)
         };
         let mut world = World::new(words.number("seed", 27), options, Profile::LAN);
@@ -258,6 +259,8 @@ impl Stage {
                 let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
                 self.call(&words, |_| Work::Read(Query::Get(key), consistency));
             }
+            "connect" => self.world.connect_by_script(words.plain[0], self.host(words.plain[1])),
+            "zk" => self.world.ask_by_script(rest),
             "count" => {} // Answered when the step is told.
             "" => {}
             other => panic!("unknown command {other}"),
@@ -409,6 +412,7 @@ impl Stage {
             let line = match seen {
                 Seen::Said(at, event) => self.said(at, event),
                 Seen::Decided(decided) => self.decided(decided),
+                Seen::Line(line) => Some(line),
             };
             lines.extend(line);
         }

@@ -63,6 +63,7 @@ impl World {
     /// or had another good reason (I6, F12).
     pub(crate) fn sessions_end_with_a_reason(&mut self) -> Verdict {
         for (session, cause) in std::mem::take(&mut self.check.oracle.owners.ended) {
+            self.note_end_for_zookeeper(session, cause)?;
             let about = self.check.oracle.owners.about.get(&session);
             match cause {
                 ClientEnd::Expired if self.options.is_clock_bound_kept => {

@@ -27,7 +27,8 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
                     match outcome {
                         Ok(report) => all.0.add(&report),
                         Err(why) => {
-                            println!("seed {seed} {why}\n    {}", replay(seed));
+                            let more = if draw(seed).zookeeper.is_some() { "TENURE_ZOOKEEPER=1 " } else { "" };
+                            println!("seed {seed} {why}\n    {more}{}", replay(seed));
                             all.1.push(seed);
                         }
                     }
@@ -84,5 +85,7 @@ impl Report {
         self.watched += other.watched;
         self.purged += other.purged;
         self.filled += other.filled;
+        self.frames += other.frames;
+        self.locked += other.locked;
     }
 }

@@ -25,6 +25,7 @@ use protocol::{
 use crate::beginning;
 use crate::check::{Checker, Verdict, mix};
 use crate::dice::Dice;
+use crate::gateway::{Clients, ToClient, ToServer, TreeRecord};
 use crate::host::{Host, Part, Setup, behaviour, result, target};
 use crate::net::Net;
 use crate::options::{MS, Options, SECOND};
@@ -49,6 +50,8 @@ pub struct World {
     pub history: History,
     /// For each right, the greatest fence that was shown to an external system.
     pub sinks: BTreeMap<RightId, Fence>,
+    /// The clients of the ZooKeeper gateways.
+    pub zookeeper: Clients,
     /// Number of steps of work under rights.
     pub worked: u64,
     /// Random numbers.
@@ -84,6 +87,8 @@ pub enum Seen {
     Said(usize, Event),
     /// A decision of the log.
     Decided(Decided),
+    /// A line about a client of a ZooKeeper gateway.
+    Line(String),
 }
 
 /// An event of the simulation.
@@ -141,6 +146,10 @@ pub(crate) enum Happening {
     Strike,
     /// A client makes a call.
     Idea { at: usize, run: u64 },
+    /// An event of the ZooKeeper gateway of a node.
+    Server { at: usize, run: u64, what: ToServer },
+    /// An event of one of ZooKeeper's clients.
+    Client { client: usize, what: ToClient },
 }
 
 impl World {
@@ -163,12 +172,15 @@ impl World {
             .collect();
         beginning::prepare(&mut hosts, &options);
         let join = (1..=options.nodes).map(|at| format!("n{at}:7400")).collect();
+        let mut check = Checker::new(count, options.is_clock_bound_kept, profile);
+        check.oracle.tree = options.zookeeper.map(|_| TreeRecord::new());
         Self {
             time: 0,
             net: Net::new(count),
-            check: Checker::new(count, options.is_clock_bound_kept, profile),
+            check,
             history: History::new(),
             sinks: BTreeMap::new(),
+            zookeeper: Clients::default(),
             worked: 0,
             dice,
             steps: 0,
@@ -211,6 +223,7 @@ impl World {
         }
         self.plan_beginning();
         self.plan_loads();
+        self.start_zookeeper_clients();
     }
 
     /// Runs the simulation until this time.
@@ -333,6 +346,12 @@ impl World {
                     self.idea(at);
                 }
             }
+            Happening::Server { at, run, what } => {
+                if self.hosts[at].run == run {
+                    self.serve(at, what);
+                }
+            }
+            Happening::Client { client, what } => self.step_zookeeper_client(client, what),
         }
     }
 
@@ -368,6 +387,7 @@ impl World {
         }
         self.hosts[at].start(&self.setup, self.time, seed);
         self.tell(at, || "starts".into());
+        self.start_gateway(at);
         let run = self.hosts[at].run;
         if self.hosts[at].is_node {
             let host = &self.hosts[at];
@@ -419,6 +439,9 @@ impl World {
             self.steps += 1;
             let counts = effects.persist.len() << 24 | effects.send.len() << 16 | effects.local.len() << 8;
             self.trace = mix(mix(self.trace, self.time), (counts | effects.publish.len() | at << 40) as u64);
+            if part == Part::Replica {
+                self.feed_gateway(at, now);
+            }
             self.carry_out(at, part, &mut effects);
             if part == Part::Replica {
                 let verdict = self.check_replica(at, now, is_for_core);
@@ -564,6 +587,7 @@ impl Happening {
             | Self::Refused { at, .. }
             | Self::Gone { at, .. }
             | Self::Leave { at, .. }
+            | Self::Server { at, .. }
             | Self::Idea { at, .. } => Some(*at),
             Self::Connect { .. }
             | Self::Start { .. }
@@ -572,6 +596,7 @@ impl Happening {
             | Self::Replaced
             | Self::Corrected
             | Self::Starve { .. }
+            | Self::Client { .. }
             | Self::Strike => None,
         }
     }

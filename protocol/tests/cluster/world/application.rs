@@ -14,6 +14,9 @@ impl World {
             Event::Start(run) => self.begin_attempt(at, run),
             Event::Abort { attempt, fence, .. } => self.abort_attempt(at, attempt.task, fence),
             Event::Completed { call, result } => {
+                if self.complete_for_gateway(at, call, &result) {
+                    return;
+                }
                 let is_safe = self.options.is_clock_bound_kept;
                 let asked = self.history.asked(call);
                 let verdict = self.history.complete((call, self.time), &result, &mut self.check.oracle, is_safe);
