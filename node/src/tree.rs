@@ -111,7 +111,7 @@ impl Tree {
     ///
     /// As [`Tree::read`].
     pub async fn read_after(&self, key: impl Into<String>, next: impl Into<String>) -> Result<PathView, Error> {
-        self.client.require(Version::LARGE_BACKLOG).await?;
+        self.client.require(Version::TREE).await?;
         let read = ReadPath { key: key.into(), caller: self.caller.clone(), after: next.into() };
         match self.client.read(Query::Path(read)).await? {
             Answer::Path(view) => Ok(*view),
@@ -156,7 +156,7 @@ impl Tree {
     }
 
     async fn write(&self, operation: TreeOperation) -> Result<Answer, Error> {
-        self.client.require(Version::LARGE_BACKLOG).await?;
+        self.client.require(Version::TREE).await?;
         self.client.write(Operation::Tree(operation)).await
     }
 }

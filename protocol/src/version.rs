@@ -27,8 +27,11 @@ impl Version {
     /// remove waiting tasks together, replay and remove dead ones, make backups, create tokens for clients, and admit
     /// workers with join tokens. Tasks can wait for a time, for other tasks or for a limit, and schedules submit them.
     /// Attempts have undo records. Kinds of task can be paused, and workers drained. Tasks have tenants, which take
-    /// turns. Ended tasks and the once keys of counters leave room for other data. Keys form a tree.
+    /// turns. Ended tasks and the once keys of counters leave room for other data.
     pub const LARGE_BACKLOG: Self = Self(3);
+
+    /// The first version in which keys form a tree.
+    pub const TREE: Self = Self(3);
 
     /// The newest version that this build speaks.
     pub const NEWEST: Self = Self::LARGE_BACKLOG;
@@ -77,11 +80,11 @@ impl Command {
                     | Operation::Schedule(_)
                     | Operation::Undo { .. }
                     | Operation::Limit(_)
-                    | Operation::Pause(_)
-                    | Operation::Tree(_),
+                    | Operation::Pause(_),
                 ..
             }
             | Self::RegisterWorker { .. } => Version::LARGE_BACKLOG,
+            Self::Client { operation: Operation::Tree(_), .. } => Version::TREE,
             // An older master would look for a worker with the label that stores the tenant or the trace.
             Self::Client { operation: Operation::Submit(tasks), .. }
                 if tasks.iter().any(|task| {
@@ -91,7 +94,21 @@ impl Command {
                 Version::LARGE_BACKLOG
             }
             Self::Register { .. }
-            | Self::Client { .. }
+            | Self::Client {
+                operation:
+                    Operation::Submit(_)
+                    | Operation::Cancel { .. }
+                    | Operation::Put(_)
+                    | Operation::Delete(_)
+                    | Operation::Transact(_)
+                    | Operation::Close
+                    | Operation::OpenSession(_)
+                    | Operation::EndSession { .. }
+                    | Operation::Right(_)
+                    | Operation::Counter(_)
+                    | Operation::Roster(_),
+                ..
+            }
             | Self::Renew { .. }
             | Self::Heard { .. }
             | Self::Expire { .. }

@@ -26,7 +26,7 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
             }
             let service = match status.part {
                 Part::Outside => Service::None,
-                _ if status.version < Version::LARGE_BACKLOG => Service::None,
+                _ if status.version < Version::TREE => Service::None,
                 _ if led_at.elapsed() > failover => Service::ReadOnly,
                 _ if status.master_fresh || has_served => Service::Full,
                 _ => Service::None,

@@ -163,7 +163,7 @@ pub enum Operation {
     Limit(LimitOperation),
     /// Orders that no attempts start, for a kind of task or on a worker. Since [`Version::LARGE_BACKLOG`].
     Pause(PauseOperation),
-    /// Changes keys as a tree, or connects a session for that. Since [`Version::LARGE_BACKLOG`].
+    /// Changes keys as a tree, or connects a session for that. Since [`Version::TREE`].
     Tree(TreeOperation),
 }
 
@@ -552,7 +552,7 @@ pub enum Query {
     /// The first claims that wait for a right, in their order. Answered with [`Answer::Waiters`]. Since
     /// [`Version::LARGE_BACKLOG`].
     Waiters(RightId),
-    /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::LARGE_BACKLOG`].
+    /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::TREE`].
     Path(ReadPath),
 }
 

@@ -65,7 +65,7 @@ pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{
     AccessList, AccessRule, CONTAINER_GRACE, Caller, Connect, Connection, ImportedKey, Life, Network, PathEvent,
     PathView, Permissions, Principal, ReadPath, Stat, Stepped, Tree, TreeBatch, TreeChange, TreeFault, TreeImport,
-    TreeOperation, TreeResult, TreeResults, TreeStep, is_name, is_path, parent_of,
+    TreeOperation, TreeResult, TreeResults, TreeStep, is_name, is_own, is_path, parent_of,
 };
 
 use self::clients::{Admission, Clients};

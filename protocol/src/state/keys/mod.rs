@@ -4,7 +4,7 @@
 //!
 //! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
 //! * `owned` contains exactly the keys with an owner, and `expiries` exactly those with an expiry, each once.
-//! * Every change of a key is reported with its revision. All changes of one revision are reported together.
+//! * Every change of a key that anyone may read is reported with its revision. All changes of one revision are reported together.
 //! * Plain reads, writes and watches see only what the access lists of the tree allow to anyone (K5 in `docs/rules.md`).
 
 mod paths;
@@ -91,6 +91,10 @@ impl Keys {
         put.ttl.map_or(Ok(()), check_life)?;
         self.require_open(&key, Permissions::WRITE)?;
         let old = self.get(&key);
+        // An owner or an expiry would remove the key.
+        if old.is_some() && (put.owner.is_some() || put.ttl.is_some()) {
+            self.require_open(&key, Permissions::DELETE)?;
+        }
         expected(put.expect, old.map_or(Revision(0), |old| old.modified))?;
         let created = old.map_or(revision, |old| old.created);
         let expires = put.ttl.map(|ttl| context.time + ttl);

@@ -21,7 +21,7 @@ use crate::state::digest::{Tag, fingerprint};
 use crate::state::limits::ATTRIBUTE_BYTES;
 use crate::state::{
     AccessList, CONTAINER_GRACE, Caller, ClusterChange, Life, PathEvent, Permissions, Refused, Stat, TreeChange,
-    is_name, is_path, parent_of,
+    is_name, is_own, is_path, parent_of,
 };
 use crate::types::{ClusterTime, Revision, UnixTime};
 
@@ -145,9 +145,13 @@ impl Keys {
         }
         let children_modified = stored.map_or(Revision(0), |stored| stored.value.created);
         let mut attributes = Attributes { children_modified, ..Attributes::default() };
+        let mut next_number = 0;
         for child in self.children(key, "") {
             attributes.count_child(PathEvent::Created, child.created.max(attributes.children_modified));
+            next_number = number_of(child.name).map_or(0, |number| number + 1).max(next_number);
         }
+        // The key may have had attributes before it became a folder. New children must sort after the present ones.
+        attributes.children_created = attributes.children_created.max(next_number);
         attributes
     }
 
@@ -176,9 +180,13 @@ impl Keys {
             _ if self.exists(key) => (key, permission, "set"),
             _ => (parent_of(self.topmost_missing(key)), Permissions::CREATE, "create"),
         };
-        if self.access(holder).allows(&Caller::ANYONE, permission) {
+        // A key with children would stay as a folder, which is open to anyone.
+        let would_open = permission == Permissions::DELETE && *self.access(key) != OPEN && self.has_keys_below(key);
+        let is_allowed = self.access(holder).allows(&Caller::ANYONE, permission) || (holder.is_empty() && is_own(key));
+        if is_allowed && !would_open {
             return Ok(());
         }
+        let holder = if would_open { key } else { holder };
         let holder = if holder.is_empty() { "the root".to_owned() } else { format!("{holder:?}") };
         Err(Refused::Invalid(format!("the access list of {holder} does not allow everyone to {verb} {key:?}")))
     }
@@ -317,6 +325,11 @@ impl Child<'_> {
     pub(in crate::state) fn position(self) -> String {
         format!("{}{}", self.name, if self.is_folder { "/" } else { "" })
     }
+}
+
+/// Returns the number at the end of a name, if it has ten digits. A large one is rather a date.
+fn number_of(name: &str) -> Option<u64> {
+    name.get(name.len().checked_sub(10)?..).filter(|digits| digits.starts_with('0'))?.parse().ok()
 }
 
 /// Returns the first text that sorts after all keys in a folder. `0` is the character after the slash.

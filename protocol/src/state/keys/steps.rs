@@ -123,18 +123,27 @@ impl Draft<'_, '_> {
         }
     }
 
-    /// Returns the history of a path that exists, if the caller has this permission there.
+    /// Returns the versions and the life of a path that exists, if the caller has this permission there.
     fn find(&self, key: &str, permission: Permissions) -> Result<Stat, TreeFault> {
         require(is_path(key), TreeFault::Invalid)?;
-        let stat = self.keys.stat(key).ok_or(TreeFault::Missing)?;
+        let stat = self.glance(key)?;
         require(self.keys.access(key).allows(self.caller, permission), TreeFault::Forbidden)?;
         Ok(stat)
+    }
+
+    /// Returns the versions and the life of a path. The children of a folder are not counted, because that visits all.
+    fn glance(&self, key: &str) -> Result<Stat, TreeFault> {
+        let Some(stored) = self.keys.values.get(key) else {
+            return require(self.keys.exists(key), TreeFault::Missing).map(|()| Stat::default());
+        };
+        Ok(stored.attributes.as_deref().unwrap_or(&Attributes::default()).stat(&stored.value))
     }
 
     /// Checks that the caller may create a key here. Returns the key with its number.
     fn check_new(&self, key: &str, is_numbered: bool) -> Result<String, TreeFault> {
         let parent = self.find(parent_of(key), Permissions::CREATE)?;
-        let key = if is_numbered { format!("{key}{:010}", parent.children_created) } else { key.to_owned() };
+        let number = || self.keys.attributes_of(parent_of(key)).children_created;
+        let key = if is_numbered { format!("{key}{:010}", number()) } else { key.to_owned() };
         require(is_path(&key), TreeFault::Invalid)?;
         require(!self.keys.exists(&key), TreeFault::Exists)?;
         require(!matches!(parent.life, Life::Session(_)), TreeFault::OwnedParent)?;
@@ -180,7 +189,7 @@ impl Draft<'_, '_> {
     fn delete(&mut self, key: &str, version: Option<u32>) -> Result<Stepped, TreeFault> {
         require(!key.is_empty() && is_path(key), TreeFault::Invalid)?;
         self.find(parent_of(key), Permissions::DELETE)?;
-        expect(version, self.keys.stat(key).ok_or(TreeFault::Missing)?.version)?;
+        expect(version, self.glance(key)?.version)?;
         require(!self.keys.has_keys_below(key), TreeFault::NotEmpty)?;
         self.adopt(parent_of(key));
         self.keys.remove(key, KeyEnd::Deleted, &mut self.writing);
@@ -196,7 +205,7 @@ impl Draft<'_, '_> {
             modified_at: stat.modified_at,
             access: access.clone(),
             access_version: stat.access_version,
-            children_created: stat.children_created.max(present.children.into()),
+            children_created: stat.children_created.max(present.children_created),
             ..present
         };
         let value = Value { created: self.value_of(key).created, ..Value::empty(self.writing.revision) };

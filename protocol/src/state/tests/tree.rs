@@ -81,6 +81,46 @@ fn k5_plain_reads_writes_and_watches_obey_access_lists() {
 }
 
 #[test]
+fn k5_a_plain_write_cannot_remove_a_key_in_a_roundabout_way() {
+    let mut world = World::new();
+    let guard = |key: &str| {
+        let permissions = Permissions::READ | Permissions::CREATE;
+        let access = AccessList(vec![AccessRule { principal: Principal::Anyone, permissions }]);
+        TreeStep::SetAccess { key: key.into(), access, version: None }
+    };
+    world.change([create("a", Life::Lasting), create("a/b", Life::Lasting), guard("a")]);
+    let short = Put { ttl: Some(Duration::from_secs(1)), ..Put::new("a/b", "") };
+    for operation in [delete("a", Expect::Any), Operation::Put(short)] {
+        assert!(
+            matches!(world.client(operation), Answer::Refused(Refused::Invalid(why)) if why.contains("list of \"a\""))
+        );
+    }
+}
+
+#[test]
+fn k5_the_access_list_of_the_root_does_not_stop_the_checkpoints_of_tasks() {
+    let mut world = World::new();
+    let private = AccessList(vec![AccessRule { principal: ada(), permissions: Permissions::ALL }]);
+    world.change([TreeStep::SetAccess { key: String::new(), access: private, version: None }]);
+    assert!(matches!(world.client(put("tenured", "", Expect::Any)), Answer::Refused(_)));
+    written(world.client(put("tenure.checkpoints/t1", "", Expect::Any)));
+    written(world.client(put("tenure/output/t1", "", Expect::Any)));
+}
+
+#[test]
+fn k1_a_folder_continues_after_the_numbers_of_its_children() {
+    let mut world = World::new();
+    world.change([
+        create("q", Life::Lasting),
+        create("q/n-0000000001", Life::Lasting),
+        create("q/1700000000", Life::Lasting),
+    ]);
+    world.change([create("q/n-0000000007", Life::Lasting)]);
+    written(world.client(delete("q", Expect::Any)));
+    assert_eq!(world.state.tree().stat("q").map(|stat| stat.children_created), Some(8));
+}
+
+#[test]
 fn pages_have_each_child_once_wherever_they_end() {
     // A folder is listed where its keys are: `n-x` comes before the folder `n`, and after the key `n`.
     for padding in 0..4 {

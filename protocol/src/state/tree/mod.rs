@@ -4,7 +4,7 @@
 //! root, whose key is empty. A path exists if it is a key, or if a key lies below it. In the second case it is a
 //! *folder*: it has no value, and it disappears with the last key below it.
 //!
-//! The first operation on the tree creates the root. From then on every write records a version and two dates with its
+//! The first session or write of the tree creates the root. From then on every write records a version and two dates with its
 //! key, also a plain [`Put`](super::Put). A cluster that never uses the tree pays nothing for it.
 //!
 //! This module has the operations and the sessions of the tree. The records are in `keys`.
@@ -22,7 +22,7 @@ mod view;
 
 pub use self::access::{AccessList, AccessRule, Caller, Network, Permissions, Principal};
 pub(super) use self::passwords::{Password, Passwords};
-pub use self::path::{is_name, is_path, parent_of};
+pub use self::path::{is_name, is_own, is_path, parent_of};
 pub use self::types::*;
 pub use self::view::Tree;
 

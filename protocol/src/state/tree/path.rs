@@ -16,6 +16,13 @@ pub fn is_path(key: &str) -> bool {
     key.is_empty() || key.split('/').all(is_name)
 }
 
+/// Returns true for the keys in which Tenure itself stores the checkpoints, progress and output of tasks. The access list
+/// of the root does not apply to them.
+#[must_use]
+pub fn is_own(key: &str) -> bool {
+    key.starts_with("tenure.") || key.starts_with("tenure/")
+}
+
 /// Returns the part of a key before its last slash, or the root if it has none.
 #[must_use]
 pub fn parent_of(key: &str) -> &str {

@@ -232,7 +232,7 @@ pub struct ReadPath {
     pub key: String,
     /// The identities that its access list is checked against.
     pub caller: Caller,
-    /// Only children that are listed after this name. An empty text begins with the first one.
+    /// The [`PathView::next`] of the previous page. An empty text begins with the first child.
     pub after: String,
 }
 

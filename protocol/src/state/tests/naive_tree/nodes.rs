@@ -85,7 +85,9 @@ impl NaiveTree {
             let keys = children.iter().map(|name| child_of(key, name));
             let firsts = keys.filter_map(|key| self.nodes.get(&key).or(self.first_below(&key)));
             node.stat.children_modified = firsts.map(|first| first.stat.created).fold(node.stat.created, Ord::max);
-            node.stat.children_created = children.len() as u64;
+            let digits = children.iter().filter_map(|name| name.get(name.len().checked_sub(10)?..));
+            let numbers = digits.filter_map(|digits| digits.parse::<u64>().ok()).map(|number| number + 1);
+            node.stat.children_created = numbers.fold(children.len() as u64, u64::max);
         }
         node
     }

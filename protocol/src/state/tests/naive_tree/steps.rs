@@ -25,8 +25,8 @@ impl NaiveTree {
         require(is_path(key) && (!key.is_empty() || stat.life == Life::Lasting), TreeFault::Invalid)?;
         self.check_life(stat.life)?;
         let node = self.rewritten(key, value.clone());
-        let Stat { created, modified, children_modified, children, .. } = node.stat;
-        let children_created = stat.children_created.max(children.into());
+        let Stat { created, modified, children_modified, .. } = node.stat;
+        let children_created = stat.children_created.max(node.stat.children_created);
         let stat = Stat { created, modified, children_modified, children_created, ..*stat };
         self.write(key, Some(Node { stat, access: access.clone(), expires: None, ..node }));
         Ok(())
@@ -39,6 +39,9 @@ impl NaiveTree {
         }
         let permission = if holder == put.key { Permissions::WRITE } else { Permissions::CREATE };
         require(self.is_open(holder, permission), invalid())?;
+        if self.is_key(&put.key) && (put.owner.is_some() || put.ttl.is_some()) {
+            self.may_remove(&put.key)?;
+        }
         if let Some(owner) = put.owner {
             require(self.sessions.contains_key(&owner), Refused::NoSession(owner))?;
         }
@@ -51,9 +54,14 @@ impl NaiveTree {
 
     pub(super) fn delete(&mut self, key: &str) -> Result<(), Refused> {
         require(self.is_key(key), Refused::NotFound)?;
-        require(self.is_open(parent_of(key), Permissions::DELETE), invalid())?;
+        self.may_remove(key)?;
         self.write(key, None);
         Ok(())
+    }
+
+    fn may_remove(&self, key: &str) -> Result<(), Refused> {
+        let guards_children = !self.node(key).access.0.is_empty() && self.first_below(key).is_some();
+        require(self.is_open(parent_of(key), Permissions::DELETE) && !guards_children, invalid())
     }
 
     /// Executes a plain transaction without conditions.
