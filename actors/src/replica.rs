@@ -115,7 +115,7 @@ impl Actor for ReplicaActor {
             }
             Message::Figures(reply) => drop(reply.send(state.driver.machine.figures())),
             Message::FollowTree(feed) => {
-                state.driver.machine.follow_tree();
+                state.driver.machine.follow_tree(false);
                 state.tree_feed = Some(feed);
                 state.step(Input::Tick);
             }
@@ -130,11 +130,7 @@ impl State {
             self.driver.open_gate(seq);
         }
         let views = &self.views;
-        let tell = |replica: &mut Replica, now| {
-            if let (Some(feed), Some(news)) = (&self.tree_feed, replica.take_tree_news(now)) {
-                feed.add(news);
-            }
-        };
+        let tell = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
         self.driver.step_and_look(input, tell, |event| views.show(event));
         views.show_workers(self.driver.machine.workers());
         self.note_voters();

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use protocol::replica::TreeNews;
+use protocol::Nanos;
+use protocol::replica::{Replica, TreeNews};
+use protocol::state::TreeChange;
 use tokio::sync::Notify;
 
 /// The news of the tree that have not been taken. The replica never waits for the reader: its news add up. Cheap to clone.
@@ -11,31 +13,59 @@ pub struct TreeFeed(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    news: Mutex<Option<TreeNews>>,
-    has_changed: Notify,
+    waiting: Mutex<Waiting>,
+    is_urgent: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    news: Option<TreeNews>,
+    /// True if the reader wants each change at once.
+    is_eager: bool,
 }
 
 impl TreeFeed {
     /// Removes and returns the news. They include every step of the replica whose messages have left the node.
     #[must_use]
     pub fn take(&self) -> Option<TreeNews> {
-        self.news().take()
+        self.waiting().news.take()
     }
 
-    /// Waits until the tree has changed since the last wait. A longer lease alone does not end the wait.
-    pub async fn changed(&self) {
-        self.0.has_changed.notified().await;
-    }
-
-    pub(crate) fn add(&self, news: TreeNews) {
-        let has_changed = news.tree.is_some();
-        self.news().get_or_insert_default().append(news);
-        if has_changed {
-            self.0.has_changed.notify_one();
+    /// Sets whether the reader wants each change at once. That costs every write two messages and a wake-up.
+    pub fn set_eager(&self, is_eager: bool) {
+        let mut waiting = self.waiting();
+        waiting.is_eager = is_eager;
+        if is_eager && waiting.news.as_ref().is_some_and(|news| news.tree.is_some()) {
+            self.0.is_urgent.notify_one();
         }
     }
 
-    fn news(&self) -> MutexGuard<'_, Option<TreeNews>> {
-        self.0.news.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Waits until there are news that must not lie: any change for an eager reader, the end of a connection, or many
+    /// changes.
+    pub async fn urgent(&self) {
+        self.0.is_urgent.notified().await;
+    }
+
+    /// Takes the news of a step from the replica.
+    pub(crate) fn fill(&self, replica: &mut Replica, now: Nanos) {
+        let Some(later) = replica.take_tree_news(now) else { return };
+        let mut waiting = self.waiting();
+        replica.follow_tree(waiting.is_eager);
+        let is_urgent = (waiting.is_eager && later.tree.is_some())
+            || later.changes.iter().any(|change| matches!(change, TreeChange::Disconnected(_)));
+        let news = waiting.news.get_or_insert_default();
+        news.append(later);
+        let is_urgent = is_urgent || news.has_gap || news.changes.len() > MANY;
+        drop(waiting);
+        if is_urgent {
+            self.0.is_urgent.notify_one();
+        }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+/// The number of waiting changes for which any reader is woken. It is far below the number that leaves a gap.
+const MANY: usize = 4_096;

@@ -114,6 +114,11 @@ impl WatchTable {
         fired
     }
 
+    /// Returns true if no connection has a watch.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
     /// Returns the approximate memory of the watches of a connection, in bytes.
     pub(crate) fn bytes_of(&self, connection: ConnectionId) -> usize {
         self.by_connection.get(&connection).map_or(0, |watched| watched.bytes)

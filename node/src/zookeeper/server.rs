@@ -107,7 +107,7 @@ impl Server {
 
     async fn follow_tree(self) {
         loop {
-            self.0.feed.changed().await;
+            self.0.feed.urgent().await;
             self.step(Input::Tick);
         }
     }
@@ -176,6 +176,7 @@ impl Server {
             state.gateway.step(actors::now(), UnixTime(actors::unix_ms()), input, &mut effects);
             inputs.extend(effects.drain(..).filter_map(|effect| self.carry_out(state, effect)));
         }
+        self.0.feed.set_eager(state.gateway.is_eager());
         let deadline = state.gateway.next_deadline();
         if deadline < state.timer {
             state.timer = deadline;

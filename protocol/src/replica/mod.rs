@@ -406,7 +406,8 @@ impl Replica {
         }
         self.install(now, effects);
         self.propose_batch(now, effects);
-        self.consensus.want_commits(self.blocking_queries.wants_commits() || self.untold.is_some());
+        let is_followed = self.untold.as_ref().is_some_and(|untold| untold.is_eager);
+        self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed);
         self.tell_part(effects);
         self.tend_catch_up();
         self.end_roll_calls(now, effects);

@@ -33,19 +33,24 @@ pub(super) struct Untold {
     has_gap: bool,
     /// The revision of the last tree that was handed over.
     revision: Option<Revision>,
+    pub(super) is_eager: bool,
 }
 
 impl Replica {
-    /// Begins to collect the changes of the tree. The caller must take them after every step.
-    pub fn follow_tree(&mut self) {
-        self.untold.get_or_insert_default();
+    /// Begins to collect the changes of the tree. The caller must take them after every step. With `is_eager`, the
+    /// leader is asked to report each commit at once (R9).
+    pub fn follow_tree(&mut self, is_eager: bool) {
+        self.untold.get_or_insert_default().is_eager = is_eager;
     }
 
     /// Returns the news of the tree, if it is followed.
     pub fn take_tree_news(&mut self, now: Nanos) -> Option<TreeNews> {
         let revision = self.state.revision();
-        let told = Untold { revision: Some(revision), ..Untold::default() };
-        let untold = std::mem::replace(self.untold.as_mut()?, told);
+        let untold = self.untold.as_mut()?;
+        let untold = std::mem::replace(
+            untold,
+            Untold { revision: Some(revision), is_eager: untold.is_eager, ..Untold::default() },
+        );
         let is_applied = self.consensus.applied() >= self.consensus.commit() && !self.is_broken;
         Some(TreeNews {
             tree: (untold.revision != Some(revision)).then(|| self.state.tree()),

@@ -73,6 +73,11 @@ impl Freshness {
         ticket <= self.proven || is_on(Bug::ReadsOldTree)
     }
 
+    /// Asks for a query, although no read needs its proof. The leader sends its commit index with the answer.
+    pub(super) fn hurry(&mut self) {
+        self.wanted = self.issue();
+    }
+
     /// Returns true if a read waits for a query that has not been sent.
     pub(super) fn needs_query(&self) -> bool {
         self.wanted > self.proven.max(self.asked)

@@ -8,6 +8,7 @@
 //!
 //! * Replies have the order of the requests. Only pings overtake.
 //! * The events of a change are sent before any reply that shows the change, and after the reply that set the watch.
+//! * A read sees the earlier writes of its connection.
 //! * If the outcome of a write is unknown, or if changes were missed, the connection is closed. That is how
 //!   ZooKeeper's clients learn it.
 //! * A connection that has waited for the copy of the tree for a session timeout is closed at its next ping.
@@ -47,6 +48,8 @@ pub struct Gateway {
     current_until: Nanos,
     freshness: Freshness,
     watches: WatchTable,
+    /// The time until which the gateway expects watches, because it has had some.
+    watched_until: Nanos,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The connection of each session that is known to the cluster.
     sessions: BTreeMap<SessionId, ConnectionId>,
@@ -117,6 +120,9 @@ impl Gateway {
         if self.freshness.take_progress() {
             self.wake_waiting();
         }
+        if !self.watches.is_empty() {
+            self.watched_until = now + WATCH_AGAIN;
+        }
         self.flush();
         self.renew();
         self.query();
@@ -130,6 +136,13 @@ impl Gateway {
         let renewal = (!self.due.is_empty()).then_some(self.renew_at);
         let query = self.freshness.needs_query().then_some(self.query_at);
         [first, renewal, query].into_iter().flatten().min().unwrap_or(Nanos::NEVER)
+    }
+
+    /// Returns true if the gateway needs each change of the tree at once, because a client watches or waits. Otherwise
+    /// the news may lie until the next input.
+    #[must_use]
+    pub fn is_eager(&self) -> bool {
+        self.now < self.watched_until || !self.waiting.is_empty()
     }
 
     /// Returns the number of connections.
@@ -327,6 +340,10 @@ const HELLO_MAX: usize = 1024;
 
 /// The time after which a query or a renewal is sent again.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The time in which a client is expected to set a watch again after it has fired. The leader would need a round trip
+/// to learn that this node wants commits at once again.
+const WATCH_AGAIN: Duration = Duration::from_secs(2);
 
 /// The pause after a query or a renewal has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -28,7 +28,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Records the answer to the call of a connection. Its replies wait until the copy of the tree has reached it.
+    /// Records the answer to the call of a connection. Its replies may have to wait for the copy of the tree.
     pub(super) fn on_outcome(
         &mut self,
         connection: &mut Connection,
@@ -71,12 +71,24 @@ impl Gateway {
         }
         let has_moved = match connection.phase {
             Phase::Greeting | Phase::Calling(_) => false,
-            Phase::Settling(revision, _) if revision > newest => self.wait(id, connection)?,
+            // Without watches, no event can belong before the replies.
+            Phase::Settling(revision, Outcome::Written(_)) if self.watches.bytes_of(id) == 0 => {
+                self.settle(id, connection, revision)?
+            }
+            Phase::Settling(revision, _) if revision > newest => self.wait_for_commit(id, connection)?,
             Phase::Settling(revision, _) => self.settle(id, connection, revision)?,
             Phase::Ready => self.execute_next(id, connection)?,
         };
         connection.waits_since.take_if(|_| has_moved);
         Ok(has_moved)
+    }
+
+    /// Lets a connection wait for a commit that this node has not heard of. A node with watches hears of each at once.
+    fn wait_for_commit(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<bool, HangUp> {
+        if connection.waits_since.is_none() && self.watches.is_empty() {
+            self.freshness.hurry();
+        }
+        self.wait(id, connection)
     }
 
     /// Lets a connection wait for the copy of the tree, and returns false. The wait is bounded, because a client whose
@@ -90,7 +102,7 @@ impl Gateway {
         Ok(false)
     }
 
-    /// Sends the replies for a call whose revision the copy of the tree has reached.
+    /// Sends the replies for a call that was answered with this revision.
     fn settle(&mut self, id: ConnectionId, connection: &mut Connection, revision: Revision) -> Result<bool, HangUp> {
         if matches!(connection.phase, Phase::Settling(_, Outcome::Written(_))) && !connection.may_reply(self.now) {
             return Ok(false);
@@ -143,6 +155,9 @@ impl Gateway {
             }
             if (op == op::SYNC || (reads_znodes(op) && !accepts_old_data)) && !self.freshness.covers(ticket) {
                 return self.wait(id, connection);
+            }
+            if reads_znodes(op) && connection.zxid > self.znodes.tree.revision().0.cast_signed() {
+                return self.wait_for_commit(id, connection);
             }
         }
         if !connection.may_reply(self.now) {

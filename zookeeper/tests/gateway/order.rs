@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::client::Work;
 use protocol::replica::TreeNews;
 use protocol::state::{Operation, TreeOperation};
-use zookeeper::wire::{Code, EVENT_XID, Event, EventKind, Hello, PING_XID, Reply, Request, Watches};
+use zookeeper::wire::{Code, EVENT_XID, Event, EventKind, Hello, Reply, Request, Watches};
 
 use crate::cluster::{Cluster, HELLO, READER, Seen, TIMEOUT, resume};
 use crate::messages::{auth, create, get, set, watch};
@@ -95,10 +95,26 @@ fn a_write_serves_the_reads_that_arrived_before_it_was_sent() {
     let client = cluster.connect(0);
     cluster.send(client, &[create("/a"), get("/a")]);
     cluster.send(client, &[get("/a")]);
-    cluster.answer_all();
+    let call = cluster.next_call();
+    let answer = cluster.execute(&call);
     cluster.tell(0);
+    cluster.answer(&call, Some(answer));
     assert_eq!(cluster.take_xids(client), [1, 2]);
     assert!(matches!(cluster.next_call().work, Work::Read(..)));
+}
+
+#[test]
+fn without_watches_a_write_is_answered_before_the_copy_has_it_and_the_next_read_waits() {
+    let mut cluster = Cluster::new();
+    let (client, _) = cluster.connect_with(0, READER);
+    cluster.send(client, &[create("/a")]);
+    cluster.answer_all();
+    assert!(cluster.take_xids(client) == [1] && !cluster.gateway(0).is_eager());
+    cluster.send(client, &[get("/a")]);
+    assert!(cluster.take(client).is_empty() && cluster.gateway(0).is_eager());
+    assert!(matches!(cluster.next_call().work, Work::Read(..)), "the answer brings the commit index");
+    cluster.tell(0);
+    assert_eq!(cluster.take_xids(client), [2]);
 }
 
 #[test]
@@ -222,18 +238,18 @@ fn no_newer_zxid_overtakes_set_watches() {
 /// The master renews the session, so the pings alone would keep the client here for ever.
 #[test]
 fn a_node_whose_copy_stands_still_sends_a_waiting_client_away() {
-    for request in [create("/a"), get("/")] {
+    for requests in [vec![create("/a"), get("/a")], vec![get("/")]] {
         let mut cluster = Cluster::new();
         let (client, writer) = (cluster.connect(0), cluster.connect(1));
         cluster.send(writer, &[create("/b")]);
-        cluster.send(client, &[request]);
+        cluster.send(client, &requests);
         for _ in 0..5 {
             cluster.answer_all();
             cluster.pass(TIMEOUT / 3);
             cluster.send(client, &[Request::Ping]);
         }
         assert!(cluster.is_closed(client) && cluster.has_note("behind the cluster"));
-        assert!(cluster.take_xids(client).iter().all(|xid| *xid == PING_XID));
+        assert!(!cluster.take_xids(client).contains(&(requests.len() as i32)), "the read is not answered");
     }
 }
 
@@ -241,12 +257,12 @@ fn a_node_whose_copy_stands_still_sends_a_waiting_client_away() {
 fn short_waits_for_the_copy_do_not_add_up() {
     let mut cluster = Cluster::new();
     let client = cluster.connect(0);
-    for xid in 1..20 {
-        cluster.send(client, &[set("/", 1)]);
+    for round in 1..20 {
+        cluster.send(client, &[set("/", 1), get("/")]);
         cluster.answer_all();
         cluster.pass(TIMEOUT / 3);
         cluster.settle();
-        assert_eq!(cluster.take_xids(client), [xid]);
+        assert_eq!(cluster.take_xids(client), [2 * round - 1, 2 * round]);
     }
 }
 
@@ -263,8 +279,8 @@ fn batches(cluster: &mut Cluster) -> Vec<usize> {
             sizes.push(batch.transactions.len());
         }
         let answer = cluster.execute(&call);
-        cluster.answer(&call, Some(answer));
         cluster.tell(0);
+        cluster.answer(&call, Some(answer));
     }
     sizes
 }

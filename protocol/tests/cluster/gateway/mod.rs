@@ -87,7 +87,7 @@ impl World {
             return;
         };
         let Some(replica) = &mut machines.replica else { return };
-        replica.follow_tree();
+        replica.follow_tree(false);
         let gateway = Gateway::new(Config::default());
         machines.server = Some(Box::new(Server { gateway, feed: None, wake: u64::MAX, led_at: None }));
         self.send_to_server(at, self.time + LOOK, ToServer::Look);
@@ -98,6 +98,7 @@ impl World {
         let Some(machines) = &mut self.hosts[at].machines else { return };
         let (Some(server), Some(replica)) = (&mut machines.server, &mut machines.replica) else { return };
         let news = replica.take_tree_news(now).expect("the tree is followed");
+        replica.follow_tree(server.gateway.is_eager());
         let has_changed = news.tree.is_some();
         server.feed.get_or_insert_default().append(news);
         if has_changed {
