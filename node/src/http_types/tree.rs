@@ -97,7 +97,7 @@ pub struct TreeTransactionStep {
     pub value: Option<String>,
     /// The encoding of `value`.
     pub value_encoding: Option<Encoding>,
-    /// With `create` and `set_access`: rules like `world:anyone:r`. The default allows everything to anyone.
+    /// With `create` and `set_access`: rules like `world:anyone:r`. By default, a new key allows everything to anyone.
     pub access: Option<Vec<String>>,
     /// With `create`: ten digits are appended to the key.
     pub numbered: bool,
@@ -127,7 +127,7 @@ pub struct TreeAnswer {
 pub struct TreeStepResult {
     /// The key, with its number if it is numbered.
     pub key: String,
-    /// The version after the step, unless the key was removed or only checked.
+    /// The version of the value after the step, unless the key was removed or only checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
 }

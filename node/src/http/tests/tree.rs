@@ -21,8 +21,12 @@ async fn steps_are_executed_all_or_none_and_a_refusal_names_its_step() {
     let refused = fixture.post("/v1/tree", json!({ "steps": steps })).await.unwrap_err();
     assert!(refused.code == Code::Conflict && refused.message.contains("step 1"), "{refused:?}");
     assert_eq!(fixture.get("/v1/tree").await["children"], json!(["jobs"]));
-    for wrong in [json!({}), json!({ "set": "jobs", "container": true }), json!({ "check": "jobs", "delete": "jobs" })]
-    {
+    for wrong in [
+        json!({}),
+        json!({ "set_access": "jobs" }),
+        json!({ "set": "jobs", "container": true }),
+        json!({ "check": "jobs", "delete": "jobs" }),
+    ] {
         assert_eq!(fixture.post("/v1/tree", json!({ "steps": [wrong] })).await.unwrap_err().code, Code::Usage);
     }
 }
