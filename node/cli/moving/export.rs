@@ -1,10 +1,11 @@
 //! The export: it copies a subtree from the top to the leaves.
 //!
-//! A znode that exists already gets the data and the access list of its key. ZooKeeper's protocol cannot set versions,
+//! A znode that exists already keeps its type, and gets the data and the access list of its key. ZooKeeper's protocol cannot set versions,
 //! dates or sequence numbers. Only the last can be reached in another way: by children that are created and removed.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use protocol::state::is_own;
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{Cluster, escape};
 use tenure::http::types::{TreeKey, TreePath, decoded};
@@ -34,7 +35,7 @@ pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) ->
         copied.ephemerals_left_out += owned.len() as u64;
         write(target, &lasting, &mut copied).await?;
         for TreePath { path, children, .. } in lasting {
-            unread.extend(keys_below(&path.key, &children));
+            unread.extend(keys_below(&path.key, &children).filter(|key| !is_own(&format!("{key}/"))));
             parents.extend(
                 (path.children_created > children.len() as u64 || !children.is_empty())
                     .then_some((path.key, path.children_created)),
@@ -60,7 +61,10 @@ async fn read(cluster: &Cluster, key: &str) -> Result<TreePath, Diagnostic> {
 }
 
 async fn write(target: &mut ZooKeeper, paths: &[TreePath], copied: &mut Copied) -> Result<(), Diagnostic> {
-    let creates: Vec<Create> = paths.iter().map(|path| creation(&path.path)).collect::<Result<_, _>>()?;
+    // A root that was never changed here must not replace the data and the access list of the ensemble's.
+    let is_news = |path: &&TreePath| !path.path.key.is_empty() || path.path.version > 0 || path.path.access_version > 0;
+    let creates: Vec<Create> =
+        paths.iter().filter(is_news).map(|path| creation(&path.path)).collect::<Result<_, _>>()?;
     creates.iter().for_each(|create| target.send(&Request::Create(create.clone())));
     let mut existing = Vec::new();
     for create in creates {

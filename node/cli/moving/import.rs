@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use protocol::state::Caller;
-use protocol::state::limits::MAX_PATH;
+use protocol::state::limits::{MAX_ACCESS_BYTES, MAX_PATH};
+use protocol::wire::MAX_VALUE;
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{self, Cluster};
 use tenure::http::types::{TreeImport, TreeKey, coded};
@@ -77,8 +78,8 @@ async fn list(source: &mut ZooKeeper, top: &str, copied: &mut Copied) -> Result<
         for key in window {
             match (source.receive().await?, source.receive().await?) {
                 (Ok(Reply::Acl(_, stat)), _) if stat.ephemeral_owner != 0 => copied.ephemerals_left_out += 1,
-                (Ok(Reply::Acl(acl, _)), Ok(Reply::Names(names, _))) => {
-                    check(&key, &acl)?;
+                (Ok(Reply::Acl(acl, stat)), Ok(Reply::Names(names, _))) => {
+                    check(&key, &acl, &stat)?;
                     unread.extend(keys_below(&key, &names));
                     let acl = lists.get(&acl).cloned().unwrap_or_else(|| Rc::new(acl));
                     lists.insert(acl.clone());
@@ -94,10 +95,17 @@ async fn list(source: &mut ZooKeeper, top: &str, copied: &mut Copied) -> Result<
 }
 
 /// Refuses a znode that the cluster could not store as it is.
-fn check(key: &str, acl: &[Acl]) -> Result<(), Diagnostic> {
+fn check(key: &str, acl: &[Acl], stat: &Stat) -> Result<(), Diagnostic> {
     let wrong = |code, why: String| Diagnostic::new(code, format!("cannot import {:?}: {why}", format!("/{key}")));
     if key.len() > MAX_PATH {
         return Err(wrong(Code::TooLarge, format!("its path is longer than {MAX_PATH} bytes")));
+    }
+    let is_long = acl::to_list(acl, &Caller::ANYONE).is_ok_and(|list| list.size() > MAX_ACCESS_BYTES);
+    if is_long || stat.data_length > MAX_VALUE as i32 {
+        return Err(wrong(
+            Code::TooLarge,
+            "its data is larger than 1 MiB, or its access list larger than 64 KiB".into(),
+        ));
     }
     if acl.iter().any(|rule| rule.scheme == "digest" && rule.id.ends_with(":x")) {
         return Err(wrong(Code::Forbidden, "ZooKeeper hides the passwords in its access list".into()).hint(NEEDS_AUTH));

@@ -31,7 +31,7 @@ pub(super) enum Import {
         /// ZooKeeper's dataDir, and its dataLogDir if it has one; only these files tell containers and TTL znodes from others
         #[arg(long, value_name = "FOLDER")]
         data: Vec<PathBuf>,
-        /// Read and check everything, and store nothing
+        /// Read and check all znodes, and store nothing
         #[arg(long)]
         dry_run: bool,
     },
