@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tenure::diagnostic::{Code, Diagnostic};
-use zookeeper::wire::{Create, Request};
+use zookeeper::wire::{Create, Hello, Request};
 
 use super::servers::{Roles, Servers};
 use crate::bench::figure::median;
@@ -17,6 +17,10 @@ pub(super) enum Kind {
     Create,
     Set,
     Get,
+    /// A read of a client that accepts old data. ZooKeeper treats every read so.
+    GetOld,
+    /// A read that sees every acknowledged write, in the way that ZooKeeper needs: after `sync`.
+    GetSynced,
 }
 
 /// A connection with a znode of its own.
@@ -127,23 +131,31 @@ pub(super) async fn failover(servers: &mut Servers) -> Result<f64, Diagnostic> {
 
 impl Load {
     async fn begin(address: &str, kind: Kind) -> Result<Self, Diagnostic> {
-        let (mut client, path) = (ZooKeeper::open(address, SESSION).await?, new_path());
+        let hello =
+            Hello { timeout_ms: SESSION.as_millis() as i32, read_only: Some(kind == Kind::GetOld), ..Hello::default() };
+        let (mut client, path) = (ZooKeeper::connect(address, hello).await?, new_path());
         client.require(&Request::Create(create(path.clone(), DATA))).await?;
         Ok(Self { client, path, kind, sent: 0 })
     }
 
     fn send(&mut self) {
         let path = self.path.clone();
+        if self.kind == Kind::GetSynced {
+            self.client.send(&Request::Sync { path: path.clone() });
+        }
         self.client.send(&match self.kind {
             Kind::Create => Request::Create(create(format!("{path}/{}", self.sent), DATA)),
             Kind::Set => Request::SetData { path, data: DATA, version: -1 },
-            Kind::Get => Request::GetData { path, watch: false },
+            Kind::Get | Kind::GetOld | Kind::GetSynced => Request::GetData { path, watch: false },
         });
         self.sent += 1;
     }
 
     async fn receive(&mut self) -> Result<(), Diagnostic> {
         let refused = |code| Diagnostic::new(Code::Invalid, format!("a request of the benchmark was refused: {code}"));
+        if self.kind == Kind::GetSynced {
+            self.client.receive().await?.map_err(refused)?;
+        }
         self.client.receive().await?.map(drop).map_err(refused)
     }
 

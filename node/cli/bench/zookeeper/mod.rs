@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `create`, `set`, `get` with `.leader` or `.follower` | median time of one request at a time, at such a server |
 //! | the same with `.per_s` | requests per second of two connections per server, each with 32 in flight |
+//! | `get_old`, `get_synced` | reads with the same promise in both systems: with `readOnly`, and after `sync` |
 //! | `watch` | median time from sending a write at one follower to the event at the other |
 //! | `expiry` | time by which an ephemeral znode outlives the timeout of its silent session |
 //! | `failover` | time from killing the leader to the next acknowledged write of a client of a follower |
@@ -64,6 +65,9 @@ async fn requests(servers: &mut Servers, length: Duration) -> Result<Rows, Diagn
         rows.push((format!("{name}.leader"), "ms", loads::latency(&roles.leader, kind, length).await?));
         rows.push((format!("{name}.follower"), "ms", loads::latency(&roles.followers[0], kind, length).await?));
         rows.push((format!("{name}.per_s"), "1/s", loads::rate(&roles, kind, length).await?));
+    }
+    for (name, kind) in [("get_old", Kind::GetOld), ("get_synced", Kind::GetSynced)] {
+        rows.push((format!("{name}.follower"), "ms", loads::latency(&roles.followers[0], kind, length).await?));
     }
     rows.push(("watch".into(), "ms", loads::watch(&roles, length).await?));
     Ok(rows)
