@@ -11,7 +11,7 @@ use protocol::state::limits::{MAX_ACCESS_BYTES, MAX_PATH};
 use protocol::wire::MAX_VALUE;
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{self, Cluster};
-use tenure::http::types::{TreeImport, TreeKey, coded};
+use tenure::http::types::{ImportedTreeKey, TreeImport, coded};
 use zookeeper::acl;
 use zookeeper::wire::{self, Acl, Reply, Request, Stat};
 
@@ -117,9 +117,9 @@ fn check(key: &str, acl: &[Acl], stat: &Stat) -> Result<(), Diagnostic> {
     }
 }
 
-fn document(znode: &Listed, data: Option<&[u8]>, stat: &Stat, kind: Option<Kind>) -> TreeKey {
+fn document(znode: &Listed, data: Option<&[u8]>, stat: &Stat, kind: Option<Kind>) -> ImportedTreeKey {
     let (value, value_encoding) = data.map(coded).unwrap_or_default();
-    TreeKey {
+    ImportedTreeKey {
         key: znode.key.clone(),
         value,
         value_encoding,
@@ -135,7 +135,7 @@ fn document(znode: &Listed, data: Option<&[u8]>, stat: &Stat, kind: Option<Kind>
     }
 }
 
-async fn store(cluster: Option<&Cluster>, keys: Vec<TreeKey>, zxid: i64) -> Result<(), Diagnostic> {
+async fn store(cluster: Option<&Cluster>, keys: Vec<ImportedTreeKey>, zxid: i64) -> Result<(), Diagnostic> {
     let Some(cluster) = cluster else { return Ok(()) };
     let import = TreeImport { keys, above: zxid.max(0).cast_unsigned() };
     cluster.send(client::Request::post("/v1/tree:import").json(&import).repeatable()).await.map(drop)

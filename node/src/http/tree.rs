@@ -18,8 +18,8 @@ use super::body::{self, Body};
 use super::problem::{Answer, naming};
 use super::query::Query;
 use super::types::{
-    Encoding, Schema, TreeAnswer, TreeImport, TreeImported, TreeKey, TreePath, TreeStepResult, TreeTransaction,
-    TreeTransactionStep, encoded, given, millis,
+    Encoding, ImportedTreeKey, Schema, TreeAnswer, TreeImport, TreeImported, TreeKey, TreePath, TreeStepResult,
+    TreeTransaction, TreeTransactionStep, encoded, given, millis,
 };
 use super::{HttpState, sessions};
 use crate::diagnostic::{Code, Diagnostic};
@@ -114,7 +114,7 @@ fn step(step: TreeTransactionStep) -> Result<TreeStep, Diagnostic> {
     })
 }
 
-fn imported(key: TreeKey) -> Result<ImportedKey, Diagnostic> {
+fn imported(key: ImportedTreeKey) -> Result<ImportedKey, Diagnostic> {
     let stat = Stat {
         version: key.version,
         access_version: key.access_version,

@@ -31,7 +31,7 @@ pub struct TreePath {
     pub next: Option<String>,
 }
 
-/// A key with its value and its history, as it is read and imported.
+/// A key with its value and its history.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -138,10 +138,45 @@ pub struct TreeStepResult {
 #[serde(deny_unknown_fields)]
 pub struct TreeImport {
     /// The keys, children before their parent. They replace keys with the same names.
-    pub keys: Vec<TreeKey>,
+    pub keys: Vec<ImportedTreeKey>,
     /// The revisions of the cluster continue above this number.
     #[serde(default)]
     pub above: u64,
+}
+
+/// One key of an import. Its fields mean the same as in the answer to a read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ImportedTreeKey {
+    /// The key. The root is empty.
+    pub key: String,
+    /// The value.
+    pub value: Option<String>,
+    /// The encoding of `value`.
+    pub value_encoding: Option<Encoding>,
+    /// The access list. The default allows everything to anyone.
+    pub access: Option<Vec<String>>,
+    /// True for a container.
+    #[serde(default)]
+    pub container: bool,
+    /// The time for which the key may be idle. It counts from the import.
+    pub idle_ms: Option<u64>,
+    /// The version of the value.
+    #[serde(default)]
+    pub version: u32,
+    /// The version of the access list.
+    #[serde(default)]
+    pub access_version: u32,
+    /// The number of the next numbered child. It never falls.
+    #[serde(default)]
+    pub children_created: u64,
+    /// The date of the creation.
+    #[serde(default)]
+    pub created_unix_ms: u64,
+    /// The date of the last write.
+    #[serde(default)]
+    pub modified_unix_ms: u64,
 }
 
 /// The answer to an import.
