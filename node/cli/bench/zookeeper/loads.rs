@@ -19,8 +19,6 @@ pub(super) enum Kind {
     Get,
     /// A read of a client that accepts old data. ZooKeeper treats every read so.
     GetOld,
-    /// A read that sees every acknowledged write, in the way that ZooKeeper needs: after `sync`.
-    GetSynced,
 }
 
 /// A connection with a znode of its own.
@@ -140,22 +138,16 @@ impl Load {
 
     fn send(&mut self) {
         let path = self.path.clone();
-        if self.kind == Kind::GetSynced {
-            self.client.send(&Request::Sync { path: path.clone() });
-        }
         self.client.send(&match self.kind {
             Kind::Create => Request::Create(create(format!("{path}/{}", self.sent), DATA)),
             Kind::Set => Request::SetData { path, data: DATA, version: -1 },
-            Kind::Get | Kind::GetOld | Kind::GetSynced => Request::GetData { path, watch: false },
+            Kind::Get | Kind::GetOld => Request::GetData { path, watch: false },
         });
         self.sent += 1;
     }
 
     async fn receive(&mut self) -> Result<(), Diagnostic> {
         let refused = |code| Diagnostic::new(Code::Invalid, format!("a request of the benchmark was refused: {code}"));
-        if self.kind == Kind::GetSynced {
-            self.client.receive().await?.map_err(refused)?;
-        }
         self.client.receive().await?.map(drop).map_err(refused)
     }
 
