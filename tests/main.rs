@@ -55,3 +55,4 @@ mod traffic;
 mod upgrade;
 mod workers;
 mod year;
+mod zookeeper_port;

@@ -83,11 +83,12 @@ class Server:
 
 
 class Cluster(contextlib.ExitStack):
-    """Three Tenure nodes, or three ZooKeeper servers if there is no binary. They end with the `with` block."""
+    """Tenure nodes, or ZooKeeper servers if there is no binary. They end with the `with` block."""
 
-    def __init__(self, binary: str | None) -> None:
+    def __init__(self, binary: str | None, size: int = 3) -> None:
         super().__init__()
         self.binary = binary
+        self.numbers = range(1, size + 1)
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="tenure-zookeeper-")))
         self.servers = self._nodes(binary) if binary else self._ensemble()
         for server in self.servers:
@@ -106,6 +107,8 @@ class Cluster(contextlib.ExitStack):
         def settled() -> Server | None:
             running = [server for server in self.servers if server.process]
             modes = [server.mode() for server in running]
+            if modes == ["standalone"]:
+                return running[0]
             if modes.count("leader") == 1 and modes.count("follower") == len(modes) - 1:
                 return running[modes.index("leader")]
             return None
@@ -130,7 +133,7 @@ class Cluster(contextlib.ExitStack):
                 return reservation.getsockname()[1]
 
     def _nodes(self, binary: str) -> list[Server]:
-        peers = [f"{HOST}:{self._port()}" for _ in range(3)]
+        peers = [f"{HOST}:{self._port()}" for _ in self.numbers]
         servers = []
         for number, listen in enumerate(peers, 1):
             name, port, http = f"n{number}", self._port(), f"{HOST}:{self._port()}"
@@ -141,13 +144,13 @@ class Cluster(contextlib.ExitStack):
         return servers
 
     def _ensemble(self) -> list[Server]:
-        shared = [f"server.{number}={HOST}:{self._port()}:{self._port()}" for number in (1, 2, 3)]
+        shared = [f"server.{number}={HOST}:{self._port()}:{self._port()}" for number in self.numbers]
         shared += ["tickTime=2000", "initLimit=5", "syncLimit=5", "maxClientCnxns=0", f"clientPortAddress={HOST}"]
         shared += ["admin.enableServer=false", "4lw.commands.whitelist=*"]
         java = ["java", *SMALL_JVM, "-Dzookeeper.extendedTypesEnabled=true", "-Dznode.container.checkIntervalMs=1000"]
         java += ["-cp", f"{ZOOKEEPER_JAR}:/usr/share/java/slf4j-simple.jar"]
         servers = []
-        for number in (1, 2, 3):
+        for number in self.numbers:
             data, port = self.folder / f"n{number}", self._port()
             data.mkdir()
             (data / "myid").write_text(str(number))
