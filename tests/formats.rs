@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use protocol::version::Version;
+use serde_json::{Value, json};
 use tempfile::TempDir;
-use tenure::http::types::{Counter, Limit, Quota, Right, Schedule, TaskState};
+use tenure::http::types::{Counter, Limit, Quota, Right, Schedule, TaskState, TreePath};
 
 use crate::support::{TestCluster, command};
 
@@ -31,6 +32,12 @@ fn data_of_format_8_opens_whole() {
     assert_eq!((limit.at_once, limit.waiting), (Some(5), 1));
     let schedule: Schedule = cluster.wait(cluster.client.get("/v1/schedules/nightly")).expect("it is there");
     assert_eq!((schedule.cron.as_deref(), schedule.is_paused), (Some("0 2 * * *"), true));
+    let vault: TreePath = cluster.wait(cluster.client.get("/v1/tree?admin&key=vault")).expect("it is there");
+    assert_eq!(
+        (vault.children, vault.path.children_created, vault.path.container),
+        (vec!["n-0000000000".into()], 1, true)
+    );
+    assert_eq!(vault.path.access, Some(vec!["digest:ada:aGFzaA==:cdrwa".into()]));
 }
 
 /// Writes what the tests above expect in the present format. To keep it, run
@@ -50,6 +57,9 @@ fn the_present_format_is_written() {
         let ran = ran.expect("the binary is there");
         assert!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
     }
+    let vault = json!({ "create": "vault", "container": true, "access": ["digest:ada:aGFzaA==:cdrwa"] });
+    let steps = json!({ "admin": true, "steps": [vault, { "create": "vault/n-", "numbered": true }] });
+    let _: Value = cluster.wait(cluster.client.post("/v1/tree", &steps)).expect("the tree is new");
 }
 
 /// The commands that write the data, with their arguments.
