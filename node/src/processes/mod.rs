@@ -166,8 +166,10 @@ impl Processes {
             (None, None) => unreachable!("one of the two was just made"),
         };
         std::fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
-        let mut free = ports::free(settings.nodes * 3).map_err(io("find free ports"))?;
-        let spare = free.split_off(settings.nodes * 2);
+        let for_nodes = if settings.network.is_none() { settings.nodes * 2 } else { 0 };
+        let for_zookeeper = if settings.zookeeper.is_some_and(|first| first.port() == 0) { settings.nodes } else { 0 };
+        let mut free = ports::free(for_nodes + for_zookeeper).map_err(io("find free ports"))?;
+        let spare = free.split_off(for_nodes);
         let zookeeper = |place: usize| {
             let first = settings.zookeeper?;
             let port = if first.port() == 0 { spare[place].port() } else { first.port().saturating_add(place as u16) };
