@@ -30,7 +30,7 @@ use super::figure::{Figure, Latencies, median_and_max};
 use super::load::Load;
 use super::rig::Rig;
 use super::usage::resident_mib;
-use crate::output::Output;
+use crate::output::{Output, ms};
 
 /// The numbers of waiting tasks that can be measured. The standard quota has no room for many more.
 pub(super) const WAITING: RangeInclusive<i64> = 1_000..=1_200_000;
@@ -82,7 +82,7 @@ async fn repeat(
             Case::MasterKilled => to_next_result(rig).await?,
             Case::Restarted => to_catch_up(rig).await?,
         };
-        output.note(format!("{name} {round}/{rounds}: {:.0} ms", span.as_secs_f64() * 1000.0));
+        output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
         spans.push(span);
     }
     Ok(median_and_max(name, &spans))

@@ -23,7 +23,7 @@ use tenure::diagnostic::{Code, Diagnostic};
 
 use super::figure::{Figure, median_and_max};
 use super::rig::Rig;
-use crate::output::Output;
+use crate::output::{Output, ms};
 
 /// Measures all cases, `rounds` times each.
 pub(super) async fn measure(rig: &mut Rig, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
@@ -40,7 +40,7 @@ pub(super) async fn measure(rig: &mut Rig, rounds: u32, output: &Output) -> Resu
                 Case::WorkerKilled => to_next_run(rig, false).await?,
                 Case::BothKilled => to_next_run(rig, true).await?,
             };
-            output.note(format!("{name} {round}/{rounds}: {:.0} ms", span.as_secs_f64() * 1000.0));
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
             spans.push(span);
         }
         figures.extend(median_and_max(name, &spans));

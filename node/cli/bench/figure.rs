@@ -6,6 +6,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::target::Target;
+use crate::output::ms;
 
 /// One measured number.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,9 +47,9 @@ impl Figure {
 
 /// Returns the median and the maximum of some durations, in milliseconds.
 pub(super) fn median_and_max(name: &str, spans: &[Duration]) -> [Figure; 2] {
-    let ms: Vec<f64> = spans.iter().map(|span| span.as_secs_f64() * 1000.0).collect();
-    let max = ms.iter().copied().fold(f64::NAN, f64::max);
-    [Figure::new(format!("{name}.median"), median(ms), "ms"), Figure::new(format!("{name}.max"), max, "ms")]
+    let values: Vec<f64> = spans.iter().copied().map(ms).collect();
+    let max = values.iter().copied().fold(f64::NAN, f64::max);
+    [Figure::new(format!("{name}.median"), median(values), "ms"), Figure::new(format!("{name}.max"), max, "ms")]
 }
 
 /// Returns the median of some values, or NaN if there are none.

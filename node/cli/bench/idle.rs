@@ -14,7 +14,7 @@ use tenure::diagnostic::Diagnostic;
 use super::figure::{Figure, median_and_max};
 use super::rig::Rig;
 use super::usage::{Usage, resident_mib};
-use crate::output::Output;
+use crate::output::{Output, ms};
 
 /// Measures all figures. The start is measured `rounds` times.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
@@ -24,7 +24,7 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
         let rig = Rig::spawn().await?;
         rig.client.kv().put("bench/first", "write").await?;
         spans.push(begin.elapsed());
-        output.note(format!("{START} {round}/{rounds}: {:.0} ms", spans[spans.len() - 1].as_secs_f64() * 1000.0));
+        output.note(format!("{START} {round}/{rounds}: {:.0} ms", ms(spans[spans.len() - 1])));
     }
     let mut figures = Vec::from(median_and_max(START, &spans));
     figures.extend(at_rest(length).await?);

@@ -31,7 +31,7 @@ use tokio::task::JoinHandle;
 use super::figure::{Figure, median_and_max};
 use super::rig::Rig;
 use crate::exit::Exit;
-use crate::output::Output;
+use crate::output::{Output, ms};
 use crate::signals::interrupted;
 
 /// Measures all figures, with every fault `rounds` times. If the process was interrupted, returns its exit code
@@ -160,7 +160,6 @@ async fn failovers(
         let mut gaps = Vec::new();
         for round in 1..=rounds {
             let outcome = stage.harm(harm).await?;
-            let ms = |span: Duration| span.as_secs_f64() * 1000.0;
             let epochs = outcome.healed_epochs;
             let back = outcome.healed.map_or(String::new(), |span| {
                 format!(", writes again {:.0} ms after the end of the fault, {epochs} new epochs", ms(span))
@@ -198,7 +197,7 @@ async fn outages(
                 Outage::AllKilled => stage.kill_all().await?,
                 Outage::QuorumLost => stage.lose_quorum(totals).await?,
             };
-            output.note(format!("{name} {round}/{rounds}: {:.0} ms", span.as_secs_f64() * 1000.0));
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
             spans.push(span);
             for key in &keys {
                 totals.lost_acks += usize::from(stage.rig.client.kv().get(key).await?.is_none());
@@ -228,12 +227,11 @@ async fn partial_cuts(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>,
             let longest = acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(PARTIAL_LENGTH);
             let (_, after) = stage.reign().await?;
             stage.network.heal()?;
-            output
-                .note(format!("{name} {round}/{PARTIAL_ROUNDS}: longest gap {:.0} ms", longest.as_secs_f64() * 1000.0));
+            output.note(format!("{name} {round}/{PARTIAL_ROUNDS}: longest gap {:.0} ms", ms(longest)));
             gap = gap.max(longest);
             changes = changes.max(after - before);
         }
-        figures.push(Figure::new(format!("failover.netns.{name}.longest_gap"), gap.as_secs_f64() * 1000.0, "ms"));
+        figures.push(Figure::new(format!("failover.netns.{name}.longest_gap"), ms(gap), "ms"));
         figures.push(Figure::new(format!("failover.netns.{name}.leader_changes"), changes as f64, ""));
     }
     Ok(figures)

@@ -9,6 +9,7 @@ use nix::sys::statvfs::statvfs;
 use protocol::profile::Profile;
 
 use super::finding::{Finding, Level, size};
+use crate::output::ms;
 
 /// The measured values of a disk.
 #[derive(Debug)]
@@ -163,11 +164,6 @@ pub(super) fn slow_writes(what: &str, value: String, median: Duration, slowest: 
     Finding::new(level, "writes", what, value)
         .should_be(format!("below {:.0} ms and {:.0} ms", ms(MEDIAN_MAX), ms(timeout / 2)))
         .remedy("use a local SSD, and no disk to which other programs write a lot")
-}
-
-/// Returns a duration in milliseconds.
-pub(super) fn ms(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1000.0
 }
 
 fn judge_space(folder: &str, space: Space, quota: u64) -> Vec<Finding> {

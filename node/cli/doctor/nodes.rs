@@ -12,8 +12,9 @@ use tenure::http::client::{Cluster, Reply, Request};
 use tenure::http::types::{Member, Presence, Status};
 
 use super::clock::{Ahead, seconds};
-use super::disk::{ms, slow_writes};
+use super::disk::slow_writes;
 use super::finding::{Finding, Level, list};
+use crate::output::ms;
 
 /// The answers of the nodes.
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use super::super::figure::{Figure, median_and_max};
 use super::super::rig::{self, CLUSTER, Rig};
 use super::PATIENCE;
 use crate::exit::Exit;
-use crate::output::Output;
+use crate::output::{Output, ms};
 
 /// `tenure hold CLUSTER LINK,LINK… --lock NAME --ttl MS`: the process that is killed or frozen.
 #[derive(Debug, clap::Args)]
@@ -68,7 +68,7 @@ pub(super) async fn measure(rig: &Rig, rounds: u32, output: &Output) -> Result<V
                 Case::Killed => to_the_next_holder(rig, Signal::SIGKILL, HOUR).await?,
                 Case::Frozen => to_the_next_holder(rig, Signal::SIGSTOP, TTL).await?,
             };
-            output.note(format!("{name} {round}/{rounds}: {:.1} ms", span.as_secs_f64() * 1000.0));
+            output.note(format!("{name} {round}/{rounds}: {:.1} ms", ms(span)));
             spans.push(span);
         }
         figures.extend(median_and_max(name, &spans));

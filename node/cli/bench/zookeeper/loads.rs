@@ -9,6 +9,7 @@ use zookeeper::wire::{Create, Hello, Request};
 
 use super::servers::{Roles, Servers};
 use crate::bench::figure::median;
+use crate::output::ms;
 use crate::zookeeper_client::{ZooKeeper, create};
 
 /// The operation of a load.
@@ -166,10 +167,6 @@ impl Load {
 
 fn new_path() -> String {
     format!("/bench-{:016x}", rand::random::<u64>())
-}
-
-fn ms(time: Duration) -> f64 {
-    time.as_secs_f64() * 1000.0
 }
 
 const DATA: Option<Bytes> = Some(Bytes::from_static(&[b'x'; 100]));
