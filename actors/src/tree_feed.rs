@@ -40,8 +40,7 @@ impl TreeFeed {
         }
     }
 
-    /// Waits until there are news that must not lie: any change for an eager reader, the end of a connection, or many
-    /// changes.
+    /// Waits for urgent news: any change for an eager reader, the end of a connection, or many changes.
     pub async fn urgent(&self) {
         self.0.is_urgent.notified().await;
     }

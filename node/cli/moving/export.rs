@@ -1,7 +1,8 @@
 //! The export: it copies a subtree from the top to the leaves.
 //!
-//! A znode that exists already keeps its type, and gets the data and the access list of its key. ZooKeeper's protocol cannot set versions,
-//! dates or sequence numbers. Only the last can be reached in another way: by children that are created and removed.
+//! A znode that exists already keeps its type, and gets the data and the access list of its key. ZooKeeper's protocol
+//! cannot set versions, dates or sequence numbers. Only the last can be reached in another way: by children that are
+//! created and removed.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -16,6 +17,7 @@ use crate::zookeeper_client::{ZooKeeper, create};
 
 /// Copies the subtree at a key.
 pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) -> Result<Copied, Diagnostic> {
+    // A missing subtree is an error before anything is written. Below, a key that is gone is skipped.
     read(cluster, top).await?;
     for (end, _) in top.match_indices('/') {
         match target.call(&Request::Create(create(format!("/{}", &top[..end]), Some(Bytes::new())))).await? {
@@ -36,10 +38,7 @@ pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) ->
         write(target, &lasting, &mut copied).await?;
         for TreePath { path, children, .. } in lasting {
             unread.extend(keys_below(&path.key, &children).filter(|key| !is_own(&format!("{key}/"))));
-            parents.extend(
-                (path.children_created > children.len() as u64 || !children.is_empty())
-                    .then_some((path.key, path.children_created)),
-            );
+            parents.extend((path.children_created > 0).then_some((path.key, path.children_created)));
         }
     }
     for (key, children_created) in parents {

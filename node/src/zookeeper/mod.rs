@@ -1,7 +1,7 @@
 //! The port at which a node answers the clients of ZooKeeper.
 //!
-//! The crate `zookeeper` makes all decisions. This module checks the settings, and gives the gateway its sockets, its
-//! clock and the node's client, on a thread of its own.
+//! The gateway in the crate `zookeeper` decides what a client is told. This module checks the settings, and gives the
+//! gateway its sockets, its clock, the node's client and the node's view of the cluster, on a thread of its own.
 
 mod ensemble;
 mod server;
@@ -13,6 +13,7 @@ use std::time::Duration;
 use actors::NodeRuntime;
 use protocol::Profile;
 use protocol::state::Network;
+use protocol::state::limits::MAX_TTL;
 use zookeeper::Config;
 
 use self::server::Server;
@@ -116,7 +117,7 @@ impl ZooKeeperPort {
                 .hint("name the networks of the clients with --zookeeper-allow, for example 10.0.0.0/16"));
         }
         let Config { min_timeout: min, max_timeout: max, max_reply, .. } = self.config;
-        if min < TIMEOUT_MIN || min > max || max > TIMEOUT_MAX {
+        if min < TIMEOUT_MIN || min > max || max > MAX_TTL {
             return Err(wrong(format!("session timeouts from {min:?} to {max:?} are not possible"))
                 .hint("choose times from 100ms to 24h, the shorter one for --zookeeper-min-session"));
         }
@@ -175,9 +176,6 @@ impl Bound {
 }
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
-
-/// The longest life of a session without a renewal.
-const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 const REPLY_MIN: usize = 1024;
 

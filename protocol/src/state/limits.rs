@@ -277,7 +277,8 @@ impl Share {
     }
 }
 
-const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
+/// The longest life of a session without a renewal.
+pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 const MAX_SPAN: Duration = MAX_KEEP;
 
 /// Refuses a task description that is invalid or exceeds a limit.

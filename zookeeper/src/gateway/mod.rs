@@ -139,7 +139,7 @@ impl Gateway {
     }
 
     /// Returns true if the gateway needs each change of the tree at once, because a client watches or waits. Otherwise
-    /// the news may lie until the next input.
+    /// the news can wait until the next input.
     #[must_use]
     pub fn is_eager(&self) -> bool {
         self.now < self.watched_until || !self.waiting.is_empty()

@@ -50,7 +50,9 @@ impl Keys {
         let results = match (0..).zip(steps).map(perform).collect() {
             Ok(results) => results,
             Err(refused) => {
-                before.into_iter().for_each(|before| *self = before);
+                if let Some(before) = before {
+                    *self = before;
+                }
                 return refused;
             }
         };
