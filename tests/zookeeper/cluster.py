@@ -16,6 +16,8 @@ from typing import TypeVar
 HOST = "127.0.0.1"
 # The longest wait for any condition, in seconds. Only a failing test waits that long.
 PATIENCE = 60.0
+# A ZooKeeper server that is starting may accept a connection and never close it, so a probe is given up and repeated.
+PROBE_PATIENCE = 2.0
 ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"
 SMALL_JVM = ["-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]
 
@@ -63,9 +65,9 @@ class Server:
             self.process.wait()
             self.process = None
 
-    def ask(self, word: str) -> str:
+    def ask(self, word: str, patience: float = PATIENCE) -> str:
         """Send a four-letter word, and return the text up to the end of the connection."""
-        with socket.create_connection((HOST, self.port), PATIENCE) as connection, connection.makefile("rb") as reply:
+        with socket.create_connection((HOST, self.port), patience) as connection, connection.makefile("rb") as reply:
             connection.sendall(word.encode())
             return reply.read().decode()
 
@@ -76,8 +78,8 @@ class Server:
         if (status := self.process.poll()) is not None:
             raise AssertionError(f"the server at {self.address} exited with status {status}")
         try:
-            lines = self.ask("srvr").splitlines()
-        except ConnectionError:
+            lines = self.ask("srvr", PROBE_PATIENCE).splitlines()
+        except (ConnectionError, TimeoutError):
             return None
         return next((line.removeprefix("Mode: ") for line in lines if line.startswith("Mode: ")), None)
 
