@@ -106,3 +106,28 @@ class Moving(Case):
         self.assertEqual(self.content(old, self.top), self.content(new, self.top))
         self.assertEqual(old.create(f"{self.top}/queue/n-", sequence=True)[-3:], "004")
         self.assertEqual(self.copy("import", *data, "--dry-run")["containers"], 2)
+
+    def test_an_export_of_the_root_leaves_out_the_keys_of_tasks_and_keeps_the_root_of_the_ensemble(self) -> None:
+        # The other tests leave znodes in the shared cluster.
+        self.cluster = self.enterContext(Cluster(self.cluster.binary, size=1))
+        self.cluster.heal()
+        self.follower, self.top = self.cluster.master(), "/"
+        old, new = self.old_client(), self.kazoo()
+        old.set("/", b"of the ensemble")
+        for path in ("/app/x", "/tenure/logs/1", "/tenure.progress/1", "/tenured"):
+            new.create(path, b"here", makepath=True)
+        self.assertEqual(self.copy("export")["znodes"], 3)
+        self.assertEqual(sorted(old.get_children("/")), ["app", "tenured", "zookeeper"])
+        self.assertEqual(old.get("/")[0], b"of the ensemble")
+
+        new.set("/", b"of the cluster")
+        self.copy("export")
+        self.assertEqual(old.get("/")[0], b"of the cluster")
+
+    def test_a_znode_that_does_not_fit_stops_a_dry_run_and_an_import_before_the_first_write(self) -> None:
+        self.write(create(self.root), create(self.top), create(f"{self.top}/a"), create(f"{self.top}/{'x' * 4096}"))
+        for arguments in (["--dry-run"], []):
+            refused = self.tenure("import", *arguments)
+            self.assertNotEqual(refused.returncode, 0)
+            self.assertIn("its path is longer than 4096 bytes", refused.stdout + refused.stderr)
+        self.assertIsNone(self.kazoo().exists(self.top))
