@@ -382,10 +382,13 @@ fn asks(line: &str, headers: &str) -> String {
     format!("{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n")
 }
 
+/// The id of the node that serves the routes.
+const TOY_NODE: NodeId = NodeId(1);
+
 /// Returns a node whose cluster is `toy`.
 fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
     let identity = Identity {
-        node: NodeId(1),
+        node: TOY_NODE,
         incarnation: Incarnation(1),
         cluster: "toy".into(),
         name: "n1".into(),

@@ -5,7 +5,7 @@ use super::*;
 impl Fixture {
     /// Submits a task, and assigns it to this node, without running it. Returns the attempt.
     async fn assigned(&self) -> Attempt {
-        let session = self.toy.add_worker_at(NodeId(1), "tenure.echo");
+        let session = self.toy.add_worker_at(TOY_NODE, "tenure.echo");
         let attempt = Attempt { task: crate::parse::task(&self.echo().await).unwrap(), number: 1 };
         self.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
         attempt

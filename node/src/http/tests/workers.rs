@@ -9,11 +9,14 @@ use super::*;
 use crate::reports::Reports;
 use crate::task_cx::TaskCx;
 
+/// The time from the end of a handler to its record. It is longer than the first pause of the route `fail`.
+const COMMIT_TIME: Duration = Duration::from_millis(20);
+
 impl Fixture {
     /// Registers a worker and returns the path of its requests.
     async fn register(&self) -> String {
         // Later, the cluster would refuse the session of this node, which announces no build.
-        self.toy.add_worker("resize");
+        self.toy.add_worker_at(TOY_NODE, "resize");
         self.toy.upgrade();
         let worker = self.post("/v1/workers", json!({ "kinds": ["resize"], "ttl_ms": 60_000 })).await.unwrap();
         format!("/v1/workers/{}", worker["worker"].as_str().unwrap())
@@ -49,6 +52,8 @@ impl Fixture {
                     Outcome::Failed { message: error.message().into(), retry: error.is_retryable(), output: "".into() }
                 }
             };
+            // A real log takes time, and the route must wait for it.
+            tokio::time::sleep(COMMIT_TIME).await;
             toy.apply(&Command::Master(MasterCommand::Finish { task, fence, outcome }));
         });
         (task, fence)
