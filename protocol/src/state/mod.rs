@@ -13,6 +13,8 @@
 //! * Equal content has an equal digest. Each part stores its hash, counts and indexes beside its records and updates them together.
 //! * `limits` bounds everything that clients and nodes can make grow.
 
+mod answer;
+mod apply;
 mod change;
 mod clients;
 mod command;
@@ -28,6 +30,7 @@ pub mod limits;
 mod nodes;
 mod owners;
 mod pauses;
+mod query;
 mod rights;
 mod roster;
 mod schedules;
@@ -42,8 +45,8 @@ mod version;
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
 
+pub use answer::*;
 pub use change::*;
 pub use command::*;
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
@@ -55,6 +58,7 @@ pub use image::{ImageError, Restore};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
 pub use owners::{About, Host, OpenSession, SessionView};
 pub use pauses::{KindPause, PauseOperation, PauseView, Pauses};
+pub use query::Query;
 pub use rights::{
     Claim, ClaimState, Claimed, Grant, Holder, Item, Mode, RightChange, RightId, RightKind, RightLine, RightOperation,
     RightView,
@@ -68,20 +72,19 @@ pub use tree::{
     TreeOperation, TreeResult, TreeResults, TreeStep, is_name, is_own, is_path, parent_of,
 };
 
-use self::clients::{Admission, Clients};
+use self::clients::Clients;
 use self::counters::Counters;
 use self::digest::{Tag, fingerprint};
-use self::effects::Metadata;
 use self::joins::Joins;
+use self::keys::Keys;
 pub use self::keys::{
     Changes, Condition, Delete, Expect, KeyChange, KeyEnd, KeyEvent, KeyOperation, KeyPage, KeyResult, List, Put,
     SEQUENCE_DIGITS, Transacted, Transaction, Value, Watch,
 };
-use self::keys::{Keys, WriteContext};
-use self::limits::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, MAX_OWNED, Quota, Shares};
+use self::limits::{MAX_OWNED, Quota};
 use self::nodes::Nodes;
 use self::rights::Rights;
-use self::schedules::{Schedules, Submitter};
+use self::schedules::Schedules;
 use self::tasks::Tasks;
 pub use self::tasks::{
     Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView, LimitWait, Need,
@@ -91,9 +94,8 @@ pub use self::tasks::{
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
-use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
-use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::types::{ClusterTime, Epoch, Fence, NodeId, Revision, Seq, SessionId, TaskId};
 use crate::version::Version;
 
 /// The replicated state.
@@ -145,60 +147,6 @@ impl State {
         // Nodes of the lost cluster cannot be in the new one with their old data.
         self.joins = Joins::default();
         self.pauses.forget_workers();
-    }
-
-    /// Applies a configuration entry of the log and updates the roster from it.
-    pub fn configure(&mut self, time: ClusterTime, conf: &ConfState, changes: &mut Vec<ClusterChange>) {
-        self.time = self.time.max(time);
-        let before = (self.revision, self.content());
-        self.roster.configure(conf);
-        self.settle(before, changes);
-    }
-
-    /// Applies one command of an entry written at `time`. Adds the changes that the master must know to `changes`.
-    pub fn apply(&mut self, time: ClusterTime, command: &Command, changes: &mut Vec<ClusterChange>) -> Answer {
-        self.time = self.time.max(time);
-        let before = (self.revision, self.content());
-        let answer = match command {
-            Command::Register { ttl } => self.register(&OpenSession { ttl: *ttl, about: About::default() }),
-            Command::Client { session, seq, first_incomplete, operation } => {
-                match self.clients.admit(*session, *seq, *first_incomplete) {
-                    Admission::Answer(answer) => Ok(answer),
-                    Admission::Execute if *operation == Operation::Close => self.close(*session, changes),
-                    // No reply is stored for this refusal, so the client can retry the same request later.
-                    Admission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
-                    Admission::Execute => {
-                        let executed = self.execute(operation, changes);
-                        let answer = executed.unwrap_or_else(|why| Answer::Refused(self.quota.named_in(why)));
-                        self.clients.keep(*session, *seq, answer.clone());
-                        Ok(answer)
-                    }
-                }
-            }
-            Command::Renew { sessions } => Ok(Answer::Renewed { ended: self.renew(sessions, changes) }),
-            &Command::Heard { session, first_incomplete } => {
-                self.clients.forget_before(session, first_incomplete);
-                Ok(Answer::Ok)
-            }
-            Command::Expire { before } => self.expire(*before, changes),
-            Command::Master(command) => self.decide(command, changes),
-            Command::Raise { version } => self.raise(*version),
-            &Command::RegisterWorker { ttl, worker } => self.register_worker(ttl, worker),
-        };
-        // The command may have ended a task that had permits, or submitted one that needs them.
-        self.tasks.admit(&mut Step { time: self.time, revision: &mut self.revision, changes });
-        self.settle(before, changes);
-        answer.unwrap_or_else(Answer::Refused)
-    }
-
-    /// Applies the first entry of a new epoch. Renews every session for its full time to live, because sessions could
-    /// not be renewed while there was no leader (F10).
-    pub fn begin_epoch(&mut self, time: ClusterTime, changes: &mut Vec<ClusterChange>) {
-        self.time = self.time.max(time);
-        let before = (self.revision, self.content());
-        let sessions = [self.clients.sessions().ids(), self.nodes.sessions().ids()].concat();
-        self.renew(&sessions, changes);
-        self.settle(before, changes);
     }
 
     /// Returns the part of the state with which the master of this epoch begins.
@@ -416,381 +364,6 @@ impl State {
     #[must_use]
     pub fn digest(&self) -> u64 {
         fingerprint(Tag::Head, &(self.time, self.revision, self.tasks.head(), self.content()))
-    }
-
-    fn register(&mut self, opening: &OpenSession) -> Result<Answer, Refused> {
-        self.clients.check(opening)?;
-        let over = |host: Host| self.nodes.of_node(host.node).is_some_and(|(_, run)| run > host.incarnation);
-        if opening.about.host.is_some_and(over) {
-            return Err(Refused::Invalid("the run that hosts the session is over".into()));
-        }
-        self.revision = self.revision.next();
-        Ok(Answer::Registered(self.clients.open(self.revision, opening, self.time)))
-    }
-
-    fn register_worker(&mut self, ttl: Duration, worker: NodeId) -> Result<Answer, Refused> {
-        let registered = self.register(&OpenSession { ttl, about: About::default() })?;
-        if let Answer::Registered(session) = registered {
-            self.clients.set_worker(session, worker);
-        }
-        Ok(registered)
-    }
-
-    fn close(&mut self, session: SessionId, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        self.end_client(session, ClientEnd::Closed, changes);
-        Ok(Answer::Ok)
-    }
-
-    fn end_named(
-        &mut self,
-        session: SessionId,
-        cause: ClientEnd,
-        changes: &mut Vec<ClusterChange>,
-    ) -> Result<Answer, Refused> {
-        self.clients.require(session)?;
-        self.end_client(session, cause, changes);
-        Ok(Answer::Ok)
-    }
-
-    /// Ends the client sessions in a process that is probably dead, if they accept evidence instead of proof (F12).
-    fn end_released(&mut self, host: Host, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        for (run, session) in self.clients.hosted(host.node) {
-            let is_content = self.clients.is_fast_released(session) || is_on(Bug::EndsOnSuspicion);
-            if is_content && run <= host.incarnation {
-                self.end_client(session, ClientEnd::Evidence, changes);
-            }
-        }
-        changes.push(ClusterChange::Released { host });
-        Ok(Answer::Ok)
-    }
-
-    /// Ends the client sessions that lived in older processes of a node. A new process is proof that the older ones are dead (F12).
-    fn end_hosted(&mut self, new: Host, changes: &mut Vec<ClusterChange>) {
-        for (run, session) in self.clients.hosted(new.node) {
-            if run < new.incarnation {
-                self.end_client(session, ClientEnd::Proven, changes);
-            }
-        }
-    }
-
-    /// Ends a client session. All keys and claims that it owns end with it, under one revision.
-    fn end_client(&mut self, session: SessionId, cause: ClientEnd, changes: &mut Vec<ClusterChange>) {
-        if !self.clients.close(session) {
-            return;
-        }
-        changes.push(ClusterChange::ClientEnded { session, cause });
-        if self.passwords.remove(session) {
-            changes.push(ClusterChange::Tree(TreeChange::Disconnected(session)));
-        }
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.keys.end_session(session, step);
-        self.rights.end_session(session, step);
-    }
-
-    fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let room = self.quota.left(self.bytes());
-        let shares = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes());
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        match operation {
-            Operation::Submit(specs) => {
-                self.pauses.check_submission(specs, &self.tasks)?;
-                self.tasks.submit(specs, &BTreeMap::new(), room, shares.tasks, step).map(Answer::Submitted)
-            }
-            Operation::SubmitPlanned { tasks, plans } => {
-                self.pauses.check_submission(tasks, &self.tasks)?;
-                self.tasks.submit(tasks, plans, room, shares.tasks, step).map(Answer::Submitted)
-            }
-            Operation::Schedule(operation) => {
-                let (tasks, pauses) = (&mut self.tasks, &self.pauses);
-                let submitter = &mut Submitter { tasks, pauses, room, share: shares.tasks, step };
-                self.schedules.execute(operation, submitter)
-            }
-            Operation::SetDate(date) => {
-                self.tasks.set_date(*date, self.time);
-                Ok(Answer::Ok)
-            }
-            Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
-            Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
-            Operation::Undo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
-            Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => self.change_keys(operation, changes),
-            Operation::Tree(operation) => self.change_tree(operation, changes),
-            Operation::OpenSession(opening) => self.register(opening),
-            Operation::EndSession { session, cause } => self.end_named(*session, *cause, changes),
-            Operation::Close => unreachable!("the caller closes"),
-            Operation::Right(operation) => {
-                if let RightOperation::Claim(claim) = operation {
-                    self.clients.require(claim.session)?;
-                }
-                self.rights.execute(operation, room, step)
-            }
-            Operation::Counter(operation) => self.counters.execute(operation, room, shares.marks, step),
-            Operation::Roster(change) => {
-                self.change_roster(*change, changes)?;
-                Ok(Answer::Ok)
-            }
-            Operation::Purge(purge) => self.tasks.purge(purge, step),
-            Operation::SetQuota(quota) => {
-                self.quota = quota.checked()?;
-                Ok(Answer::Ok)
-            }
-            Operation::CreateJoinToken(token) => {
-                self.joins.create(*token, self.time)?;
-                Ok(Answer::Ok)
-            }
-            Operation::Join(join) => self.joins.admit(join, self.time).map(|since| Answer::Joined { since }),
-            Operation::Token(operation) => self.tokens.execute(operation, self.time),
-            Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
-            Operation::Pause(operation) => {
-                let answer = self.pauses.execute(operation, |node| self.nodes.of_node(node).is_some())?;
-                if let Some(kind) = operation.kind() {
-                    self.tasks.pause_kind(kind, self.pauses.is_paused(kind));
-                }
-                Ok(answer)
-            }
-        }
-    }
-
-    /// Applies an operator's change of a node's role. The roster is about nodes with the secret of the cluster. A
-    /// worker without it has one role, and can only be removed, with all that it holds.
-    fn change_roster(&mut self, change: RosterChange, changes: &mut Vec<ClusterChange>) -> Result<(), Refused> {
-        match change {
-            RosterChange::Promote(node) | RosterChange::Demote(node) if self.joins.has(node) => Err(Refused::Invalid(
-                format!("{node} has joined with a token for workers, so it has no vote and cannot get one"),
-            )),
-            RosterChange::Remove(node) if self.joins.has(node) => {
-                self.joins.remove(node, self.time);
-                if let Some((session, _)) = self.nodes.of_node(node) {
-                    self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
-                }
-                for (_, session) in self.clients.hosted(node) {
-                    self.end_client(session, ClientEnd::Killed, changes);
-                }
-                Ok(())
-            }
-            change => self.roster.change(change),
-        }
-    }
-
-    /// Returns the greatest total size of all keys, in bytes.
-    fn room_for_keys(&self) -> u64 {
-        self.quota.left(self.bytes() - self.keys.bytes())
-    }
-
-    fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let limit = self.room_for_keys();
-        let context = WriteContext { time: self.time, limit, clients: &self.clients, rights: &self.rights };
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let revision = step.upcoming();
-        match operation {
-            Operation::Put(put) => self.keys.put(put, revision, &context, step.changes)?,
-            Operation::Delete(delete) => self.keys.delete(delete, revision, &context, step.changes)?,
-            Operation::Transact(transaction) => {
-                return self.keys.transact(transaction, &context, step).map(Answer::Transacted);
-            }
-            other => unreachable!("{other:?} is about no key"),
-        }
-        step.grant();
-        Ok(match operation {
-            Operation::Put(put) if put.sequence => Answer::Sequenced { key: put.key_at(revision), revision },
-            _ => Answer::Written(revision),
-        })
-    }
-
-    /// Renews those of the sessions that exist, and returns the others.
-    fn renew(&mut self, sessions: &[SessionId], changes: &mut Vec<ClusterChange>) -> Vec<SessionId> {
-        let (mut renewed, mut ended) = (Vec::new(), Vec::new());
-        for &session in sessions {
-            if self.clients.renew(session, self.time).is_some() {
-                continue;
-            }
-            match self.nodes.renew(session, self.time) {
-                Some(deadline) => renewed.push((session, deadline)),
-                None => ended.push(session),
-            }
-        }
-        if !renewed.is_empty() {
-            changes.push(ClusterChange::Renewed(renewed));
-        }
-        ended
-    }
-
-    fn expire(&mut self, before: ClusterTime, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        // A session never ends before its deadline in cluster time, even if the proposer names a later time.
-        let time = if is_on(Bug::ExpiresEarly) { before + Duration::from_secs(2) } else { before.min(self.time) };
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.tasks.follow_plans(time, step);
-        // Old records are removed first. A task that ends with its session below is therefore visible after this step.
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_one(time)).for_each(drop);
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.counters.forget_one(time)).for_each(drop);
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.joins.forget_one(time)).for_each(drop);
-        let most = changes.len() + MAX_ENDED_AT_ONCE;
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
-            if changes.len() > most {
-                break;
-            }
-            if let Some(session) = self.nodes.sessions().due(time) {
-                self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
-            } else if let Some(session) = self.clients.sessions().due(time) {
-                self.end_client(session, ClientEnd::Expired, changes);
-            } else {
-                break;
-            }
-        }
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.keys.expire_one(time, step)).for_each(drop);
-        // The next expiry is reported even if it has not changed. One step ends a limited number, so more may be due already.
-        self.announce(changes);
-        Ok(Answer::Ok)
-    }
-
-    fn decide(&mut self, command: &MasterCommand, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let (task, result) = match command {
-            MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
-                let result = self.open_node((*node, *incarnation), offer, *ttl, changes);
-                if let Err(why) = &result {
-                    changes.push(ClusterChange::NotOpened { node: *node, why: why.clone() });
-                }
-                return result;
-            }
-            MasterCommand::EndNode { session, begun } => (None, self.say_goodbye(*session, begun, changes)),
-            MasterCommand::EndReleased(host) => return self.end_released(*host, changes),
-            MasterCommand::Assign { attempt, session } => {
-                let result = match self.nodes.sessions().get(*session) {
-                    Some(run) => {
-                        let (tasks, node) = (&mut self.tasks, run.holder.node);
-                        let allowed = self.pauses.check_grant(attempt.task, node, tasks);
-                        allowed.and_then(|()| tasks.assign(*attempt, *session, node, step))
-                    }
-                    None => Err(Refused::SessionExpired),
-                };
-                (Some(attempt.task), result.map(|()| Answer::Ok))
-            }
-            MasterCommand::AssignSubmitted { ticket, session } => {
-                return self.assign_submitted(*ticket, *session, changes);
-            }
-            MasterCommand::Release { task, fence, cause } => {
-                (Some(*task), self.tasks.release(*task, *fence, *cause, step).map(|()| Answer::Ok))
-            }
-            MasterCommand::Finish { task, fence, outcome } => {
-                return Ok(self.finish(*task, *fence, outcome, changes));
-            }
-        };
-        if result.is_err() {
-            changes.push(ClusterChange::Void { task });
-        }
-        result
-    }
-
-    fn finish(&mut self, task: TaskId, fence: Fence, outcome: &Outcome, changes: &mut Vec<ClusterChange>) -> Answer {
-        let Self { time, revision, clients, tasks, schedules, keys, rights, counters, quota, .. } = self;
-        let others = tasks.bytes() + schedules.bytes() + rights.bytes();
-        let metadata = &mut Metadata { keys, counters, clients, rights, quota: *quota, others };
-        tasks.finish((task, fence), outcome, metadata, &mut Step { time: *time, revision, changes })
-    }
-
-    fn assign_submitted(
-        &mut self,
-        ticket: Ticket,
-        session: SessionId,
-        changes: &mut Vec<ClusterChange>,
-    ) -> Result<Answer, Refused> {
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        // With a once key, the submission may have found an older task, for which the master has not chosen this worker.
-        let task = match self.clients.answer(ticket.client, ticket.seq) {
-            Some(Answer::Submitted(tasks)) => tasks.get(ticket.place as usize).filter(|submitted| submitted.fresh),
-            _ => None,
-        };
-        let result = match (task, self.nodes.sessions().get(session)) {
-            (Some(&Submitted { task, .. }), Some(run)) => {
-                let (tasks, node) = (&mut self.tasks, run.holder.node);
-                let allowed = self.pauses.check_grant(task, node, tasks);
-                allowed.and_then(|()| tasks.assign(Attempt { task, number: 1 }, session, node, step))
-            }
-            (None, _) => Err(Refused::NotFound),
-            (_, None) => Err(Refused::SessionExpired),
-        };
-        changes.push(ClusterChange::Redeemed { ticket });
-        result.map(|()| Answer::Ok)
-    }
-
-    fn open_node(
-        &mut self,
-        run @ (node, incarnation): (NodeId, Incarnation),
-        offer: &Offer,
-        ttl: Duration,
-        changes: &mut Vec<ClusterChange>,
-    ) -> Result<Answer, Refused> {
-        self.nodes.check(node, offer, ttl)?;
-        self.check_build(offer)?;
-        // The link to a removed worker may still be open for a moment.
-        if self.joins.is_removed(node) {
-            return Err(Refused::Invalid("an operator has removed this worker".into()));
-        }
-        let session = match self.nodes.of_node(node) {
-            Some((_, newer)) if newer > incarnation => return Err(Refused::SessionExpired),
-            Some((session, same)) if same == incarnation || is_on(Bug::RunsShareSessions) => {
-                self.nodes.update(session, self.time, offer, ttl);
-                session
-            }
-            older => {
-                if let Some((session, _)) = older {
-                    self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
-                }
-                self.end_hosted(Host { node, incarnation }, changes);
-                self.revision = self.revision.next();
-                self.nodes.open(self.revision, self.time, run, offer, ttl)
-            }
-        };
-        let opened = self.nodes.sessions().get(session).expect("it was opened above").for_master(session);
-        changes.push(ClusterChange::NodeOpened(Box::new(opened)));
-        Ok(Answer::Registered(session))
-    }
-
-    fn say_goodbye(
-        &mut self,
-        session: SessionId,
-        begun: &Begun,
-        changes: &mut Vec<ClusterChange>,
-    ) -> Result<Answer, Refused> {
-        self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?;
-        let cause = |fence| if begun.contains(fence) { ReleaseCause::NotHeld } else { ReleaseCause::HandedBack };
-        self.end_node(session, cause, changes);
-        Ok(Answer::Ok)
-    }
-
-    /// Ends a node's session and takes back its attempts. The cause may differ for each fence.
-    fn end_node(
-        &mut self,
-        session: SessionId,
-        cause: impl Fn(Fence) -> ReleaseCause,
-        changes: &mut Vec<ClusterChange>,
-    ) {
-        let Some(node) = self.nodes.close(session) else { return };
-        changes.push(ClusterChange::NodeEnded { session, node });
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        self.tasks.end_session(session, cause, step);
-    }
-
-    /// Completes a step: takes a revision if the content changed without one, and reports a changed next expiry to the master.
-    fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
-        if self.revision == revision && self.content() != content {
-            self.revision = revision.next();
-        }
-        if self.upcoming() != self.next_expiry {
-            self.announce(changes);
-        }
-    }
-
-    fn announce(&mut self, changes: &mut Vec<ClusterChange>) {
-        self.next_expiry = self.upcoming();
-        changes.push(ClusterChange::NextExpiry(self.next_expiry()));
-    }
-
-    fn upcoming(&self) -> Option<ClusterTime> {
-        let sessions = [self.clients.sessions().next_expiry(), self.nodes.sessions().next_expiry()];
-        let records = [self.tasks.next_expiry(), self.keys.next_expiry(), self.counters.next_expiry()];
-        sessions.into_iter().chain(records).chain([self.joins.next_expiry()]).flatten().min()
     }
 
     pub(crate) fn summary(&self) -> Summary {

@@ -1,6 +1,7 @@
 //! Tests of the effects that tasks write together with their results.
 
 use super::*;
+use crate::state::effects::Metadata;
 use crate::types::{Fence, TaskId};
 
 fn effects(effects: Vec<TaskEffect>) -> Outcome {
@@ -123,7 +124,7 @@ fn a_full_cluster_refuses_effects_that_would_grow_it() {
             let State { time, revision, keys, counters, clients, rights, .. } = &mut state;
             let step = &mut Step { time: *time, revision, changes: &mut Vec::new() };
             let quota = limits::Quota::default();
-            super::effects::Metadata { keys, counters, clients, rights, quota, others }.perform(effect, step)
+            Metadata { keys, counters, clients, rights, quota, others }.perform(effect, step)
         },
         limits::MAX_BYTES - 1_000,
     );

@@ -31,7 +31,7 @@ use bytes::Bytes;
 
 use self::world::*;
 use super::*;
-use crate::types::Seq;
+use crate::types::{Attempt, Incarnation, Seq};
 use crate::wire::MAX_VALUE;
 
 fn put(key: &str, value: &'static str, expect: Expect) -> Operation {

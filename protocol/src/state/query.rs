@@ -1,0 +1,208 @@
+//! Queries of the replicated state. A query changes nothing, and is no entry of the log.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+#[cfg(doc)]
+use super::{Answer, NodeView, Refused};
+use crate::events::EventsAfter;
+use crate::state::{FrozenId, List, ReadPath, RightId, TaskFilter, TaskRange, TokenHash, Watch};
+use crate::types::{ClaimId, Fence, Revision, SessionId, TaskId};
+#[cfg(doc)]
+use crate::version::Version;
+
+/// A query of the replicated state.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Query {
+    /// One task. Answered with [`Answer::Task`].
+    Task(TaskId),
+    /// One task, after it has ended. Answered with [`Answer::Task`]. The state answers at once; the replica does the waiting.
+    Await(TaskId),
+    /// Tasks in the order of their ids. Answered with [`Answer::Tasks`]. A page is shorter than `limit` if results are
+    /// large, and empty only at the end.
+    Tasks {
+        /// Only tasks with greater ids than this.
+        after: TaskId,
+        /// The greatest number of tasks in the answer.
+        limit: u32,
+    },
+    /// One key. Answered with [`Answer::Value`].
+    Get(String),
+    /// Keys in the order of their bytes. Answered with [`Answer::Keys`].
+    List(List),
+    /// Changes of keys, as soon as there are some. A replica answers with [`Answer::Changes`]. The state cannot answer,
+    /// because it does not store past changes.
+    Watch(Watch),
+    /// The node sessions. Answered with [`Answer::Nodes`].
+    Nodes,
+    /// Client sessions in the order of their ids. Answered with [`Answer::Sessions`].
+    Sessions {
+        /// Only sessions with greater ids than this.
+        after: SessionId,
+        /// The greatest number of sessions in the answer.
+        limit: u32,
+    },
+    /// Counts, revision and hash. Answered with [`Answer::Summary`].
+    Summary,
+    /// One right and its holders. Answered with [`Answer::Right`].
+    Right {
+        /// The right.
+        right: RightId,
+        /// Only holders with greater fences than this are shown.
+        after: Fence,
+    },
+    /// One right, as soon as its revision differs from `after`; zero waits until the right is in use. Intermediate
+    /// states may be skipped. Answered with [`Answer::Right`], with the first page of holders. The state answers at
+    /// once; the replica does the waiting.
+    AwaitRight {
+        /// The right.
+        right: RightId,
+        /// The revision of the right that the client has seen.
+        after: Revision,
+    },
+    /// The state of a claim, as soon as the claim no longer waits. Answered with [`Answer::Claim`]. The state answers
+    /// at once; the replica does the waiting.
+    AwaitClaim {
+        /// The right.
+        right: RightId,
+        /// The claim.
+        claim: ClaimId,
+    },
+    /// The ended ones of these claims of a session, as soon as at least one has ended. Answered with [`Answer::Ended`].
+    /// The state answers at once; the replica does the waiting.
+    AwaitEnd {
+        /// The session that owns the claims.
+        session: SessionId,
+        /// The claims that have not ended, as far as the client knows.
+        claims: Vec<ClaimId>,
+    },
+    /// A counter. Answered with [`Answer::Counted`].
+    Counter(Arc<str>),
+    /// The roster, and how far the configuration has followed it. Answered with [`Answer::Roster`].
+    Roster,
+    /// Rights that are in use, ordered by kind and name. Answered with [`Answer::Rights`], which is empty only at the end.
+    Rights {
+        /// Only rights after this one.
+        after: Option<RightId>,
+        /// The greatest number of rights in the answer.
+        limit: u32,
+    },
+    /// The node sessions, as soon as their [sum](NodeView::sum) differs from `known`. Intermediate states may be
+    /// skipped. Answered with [`Answer::Nodes`]. The state answers at once; the replica does the waiting.
+    AwaitNodes {
+        /// The sum of the sessions that the client has seen.
+        known: u64,
+    },
+    /// Tasks in the reverse order of their ids. Answered with [`Answer::Tasks`], like [`Query::Tasks`].
+    NewestTasks {
+        /// Only tasks with smaller ids than this. `None` begins with the newest task.
+        before: Option<TaskId>,
+        /// The greatest number of tasks in the answer.
+        limit: u32,
+    },
+    /// The state of a claim. Answered with [`Answer::Claim`].
+    Claim {
+        /// The right.
+        right: RightId,
+        /// The claim.
+        claim: ClaimId,
+    },
+    /// The number of cancelled tasks whose records still exist. Answered with [`Answer::Count`].
+    Cancelled,
+    /// Tasks that meet conditions. Answered with [`Answer::Found`]. Since [`Version::LARGE_BACKLOG`].
+    FindTasks {
+        /// The conditions.
+        filter: TaskFilter,
+        /// The tasks among which to look, and the order.
+        range: TaskRange,
+        /// The greatest number of tasks in the answer.
+        limit: u32,
+    },
+    /// The quota, and how much of it is taken. Answered with [`Answer::Room`]. Since [`Version::LARGE_BACKLOG`].
+    Room,
+    /// Freezes a copy of the whole state, so that the client can read it in chunks. A replica answers with
+    /// [`Answer::Frozen`]; the state cannot. Since [`Version::LARGE_BACKLOG`].
+    Freeze {
+        /// A random number, which identifies the request if it is repeated.
+        number: u64,
+    },
+    /// One chunk of the image of a frozen state. The replica that holds it answers with [`Answer::FrozenChunk`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    FrozenChunk {
+        /// The frozen state.
+        of: FrozenId,
+        /// The number of the chunk, counted from zero. It is that of the chunk that was read last, or the next one.
+        place: u32,
+    },
+    /// The workers that have joined with a token. Answered with [`Answer::Workers`]. Since [`Version::LARGE_BACKLOG`].
+    Workers,
+    /// Tokens of clients. Answered with [`Answer::Tokens`]. Since [`Version::LARGE_BACKLOG`].
+    Tokens {
+        /// Only the token with this hash, and only if it is valid. Without it, all tokens.
+        with: Option<TokenHash>,
+    },
+    /// The descriptions of these tasks. Answered with [`Answer::Descriptions`]. Since [`Version::LARGE_BACKLOG`].
+    Describe {
+        /// The tasks.
+        tasks: Vec<TaskId>,
+        /// True if the descriptions shall contain the inputs of the tasks.
+        with_input: bool,
+    },
+    /// The plan of a task. Answered with [`Answer::Plan`]. Since [`Version::LARGE_BACKLOG`].
+    Plan(TaskId),
+    /// Schedules in the order of their names. Answered with [`Answer::Schedules`], which is empty only at the end. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Schedules {
+        /// Only schedules after this name.
+        after: Option<String>,
+        /// The greatest number of schedules in the answer.
+        limit: u32,
+    },
+    /// The schedule with this name. Answered with [`Answer::Schedules`]. Since [`Version::LARGE_BACKLOG`].
+    Schedule(String),
+    /// The next ticks of schedules, for the node that proposes them. Answered with [`Answer::Agenda`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Agenda,
+    /// Limits in the order of their names, also those that tasks name and that are not set. Answered with
+    /// [`Answer::Limits`], which is empty only at the end. Since [`Version::LARGE_BACKLOG`].
+    Limits {
+        /// Only limits after this name.
+        after: Option<String>,
+        /// The greatest number of limits in the answer.
+        limit: u32,
+    },
+    /// The limit with this name. Answered with [`Answer::Limits`]. Since [`Version::LARGE_BACKLOG`].
+    Limit(String),
+    /// The limits for which a task waits. Answered with [`Answer::LimitWait`]. Since [`Version::LARGE_BACKLOG`].
+    LimitWait(TaskId),
+    /// Kinds of task that have unfinished tasks or are paused, in the order of their names. Answered with
+    /// [`Answer::Kinds`], which is empty only at the end. Since [`Version::LARGE_BACKLOG`].
+    Kinds {
+        /// Only kinds after this name.
+        after: Option<String>,
+        /// The greatest number of kinds in the answer.
+        limit: u32,
+    },
+    /// The kinds of task and the workers for which no attempts start. Answered with [`Answer::Pauses`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Pauses,
+    /// The last events of the cluster. A replica answers with [`Answer::Events`]. The state cannot answer, because it does
+    /// not store past changes. Since [`Version::LARGE_BACKLOG`].
+    Events(EventsAfter),
+    /// The first claims that wait for a right, in their order. Answered with [`Answer::Waiters`]. Since
+    /// [`Version::LARGE_BACKLOG`].
+    Waiters(RightId),
+    /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::TREE`].
+    Path(ReadPath),
+}
+
+impl Query {
+    /// Returns true if the answer may take a long time, so that a missing answer is no sign of a failure. Watches and
+    /// events are not included: the replica answers them in time even if nothing has changed.
+    #[must_use]
+    pub fn waits(&self) -> bool {
+        use Query::{Await, AwaitClaim, AwaitEnd, AwaitNodes, AwaitRight};
+        matches!(self, Await(_) | AwaitNodes { .. } | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
+    }
+}
