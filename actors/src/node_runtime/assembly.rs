@@ -1,0 +1,366 @@
+//! Starts the store, the links and the actors of a node on the thread of the actors, and stops them there.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use protocol::durable::Durable;
+use protocol::effects::{Effects, Local};
+use protocol::replica::Replica;
+use protocol::version::Build;
+use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, client, master, replica, worker};
+use ractor::{Actor, ActorRef};
+use security::Tls;
+use tokio::sync::{mpsc, watch};
+
+use super::copy_check::{known, look_for_original, refuse_copy};
+use super::settings::{Settings, StartError, Storage, Transport};
+use crate::actor_thread::Built;
+use crate::client::ClientHandle;
+use crate::connector;
+use crate::join_names::JoinAddresses;
+use crate::links::cluster::Gate;
+use crate::links::{self, Inbox, Links, cluster};
+use crate::machine_driver::MachineDriver;
+use crate::outbound::{Outbound, Routes};
+use crate::replica::{Mastership, Views};
+use crate::store::{
+    self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
+};
+use crate::supervisor::{Fatal, Stopping, Supervisor};
+use crate::violations::Violations;
+use crate::worker::{Duty, Executor};
+use crate::{admission, clock, inbound};
+
+/// The parts of a node that other threads may use.
+#[derive(Clone)]
+pub(super) struct Parts {
+    pub(super) node: NodeId,
+    pub(super) incarnation: Incarnation,
+    pub(super) address: SocketAddr,
+    pub(super) outbound: Outbound,
+    pub(super) client: ClientHandle,
+    pub(super) store: StoreHandle,
+    pub(super) replica: ActorRef<crate::replica::Message>,
+    pub(super) connector: ActorRef<connector::Message>,
+    pub(super) join_addresses: watch::Receiver<JoinAddresses>,
+    pub(super) mastership: watch::Sender<Mastership>,
+    /// Becomes true when the worker has finished its work and sent its leave message.
+    pub(super) is_idle: watch::Sender<bool>,
+    pub(super) duty: watch::Sender<Duty>,
+    pub(super) fatal: Fatal,
+    /// The limit for a leadership transfer: one election timeout.
+    pub(super) patience: Duration,
+}
+
+/// The objects that live on the thread of the actors.
+pub(super) struct Inside {
+    parts: Parts,
+    links: Arc<dyn Links>,
+    supervisor: ActorRef<Stopping>,
+    store: StoreThread,
+}
+
+impl Built for Inside {
+    type Outside = Parts;
+
+    fn outside(&self) -> Parts {
+        self.parts.clone()
+    }
+}
+
+pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<Inside, StartError> {
+    let (store, durable) = open_store(&settings)?;
+    let worker = worker_of(&settings);
+    if let Some(expected) = worker.filter(|worker| *worker != durable.node) {
+        return Err(StartError::OtherWorker { found: durable.node, expected });
+    }
+    let identity = identity(&settings, &durable);
+    let tls = match &settings.transport {
+        Transport::Tcp { keyring: Some(keyring), .. } => Some(cluster::encryption(keyring.clone(), &identity)),
+        Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
+    };
+    let known = known(&settings).await;
+    refuse_copy(&settings, &identity, tls.as_ref(), &known).await?;
+    // Not earlier: until the store was open, the folder could belong to another process.
+    settings.notes.at_start.iter().try_for_each(Note::write)?;
+    let store = Box::new(Noting { store, at_genesis: settings.notes.at_genesis.clone() });
+    let (node, incarnation) = (durable.node, durable.incarnation);
+    let workers = watch::Sender::new(None);
+    let (requests, wanted) = mpsc::channel(admission::REQUESTS_MAX);
+    let (gate, known_workers) = (Gate { workers: workers.subscribe(), requests }, workers.subscribe());
+    let (links, inbox) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
+    let fatal = Fatal::new();
+
+    let late = Arc::new(OnceLock::new());
+    let store = StoreThread::start(store, on_store(Arc::clone(&late)))?;
+    let clock = settings.clock.clone();
+    let outbound = Outbound::new(node, incarnation, clock.clone(), Arc::clone(&links), Some(store.handle()));
+    assert!(late.set(outbound.clone()).is_ok(), "set once");
+
+    let now = clock.now();
+    let Settings {
+        cluster,
+        join,
+        is_join_recalled,
+        had_others,
+        voters,
+        profile,
+        mut offer,
+        replace_after,
+        compaction,
+        build,
+        ..
+    } = settings;
+    offer.labels.insert(Build::LABEL.to_owned(), build.to_label());
+    let mastership = watch::Sender::new(Mastership { cluster: durable.cluster(), ..Mastership::default() });
+    let is_idle = watch::Sender::new(false);
+    let is_forgetful = matches!(settings.storage, Storage::Memory);
+    // A node that was in a cluster waits for that cluster and does not create one. But if the operator gives a new join
+    // list of several addresses, they may create a cluster if there is none.
+    let was_with_others = had_others && (join.len() <= 1 || is_join_recalled);
+    let has_given_up = matches!(&settings.storage, Storage::Folder(folder) if store::has_given_up(folder));
+    let is_left_behind = durable.genesis.is_none() && (was_with_others || has_given_up);
+    let mut replica = Replica::new(
+        replica::Config {
+            node,
+            profile,
+            name: cluster,
+            join: join.clone(),
+            voters,
+            seed: rand::random(),
+            cluster: ClusterId(rand::random()),
+            replace_after,
+            is_forgetful,
+            compaction,
+            speaks: build.speaks,
+        },
+        durable,
+        now,
+    );
+    if is_left_behind {
+        tracing::warn!(
+            target: "actors::host",
+            "this node was in a cluster and has no log: it waits for the other nodes, and creates no cluster while its \
+             data folder has a file `members` or `*.damaged-*`"
+        );
+    }
+    // The cluster of a worker exists, because it has issued the certificate.
+    if is_left_behind || worker.is_some() {
+        replica.step(now, replica::Input::ClusterExists, &mut Effects::new());
+    }
+    let violations = Violations::new(match &settings.storage {
+        Storage::Folder(folder) => Some(folder.as_path()),
+        Storage::Memory => None,
+    });
+    let views =
+        Views { mastership: mastership.clone(), links: Arc::clone(&links), fatal: fatal.clone(), workers, violations };
+    let master = master::Mastership::new(node, profile);
+    let worker = worker::Worker::new(worker::Config { node, incarnation, offer, profile }, now);
+    let client = client::Client::new(client_config(node, true, profile, now));
+
+    let (supervisor, _) = Supervisor::spawn(None, Supervisor, fatal.clone()).await.expect("it cannot fail to begin");
+    let parent = || supervisor.get_cell();
+    let arguments =
+        crate::replica::Arguments { driver: MachineDriver::new(replica, outbound.clone())?, views: views.clone() };
+    let (replica, _) = spawned(Actor::spawn_linked(None, crate::replica::ReplicaActor, arguments, parent()).await);
+    let arguments = MachineDriver::new(master, outbound.clone())?;
+    let (master, _) = spawned(Actor::spawn_linked(None, crate::master::Master, arguments, parent()).await);
+    let duty = watch::Sender::new(Duty::default());
+    let driver = MachineDriver::new(worker, outbound.clone())?;
+    let arguments = crate::worker::Arguments { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
+    let (worker, _) = spawned(Actor::spawn_linked(None, crate::worker::Worker, arguments, parent()).await);
+    let arguments = MachineDriver::new(client, outbound.clone())?;
+    let (client, _) = spawned(Actor::spawn_linked(None, crate::client::Client, arguments, parent()).await);
+    outbound.connect(Routes {
+        replica: Some(replica.clone()),
+        master: Some(master),
+        worker: Some(worker),
+        client: client.clone(),
+    });
+    let (known_addresses, join_addresses) = watch::channel(JoinAddresses::default());
+    let arguments =
+        connector::Arguments { outbound: outbound.clone(), node, fatal: fatal.clone(), join, known_addresses };
+    let (connector, _) = spawned(Actor::spawn_linked(None, connector::Connector, arguments, parent()).await);
+    tokio::spawn(pass_on_part(mastership.subscribe(), connector.clone()));
+    let inbound = tokio::spawn(inbound::run(
+        node,
+        inbox,
+        outbound.clone(),
+        Some(connector.clone()),
+        inbound::ProcessKind::Node(views),
+    ));
+    tokio::spawn(look_for_original(identity, tls, known, Arc::clone(&links), fatal.clone()));
+    let deaf = fatal.clone();
+    tokio::spawn(async move {
+        // The task ends by itself when the links are shut down. After a panic, the node would receive nothing, so it
+        // must stop.
+        if let Err(error) = inbound.await
+            && error.is_panic()
+        {
+            deaf.raise(format!("the task that receives messages failed: {error}"));
+        }
+    });
+    outbound.wake_all();
+
+    let address = links.address();
+    let client = ClientHandle::new(client);
+    if let Transport::Tcp { keyring: Some(keyring), .. } = &settings.transport {
+        tokio::spawn(admission::run(wanted, known_workers, client.clone(), keyring.clone()));
+    }
+    let patience = profile.election_timeout;
+    let parts = Parts {
+        node,
+        incarnation,
+        address,
+        outbound,
+        client,
+        store: store.handle(),
+        replica,
+        connector,
+        join_addresses,
+        mastership,
+        is_idle,
+        duty,
+        fatal,
+        patience,
+    };
+    Ok(Inside { parts, links, supervisor, store })
+}
+
+/// Closes the links with a leave message, then stops the actors, then the store. In this order, nothing is acknowledged
+/// without the store.
+pub(super) async fn end(inside: Inside) {
+    let Inside { parts, links, supervisor, store } = inside;
+    let _ = supervisor.cast(Stopping);
+    links.shutdown().await;
+    let _ = supervisor.stop_and_wait(None, Some(STOP_MAX)).await;
+    drop(parts);
+    drop(store);
+}
+
+/// Opens and reads the store.
+///
+/// A damaged log is replaced by an empty one, and the node gets a new identity (F2). This happens only if other nodes
+/// may hold the lost entries: some are known from the join list or from before the restart, and this node was not the
+/// only voter. Otherwise the node would create an empty cluster, and the loss would not be noticed.
+fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), StoreError> {
+    let worker = worker_of(settings);
+    let fresh = || worker.unwrap_or_else(|| NodeId(rand::random_range(1..=u64::MAX)));
+    match &settings.storage {
+        Storage::Folder(folder) if settings.join.len() > 1 || settings.had_others => {
+            let (store, durable, replaced) =
+                store::open_or_replace(folder, clock::unix_ms(), settings.join.len() > 1, fresh)?;
+            if let Some(replaced) = replaced {
+                tracing::error!(
+                    target: "actors::host",
+                    "{replaced}; this node joins again as {}, with an empty log",
+                    durable.node
+                );
+            }
+            Ok((Box::new(store), durable))
+        }
+        Storage::Folder(folder) => {
+            let mut store = DiskStore::open(folder, clock::unix_ms(), fresh())?;
+            let durable = store.load()?;
+            Ok((Box::new(store), durable))
+        }
+        Storage::Memory => {
+            let mut store = MemoryStore::new(fresh(), Incarnation(clock::unix_ms()));
+            let durable = store.load()?;
+            Ok((Box::new(store), durable))
+        }
+    }
+}
+
+/// Returns the id of this node if it is a worker that has joined with a token. The id then follows from its key.
+fn worker_of(settings: &Settings) -> Option<NodeId> {
+    match &settings.transport {
+        Transport::Tcp { keyring: Some(keyring), .. } => keyring.worker().map(NodeId),
+        Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
+    }
+}
+
+fn identity(settings: &Settings, durable: &Durable) -> links::Identity {
+    links::Identity {
+        cluster_name: settings.cluster.clone(),
+        cluster: durable.cluster(),
+        node: durable.node,
+        incarnation: durable.incarnation,
+        role: if worker_of(settings).is_some() { links::Role::Worker } else { links::Role::Node },
+    }
+}
+
+async fn open_links(
+    settings: &Settings,
+    identity: links::Identity,
+    tls: Option<Arc<Tls>>,
+    gate: Gate,
+) -> Result<(Arc<dyn Links>, Inbox), StartError> {
+    Ok(match &settings.transport {
+        Transport::Tcp { listen, advertise, insecure, .. } => {
+            let (listen, advertise, insecure) = (*listen, *advertise, *insecure);
+            let config = cluster::Config { identity, listen, advertise, secret: None, tls, insecure };
+            let (links, inbox) = cluster::start(config).await?;
+            links.open_gate(gate);
+            (links as Arc<dyn Links>, inbox)
+        }
+        Transport::Memory { hub, address } => {
+            let (links, inbox) = hub.join(identity, *address);
+            (Arc::new(links) as Arc<dyn Links>, inbox)
+        }
+    })
+}
+
+/// Tells the actor `Connector` whether this node votes, learns or holds no log. Begins when the node is in a cluster,
+/// and repeats it after each change.
+async fn pass_on_part(mut mastership: watch::Receiver<Mastership>, connector: ActorRef<connector::Message>) {
+    let mut told = None;
+    loop {
+        let now = *mastership.borrow_and_update();
+        let part = (now.cluster != ClusterId::NONE).then_some(now.part);
+        if let Some(part) = part.filter(|_| part != told) {
+            told = Some(part);
+            if connector.cast(connector::Message::Part(part)).is_err() {
+                return;
+            }
+        }
+        if mastership.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns the callback that passes events of the store to the replica, directly from the store's thread.
+fn on_store(outbound: Arc<OnceLock<Outbound>>) -> Box<dyn Fn(StoreEvent) + Send> {
+    Box::new(move |event| {
+        let input = match event {
+            StoreEvent::Persisted { seq } => replica::Input::Persisted { seq },
+            StoreEvent::Image(done) => replica::Input::ImageDone(done),
+            StoreEvent::Failed { message } => replica::Input::StorageFailed { why: message },
+        };
+        outbound.get().expect("nothing is persisted before this is set").deliver(Local::Replica(input));
+    })
+}
+
+/// Returns the configuration of a client, inside a node or outside.
+pub(crate) fn client_config(node: NodeId, local_replica: bool, profile: Profile, now: Nanos) -> client::Config {
+    client::Config {
+        node,
+        local_replica,
+        ttl: profile.session * 10,
+        patience: profile.election_timeout * 2,
+        // A random start, so that the numbers of an earlier process of this node are not used again. At least half of
+        // the range is left.
+        first_number: rand::random_range(1..=u64::MAX / 2),
+        now,
+    }
+}
+
+/// Unwraps an actor that was started. Starting it cannot fail, because everything that can fail is done before.
+fn spawned<T, E: std::fmt::Debug>(result: Result<T, E>) -> T {
+    result.expect("an unnamed actor whose beginning cannot fail")
+}
+
+/// Limit for stopping the actors. After it, their thread ends without them.
+const STOP_MAX: Duration = Duration::from_secs(2);

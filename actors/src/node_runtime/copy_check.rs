@@ -1,0 +1,79 @@
+//! The search for another process with the identity of this node, which means that one of both runs on a copy of the
+//! data folder.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use security::Tls;
+use tokio::task::JoinSet;
+
+use super::settings::{Settings, StartError, Transport};
+use crate::links::{self, Links, cluster};
+use crate::supervisor::Fatal;
+
+/// Returns the addresses of other nodes, from the join list and from before the restart. Leaves out those to which this
+/// node must not connect.
+pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
+    let Transport::Tcp { insecure, keyring, .. } = &settings.transport else { return BTreeSet::new() };
+    let mut known: BTreeSet<SocketAddr> = settings.known.iter().copied().collect();
+    let mut names: JoinSet<Option<SocketAddr>> = settings
+        .join
+        .iter()
+        .cloned()
+        .map(|name| async move { tokio::net::lookup_host(name).await.ok()?.next() })
+        .collect();
+    // A name that cannot be resolved yet delays the start by at most `LOOKUP_MAX`. A copy is also noticed when the node
+    // connects later.
+    let lookup = async {
+        while let Some(found) = names.join_next().await {
+            known.extend(found.ok().flatten());
+        }
+    };
+    let _ = tokio::time::timeout(LOOKUP_MAX, lookup).await;
+    known.retain(|addr| *insecure || keyring.is_some() || addr.ip().is_loopback());
+    known
+}
+
+/// Returns an error if the other nodes know of another process with the identity of this node.
+pub(super) async fn refuse_copy(
+    settings: &Settings,
+    identity: &links::Identity,
+    tls: Option<&Arc<Tls>>,
+    known: &BTreeSet<SocketAddr>,
+) -> Result<(), StartError> {
+    let Transport::Tcp { listen, advertise, .. } = settings.transport else { return Ok(()) };
+    let own = advertise.unwrap_or(listen);
+    match cluster::find_original(identity, own, None, tls, known.iter().copied()).await {
+        Some(at) => Err(StartError::Copy { node: identity.node, at }),
+        None => Ok(()),
+    }
+}
+
+/// Repeats the search for another process with this identity until another node is linked.
+///
+/// At the start, maybe no node could answer. Gossip does not answer a copy, so without this search the copy would wait
+/// forever and not report why.
+pub(super) async fn look_for_original(
+    identity: links::Identity,
+    tls: Option<Arc<Tls>>,
+    known: BTreeSet<SocketAddr>,
+    links: Arc<dyn Links>,
+    fatal: Fatal,
+) {
+    while !known.is_empty() && !links.peers().iter().any(|peer| peer.role == links::Role::Node) {
+        tokio::time::sleep(LOOK_AGAIN).await;
+        let known = known.iter().copied();
+        if let Some(at) = cluster::find_original(&identity, links.address(), None, tls.as_ref(), known).await {
+            let node = identity.node;
+            return fatal.raise(StartError::Copy { node, at }.to_string());
+        }
+    }
+}
+
+/// Pause between two searches for another process with this identity, while no node is linked.
+const LOOK_AGAIN: Duration = Duration::from_secs(5);
+
+/// Limit for resolving the join list before the node starts.
+const LOOKUP_MAX: Duration = Duration::from_secs(1);

@@ -1,0 +1,102 @@
+//! Handles through which other threads reach the actors of a running node.
+
+use std::collections::BTreeSet;
+
+use protocol::effects::Local;
+use protocol::replica::{Figures, Status};
+use protocol::{NodeId, SessionId, replica, worker};
+use ractor::ActorRef;
+use tokio::sync::{oneshot, watch};
+
+use crate::connector::{self, MemberUpdate};
+use crate::links;
+use crate::outbound::Outbound;
+use crate::worker::Duty;
+
+/// The linked peers and the worker session of a node. Nodes on the same machine need them to end the session when
+/// the node's process dies.
+#[derive(Clone)]
+pub struct Traces {
+    pub(super) outbound: Outbound,
+    pub(super) duty: watch::Receiver<Duty>,
+}
+
+impl Traces {
+    /// Returns the nodes that are linked.
+    #[must_use]
+    pub fn peers(&self) -> Vec<NodeId> {
+        let peers = self.outbound.links().peers();
+        peers.into_iter().filter(|peer| peer.role == links::Role::Node).map(|peer| peer.node).collect()
+    }
+
+    /// Returns the session under which the node runs attempts, if it has one.
+    #[must_use]
+    pub fn session(&self) -> Option<SessionId> {
+        self.duty.borrow().session
+    }
+}
+
+/// Reads the status of a node.
+#[derive(Clone)]
+pub struct Probe {
+    pub(super) replica: ActorRef<crate::replica::Message>,
+}
+
+impl Probe {
+    /// Returns the status of the node and of its cluster, read in one step. `None` if the node has stopped.
+    pub async fn status(&self) -> Option<Status> {
+        let (reply, status) = oneshot::channel();
+        self.replica.cast(crate::replica::Message::Status(reply)).ok()?;
+        status.await.ok()
+    }
+
+    /// Returns the numbers for the metrics, read in one step. `None` if the node does not hold the log or has stopped.
+    pub async fn figures(&self) -> Option<Figures> {
+        let (reply, figures) = oneshot::channel();
+        self.replica.cast(crate::replica::Message::Figures(reply)).ok()?;
+        figures.await.ok().flatten()
+    }
+
+    /// Returns a feed with the news of the tree. A node has one: an earlier feed gets no more news.
+    #[must_use]
+    pub fn follow_tree(&self) -> crate::TreeFeed {
+        let feed = crate::TreeFeed::default();
+        // If this fails, the node is stopping and has no news.
+        let _ = self.replica.cast(crate::replica::Message::FollowTree(feed.clone()));
+        feed
+    }
+
+    /// Passes on an operator's order: create the cluster without the nodes at these places of the join list.
+    pub fn found_without(&self, places: BTreeSet<usize>) {
+        // If this fails, the node is stopping and creates no cluster.
+        let input = replica::Input::FoundWithout { places };
+        let _ = self.replica.cast(crate::replica::Message::Step(input, links::Credit::default()));
+    }
+}
+
+/// Passes updates about members to a node.
+#[derive(Clone)]
+pub struct MembershipFeed {
+    pub(super) connector: ActorRef<connector::Message>,
+}
+
+impl MembershipFeed {
+    /// Passes on one update.
+    pub fn tell(&self, update: MemberUpdate) {
+        // If this fails, the node is stopping and does not need the update.
+        let _ = self.connector.cast(connector::Message::Update(update));
+    }
+}
+
+/// Passes inputs to the worker of a node.
+#[derive(Clone)]
+pub struct WorkerFeed {
+    pub(super) outbound: Outbound,
+}
+
+impl WorkerFeed {
+    /// Passes on one input. It is dropped if the node has stopped.
+    pub fn tell(&self, input: worker::Input) {
+        self.outbound.deliver(Local::Worker(input));
+    }
+}

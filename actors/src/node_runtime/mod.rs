@@ -1,0 +1,225 @@
+//! A node: its store, links and actors, started and stopped as a whole.
+
+mod assembly;
+mod copy_check;
+mod handles;
+mod settings;
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::effects::{Local, Role};
+use protocol::replica::Status;
+use protocol::{Incarnation, NodeId, replica, worker};
+use tokio::sync::watch;
+
+pub(crate) use self::assembly::client_config;
+use self::assembly::{Parts, begin, end};
+pub use self::handles::{MembershipFeed, Probe, Traces, WorkerFeed};
+pub use self::settings::{Notes, Settings, StartError, Storage, Transport};
+use crate::actor_thread::{ActorThread, Frozen};
+use crate::client::ClientHandle;
+use crate::connector::MemberUpdate;
+use crate::join_names::JoinAddresses;
+use crate::links::cluster;
+use crate::replica::Mastership;
+use crate::store::StoreHandle;
+use crate::worker::Executor;
+
+/// A running node. If it is dropped, it stops without a leave message.
+pub struct NodeRuntime {
+    parts: Parts,
+    actor_thread: ActorThread,
+}
+
+impl NodeRuntime {
+    /// Starts a node and returns when it is running. [`NodeRuntime::mastership`] shows when it is in a cluster.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`], and nothing is left running.
+    pub async fn start(settings: Settings, executor: Arc<dyn Executor>) -> Result<Self, StartError> {
+        settings.profile.validate().map_err(StartError::Profile)?;
+        let (actor_thread, parts) = ActorThread::start(async || begin(settings, executor).await, end).await?;
+        Ok(Self { parts, actor_thread })
+    }
+
+    /// Returns the id of this node.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.parts.node
+    }
+
+    /// Returns the incarnation of this process.
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        self.parts.incarnation
+    }
+
+    /// Returns the address at which other nodes reach this one.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.parts.address
+    }
+
+    /// Returns a watch of the addresses of the join list. They change when a host name has a new address.
+    #[must_use]
+    pub fn join_addresses(&self) -> watch::Receiver<JoinAddresses> {
+        self.parts.join_addresses.clone()
+    }
+
+    /// Returns a handle for calls to the cluster, through this node.
+    #[must_use]
+    pub fn client(&self) -> ClientHandle {
+        self.parts.client.clone()
+    }
+
+    /// Returns the status of the node and of its cluster, read in one step. `None` if the node has stopped.
+    pub async fn status(&self) -> Option<Status> {
+        self.probe().status().await
+    }
+
+    /// Returns a handle that reads the status without borrowing the node.
+    #[must_use]
+    pub fn probe(&self) -> Probe {
+        Probe { replica: self.parts.replica.clone() }
+    }
+
+    /// Returns the exchange of the output of attempts with other nodes, if the transport has one.
+    #[must_use]
+    pub fn output(&self) -> Option<cluster::Output> {
+        self.parts.outbound.links().output()
+    }
+
+    /// Returns a handle to the store, for checks that the disk still answers.
+    #[must_use]
+    pub fn store(&self) -> StoreHandle {
+        self.parts.store.clone()
+    }
+
+    /// Returns a watch of the current leader and of this node's role.
+    #[must_use]
+    pub fn mastership(&self) -> watch::Receiver<Mastership> {
+        self.parts.mastership.subscribe()
+    }
+
+    /// Blocks the thread of all actors until the returned value is dropped.
+    pub fn freeze(&self) -> Frozen {
+        self.actor_thread.freeze()
+    }
+
+    /// Passes an update about a member from membership to the node.
+    pub fn tell(&self, update: MemberUpdate) {
+        self.membership_feed().tell(update);
+    }
+
+    /// Returns a handle that passes updates about members to the node, and can be moved to another thread.
+    #[must_use]
+    pub fn membership_feed(&self) -> MembershipFeed {
+        MembershipFeed { connector: self.parts.connector.clone() }
+    }
+
+    /// Returns a handle that passes inputs to the worker of this node.
+    #[must_use]
+    pub fn worker_feed(&self) -> WorkerFeed {
+        WorkerFeed { outbound: self.parts.outbound.clone() }
+    }
+
+    /// Returns a view of the peers and of the worker session, for the nodes that watch this process.
+    #[must_use]
+    pub fn traces(&self) -> Traces {
+        Traces { outbound: self.parts.outbound.clone(), duty: self.parts.duty.subscribe() }
+    }
+
+    /// Waits for the reason why this node must stop.
+    pub fn fatal(&self) -> impl Future<Output = String> + Send + 'static {
+        let fatal = self.parts.fatal.clone();
+        async move { fatal.raised().await }
+    }
+
+    /// Stops the node gracefully.
+    ///
+    /// If the node leads, it first transfers its leadership. Then it takes no new work, waits at most `drain` for
+    /// running attempts, stops the rest, and ends its sessions and links.
+    ///
+    /// `is_last` resolves when so many voters have left the cluster that no quorum can form again. From then on the
+    /// node still waits for running attempts, but not for a new leader or for an answer.
+    ///
+    /// `last_calls` is awaited before the client closes, for at most half a second. The calls that it waits for still get
+    /// their answers. Calls that take longer fail when the client closes.
+    pub async fn shutdown(
+        self,
+        drain: Duration,
+        is_last: impl Future<Output = ()>,
+        last_calls: impl Future<Output = ()>,
+    ) {
+        let Self { parts, actor_thread } = self;
+        parts.outbound.deliver(Local::Replica(replica::Input::Leave));
+        let nothing_runs_in_vain = async {
+            is_last.await;
+            // The sender is in `parts`, so this cannot fail.
+            let _ = parts.duty.subscribe().wait_for(|duty| duty.running == 0).await;
+        };
+        tokio::select! {
+            () = leave(&parts, drain) => {}
+            () = nothing_runs_in_vain => tracing::info!(
+                target: "actors::host",
+                "too few voters are left for a quorum: this node stops without waiting for a new leader"
+            ),
+        }
+        let mut last_calls = pin!(last_calls);
+        let is_quiet = tokio::time::timeout(LAST_CALLS, last_calls.as_mut()).await.is_ok();
+        parts.client.close();
+        tokio::time::sleep(GOODBYE).await;
+        actor_thread.stop().await;
+        if !is_quiet {
+            last_calls.await;
+        }
+    }
+}
+
+/// Transfers leadership, ends the work of this node, and returns when the master knows.
+async fn leave(parts: &Parts, drain: Duration) {
+    hand_over(parts).await;
+    parts.outbound.deliver(Local::Worker(worker::Input::Drain));
+    let mut is_idle = parts.is_idle.subscribe();
+    if tokio::time::timeout(drain, is_idle.wait_for(|idle| *idle)).await.is_err() {
+        parts.outbound.deliver(Local::Worker(worker::Input::Stop));
+        // The worker stops within `LAST_WORDS` and one election timeout. The limit here is longer, and ends the wait if
+        // the thread of the actors is blocked.
+        let _ = tokio::time::timeout(worker::LAST_WORDS + parts.patience * 2, is_idle.wait_for(|idle| *idle)).await;
+    }
+    // This node may still lead, or lead again, because no other node was able to. Another one may be able to by now.
+    hand_over(parts).await;
+}
+
+/// Transfers leadership if this node leads, so that the cluster is hardly interrupted. If no other node can lead, each
+/// of two attempts takes a little longer than an election timeout.
+async fn hand_over(parts: &Parts) {
+    let mut mastership = parts.mastership.subscribe();
+    // The first transfer target may be stopping as well and not answer. The second attempt then picks another one.
+    for _ in 0..2 {
+        if mastership.borrow_and_update().role != Role::Leader {
+            return;
+        }
+        let status = Probe { replica: parts.replica.clone() }.status().await;
+        if status.is_none_or(|status| status.heard.len() < 2) {
+            return;
+        }
+        parts.outbound.deliver(Local::Replica(replica::Input::Transfer { to: None }));
+        let handed = mastership.wait_for(|now| now.role != Role::Leader);
+        // The replica gives up after one election timeout. This wait is a little longer.
+        let _ = tokio::time::timeout(parts.patience * 5 / 4, handed).await;
+    }
+    if mastership.borrow().role == Role::Leader {
+        tracing::info!(target: "actors::host", "leadership was not transferred: no other node has taken over");
+    }
+}
+
+/// Time in which the last calls get their answers. Without a quorum, there may be none.
+const LAST_CALLS: Duration = Duration::from_millis(500);
+
+/// Time to send the end of the client's sessions. If that is too short, the sessions expire instead.
+const GOODBYE: Duration = Duration::from_millis(20);
