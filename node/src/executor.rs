@@ -290,6 +290,16 @@ fn lock(running: &Running) -> MutexGuard<'_, HashMap<Fence, Stop>> {
     running.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
+impl actors::Executor for Handlers {
+    fn start(&self, run: Run, done: actors::Done) {
+        Self::start(self, run, move |outcome| done.finish(outcome));
+    }
+
+    fn abort(&self, fence: Fence, why: AbortCause) {
+        Self::abort(self, fence, why);
+    }
+}
+
 fn failed(error: TaskError) -> Outcome {
     let message = error.message().chars().take(MESSAGE_MAX).collect();
     let retry = error.is_retryable();

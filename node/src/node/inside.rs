@@ -1,0 +1,146 @@
+//! The state of a running node, as its servers read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actors::links::cluster::Output;
+use actors::{Mastership, Probe};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use membership::Membership;
+use protocol::NodeId;
+use protocol::replica::{Figures, Status};
+use security::{JoinToken, Keyring};
+use tokio::sync::watch;
+
+use crate::client::Client;
+use crate::diagnostic::{Code, Diagnostic};
+use crate::http_types::Secret;
+use crate::http_workers::HttpWorkers;
+use crate::members::Sightings;
+use crate::node_access::{Identity, Member, NodeAccess, Presence};
+use crate::readiness_state::Readiness;
+use crate::task_logs::TaskLogs;
+use crate::{gossip, secrets};
+
+/// The state of a node that its HTTP server can read.
+pub(super) struct Inside {
+    pub(super) identity: Identity,
+    pub(super) client: Client,
+    pub(super) probe: Probe,
+    pub(super) membership: Membership,
+    pub(super) mastership: watch::Receiver<Mastership>,
+    pub(super) sightings: Arc<Sightings>,
+    pub(super) is_leaving: AtomicBool,
+    pub(super) join: Vec<String>,
+    pub(super) readiness: Readiness,
+    pub(super) keyring: Option<Arc<Keyring>>,
+    pub(super) http_workers: Arc<HttpWorkers>,
+    pub(super) task_logs: TaskLogs,
+    pub(super) output: Option<Output>,
+    pub(super) read_only_since: OnceLock<std::time::Instant>,
+}
+
+impl Inside {
+    /// Waits until so many voters have left that a quorum is no longer possible, which means that the whole cluster is
+    /// stopping. An unreachable voter counts only if another voter has left on purpose, because a broken network can
+    /// recover.
+    pub(super) async fn is_last(&self) {
+        loop {
+            tokio::time::sleep(LAST_POLL).await;
+            let Some(status) = self.status().await else { continue };
+            let members = self.members();
+            let is = |voter: &NodeId, presence: Presence| {
+                members.iter().any(|member| member.node == *voter && member.presence == presence)
+            };
+            let left = status.voters.iter().filter(|voter| is(voter, Presence::Left)).count();
+            let missing = status.voters.iter().filter(|voter| is(voter, Presence::Unreachable)).count();
+            if left > 0 && 2 * (status.voters.len() - left - missing) <= status.voters.len() {
+                return;
+            }
+        }
+    }
+}
+
+impl NodeAccess for Inside {
+    fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    fn status(&self) -> BoxFuture<'_, Option<Status>> {
+        async { tokio::time::timeout(PATIENCE, self.probe.status()).await.ok().flatten() }.boxed()
+    }
+
+    fn figures(&self) -> BoxFuture<'_, Option<Figures>> {
+        async { tokio::time::timeout(PATIENCE, self.probe.figures()).await.ok().flatten() }.boxed()
+    }
+
+    fn members(&self) -> Vec<Member> {
+        gossip::members(&self.membership)
+    }
+
+    fn foreigners(&self) -> BTreeMap<NodeId, String> {
+        gossip::foreigners(&self.membership.members(), self.mastership.borrow().cluster)
+    }
+
+    fn secrets(&self) -> Vec<Secret> {
+        let cluster = self.mastership.borrow().cluster;
+        self.keyring.as_ref().map_or_else(Vec::new, |keys| secrets::known(keys, &self.membership.members(), cluster))
+    }
+
+    fn join_token(&self, addresses: Vec<String>) -> Option<JoinToken> {
+        self.keyring.as_ref()?.join_token(addresses)
+    }
+
+    fn forgetful(&self) -> BTreeSet<NodeId> {
+        gossip::forgetful(&self.membership)
+    }
+
+    fn readiness(&self) -> &Readiness {
+        &self.readiness
+    }
+
+    fn http_workers(&self) -> &Arc<HttpWorkers> {
+        &self.http_workers
+    }
+
+    fn read_only_since(&self) -> Option<std::time::Instant> {
+        self.read_only_since.get().copied()
+    }
+
+    fn output(&self) -> Option<&Output> {
+        self.output.as_ref()
+    }
+
+    fn task_logs(&self) -> &TaskLogs {
+        &self.task_logs
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
+    }
+
+    fn found_without(&self, addresses: &[String]) -> Result<(), Diagnostic> {
+        let place = |address: &String| {
+            self.join.iter().position(|listed| listed == address).ok_or_else(|| {
+                Diagnostic::new(Code::Invalid, format!("`{}` is not in the join list", address.escape_debug()))
+                    .hint(format!("the join list is {}", self.join.join(",")))
+            })
+        };
+        let places = addresses.iter().map(place).collect::<Result<_, _>>()?;
+        self.probe.found_without(places);
+        Ok(())
+    }
+}
+
+/// Timeout for a status query. A control plane that takes longer is stuck.
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Interval between two checks for voters that have left.
+const LAST_POLL: Duration = Duration::from_millis(20);

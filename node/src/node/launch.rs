@@ -1,0 +1,262 @@
+//! The start of a node: its actors, gossip, background tasks and servers, in the order in which they need each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actors::{Clock, Mastership, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::effects::Part;
+use protocol::replica::Compaction;
+use protocol::state::Offer;
+use protocol::version::Build;
+use protocol::{ClusterId, Profile};
+use security::Keyring;
+use tokio::sync::watch;
+
+use super::inside::Inside;
+use super::{Local, Node};
+use crate::attached::Attachments;
+use crate::client::Client;
+use crate::error::StartError;
+use crate::executor::Handlers;
+use crate::folder::NameFile;
+use crate::http::{Server, protection};
+use crate::http_workers::HttpWorkers;
+use crate::join_list::{Beginning, JoinList};
+use crate::member_file::{self, MemberFile};
+use crate::members::Sightings;
+use crate::node_access::{Identity, NodeAccess, short};
+use crate::ports;
+use crate::readiness_state::Readiness;
+use crate::service_thread::ServiceThread;
+use crate::task::RawHandler;
+use crate::task_logs::{self, TaskLogs};
+use crate::{address, gossip, joining, process_watch, secrets, start, timekeeper, waiting, zookeeper};
+
+/// Checked settings of a node that is about to start.
+pub(crate) struct Plan {
+    pub(crate) cluster: String,
+    pub(crate) storage: Storage,
+    pub(crate) listen: SocketAddr,
+    pub(crate) advertise: Option<SocketAddr>,
+    pub(crate) http: Option<protection::Settings>,
+    pub(crate) advertise_http: Option<SocketAddr>,
+    /// The port for the clients of ZooKeeper.
+    pub(crate) zookeeper: Option<zookeeper::Bound>,
+    pub(crate) join: Vec<String>,
+    pub(crate) voters: Option<u8>,
+    pub(crate) offer: Offer,
+    pub(crate) profile: Profile,
+    pub(crate) handlers: BTreeMap<String, Arc<dyn RawHandler>>,
+    pub(crate) keyring: Option<Arc<Keyring>>,
+    pub(crate) join_token: Option<PathBuf>,
+    pub(crate) is_insecure: bool,
+    pub(crate) replace_after: Duration,
+    pub(crate) compaction: Compaction,
+    pub(crate) build: Build,
+    pub(crate) task_logs: task_logs::Limits,
+    pub(crate) is_tracing: bool,
+}
+
+impl Node {
+    /// Starts a node. The future is boxed here, because a program that embeds a node would otherwise compile all of its
+    /// asynchronous code once more.
+    pub(crate) fn start(plan: Plan) -> BoxFuture<'static, Result<Self, StartError>> {
+        Self::begin(plan).boxed()
+    }
+
+    async fn begin(mut plan: Plan) -> Result<Self, StartError> {
+        let service_thread = ServiceThread::start().map_err(start::thread)?;
+        let kinds: BTreeSet<String> = plan.offer.kinds.clone();
+        let runtime = tokio::runtime::Handle::current();
+        let (attachments, orders) = Attachments::new();
+        let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
+        let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
+        let log_folder = match &plan.storage {
+            Storage::Folder(folder) => Some(folder.join("task-logs")),
+            Storage::Memory => None,
+        };
+        let task_logs = TaskLogs::start(log_folder, plan.task_logs).map_err(start::thread)?;
+        let handlers = handlers.attached(attachments).relaying_to(Arc::clone(&http_workers));
+        let handlers = Arc::new(handlers.logging_to(task_logs.clone()));
+        if let Storage::Folder(folder) = &plan.storage {
+            actors::store::complete_recovery(folder).map_err(|error| start::node_runtime(error.into()))?;
+        }
+        let folder = match &plan.storage {
+            Storage::Folder(folder) => Some(folder.as_path()),
+            Storage::Memory => None,
+        };
+        let name_file = folder.map(NameFile::new);
+        name_file.as_ref().map_or(Ok(()), |file| file.check(&plan.cluster)).map_err(StartError::new)?;
+        let credentials = match plan.keyring {
+            Some(_) => None,
+            None => joining::open(&plan.cluster, folder, plan.join_token.take(), &plan.offer.label)
+                .await
+                .map_err(StartError::new)?,
+        };
+        if let Some(credentials) = &credentials {
+            plan.keyring = Some(credentials.keyring(&plan.cluster).map_err(StartError::new)?);
+            if plan.join.is_empty() {
+                plan.join.clone_from(&credentials.addresses);
+            }
+        }
+        let member_file = folder.map(MemberFile::new);
+        let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
+        let beginning = Beginning::new(folder, JoinList { addresses: plan.join, voters: plan.voters });
+        let JoinList { addresses: join, voters } = beginning.list;
+        // Gossip must use the same port as the links, because other nodes expect it there. If the port is 0, one free
+        // port is reserved for both, until membership binds it.
+        let (listen, reserved) = if plan.listen.port() == 0 {
+            let held = ports::hold(plan.listen.ip()).map_err(|error| start::no_port(&error))?;
+            (held.address, Some(held.datagrams))
+        } else {
+            (plan.listen, None)
+        };
+        let advertise = plan.advertise.map(|addr| address::with_port(addr, listen.port()));
+        let settings = Settings {
+            cluster: plan.cluster.clone(),
+            storage: plan.storage,
+            transport: Transport::Tcp { listen, advertise, keyring: plan.keyring.clone(), insecure: plan.is_insecure },
+            join: join.clone(),
+            is_join_recalled: beginning.is_recalled,
+            had_others: !known.is_empty() || beginning.is_damaged,
+            known: known.iter().map(|known| known.link).collect(),
+            notes: Notes {
+                at_start: beginning.note.into_iter().collect(),
+                at_genesis: name_file.iter().map(|file| file.note(&plan.cluster)).collect(),
+            },
+            voters,
+            profile: plan.profile,
+            offer: plan.offer.clone(),
+            replace_after: plan.replace_after,
+            compaction: plan.compaction,
+            build: plan.build,
+            clock: Clock::default(),
+        };
+        let client_of_handlers = handlers.client();
+        let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
+        let worker_feed = node_runtime.worker_feed();
+        http_workers.connect(move |input| worker_feed.tell(input));
+        let http = plan.http.as_ref().and_then(|http| http.listener.local_addr().ok());
+        let link = node_runtime.address();
+        let http = http.map(|http| address::advertised_http(http, plan.advertise_http, link));
+        let name = if plan.offer.label.is_empty() { short(node_runtime.node()) } else { plan.offer.label };
+        let identity = Identity {
+            node: node_runtime.node(),
+            incarnation: node_runtime.incarnation(),
+            cluster: plan.cluster,
+            name,
+            link,
+            http,
+            kinds,
+            is_forgetful: member_file.is_none(),
+        };
+        let mut keys = plan.keyring.as_ref().map(|keyring| keyring.subscribe());
+        let tags = gossip::tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
+        let mut names = node_runtime.join_addresses();
+        // A slow name server delays this by two seconds at most. An error means that the node has stopped already.
+        let found = names.wait_for(|names| names.is_complete).await.map(|names| names.clone()).unwrap_or_default();
+        let settings = gossip::Settings {
+            profile: plan.profile,
+            listen,
+            join: &found,
+            known: &known,
+            keyring: plan.keyring.as_ref(),
+            is_insecure: plan.is_insecure,
+        };
+        drop(reserved);
+        let (membership, events) = gossip::start(&identity, &settings, tags)?;
+        if let (Some(credentials), Some(keyring)) = (credentials, &plan.keyring) {
+            let links = found.addresses.iter().copied().chain(known.iter().map(|known| known.link)).collect();
+            let keep = joining::keep(credentials, Arc::clone(keyring), membership.clone(), links);
+            service_thread.handle().spawn(keep);
+        }
+        let membership_feed = node_runtime.membership_feed();
+        known.iter().for_each(|known| membership_feed.tell(MemberUpdate::Was { node: known.node, link: known.link }));
+        service_thread.handle().spawn(gossip::follow_names(names, known, membership.clone()));
+        let sightings = Arc::new(Sightings::new(&membership));
+        service_thread.handle().spawn(gossip::pass_on(
+            events,
+            membership.clone(),
+            node_runtime.membership_feed(),
+            node_runtime.mastership(),
+            Arc::clone(&sightings),
+        ));
+        if let Some(member_file) = member_file {
+            let changes = sightings.members(&membership);
+            service_thread.handle().spawn(member_file::keep(
+                member_file,
+                membership.clone(),
+                changes,
+                node_runtime.mastership(),
+            ));
+        }
+        let show = gossip::show(identity.clone(), node_runtime.mastership(), keys, membership.clone());
+        service_thread.handle().spawn(show);
+        if let Some(file) = name_file {
+            service_thread.handle().spawn(sign(file, identity.cluster.clone(), node_runtime.mastership()));
+        }
+        let client = Client::new(Arc::new(Local::of(&node_runtime).watched(&node_runtime)), plan.profile);
+        client_of_handlers.set(client.clone()).expect("a node starts once");
+        service_thread.handle().spawn(orders.serve(client.clone()));
+        service_thread.handle().spawn(timekeeper::keep(client.clone(), identity.node, node_runtime.mastership()));
+        match process_watch::WatchServer::open(identity.node) {
+            Ok(server) => drop(service_thread.handle().spawn(server.serve(client.clone()))),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "cannot watch client processes on this machine: their sessions end only when they expire"
+                )
+            }
+        }
+        let is_leaving = AtomicBool::new(false);
+        let (probe, mastership, readiness) =
+            (node_runtime.probe(), node_runtime.mastership(), Readiness::new(Some(node_runtime.store())));
+        let output = node_runtime.output();
+        if let Some(output) = &output {
+            let logs = task_logs.clone();
+            output.serve(move |asked| {
+                let logs = logs.clone();
+                async move { logs.read(asked.attempt, asked.offset, asked.wait).await }
+            });
+        }
+        let inside = Arc::new(Inside {
+            identity,
+            client,
+            probe,
+            membership,
+            mastership,
+            sightings,
+            is_leaving,
+            join,
+            readiness,
+            keyring: plan.keyring.clone(),
+            http_workers,
+            task_logs,
+            output,
+            read_only_since: OnceLock::new(),
+        });
+        let node: Arc<dyn NodeAccess> = inside.clone();
+        service_thread.handle().spawn(waiting::say(Arc::downgrade(&node)));
+        let zookeeper = plan.zookeeper.map(|port| port.serve(node.clone(), &node_runtime, plan.profile));
+        let zookeeper = zookeeper.transpose().map_err(start::thread)?;
+        let server = match plan.http {
+            Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
+            None => None,
+        };
+        Ok(Self { inside, node_runtime, server, zookeeper, _service_thread: service_thread })
+    }
+}
+
+/// Restores the cluster's name in the data folder if it is missing there, after a master of that cluster was heard.
+async fn sign(file: NameFile, cluster: String, mut mastership: watch::Receiver<Mastership>) {
+    if mastership.wait_for(|now| now.cluster != ClusterId::NONE && now.leader.is_some()).await.is_ok() {
+        // This fails only if the node is stopping.
+        let _ = tokio::task::spawn_blocking(move || file.restore(&cluster)).await;
+    }
+}

@@ -1,0 +1,78 @@
+//! The transport of a client that runs in the process of a node.
+
+use std::time::Duration;
+
+use actors::{ClientHandle, KeptSession, NodeRuntime, Probe};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::SessionId;
+use protocol::client::Work;
+use protocol::effects::Part;
+use protocol::state::{Answer, OpenSession};
+use protocol::version::Version;
+
+use super::inside::PATIENCE;
+use crate::client::{self, Backend};
+use crate::error::Error;
+use crate::process_watch::{Look, WatchClient};
+
+/// Client backend that passes calls to the client state machine of this node.
+pub(crate) struct Local {
+    client: ClientHandle,
+    host: protocol::state::Host,
+    probe: Probe,
+    /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
+    watch_client: Option<WatchClient>,
+}
+
+impl Local {
+    pub(crate) fn of(node_runtime: &NodeRuntime) -> Self {
+        let run = protocol::state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
+        Self { client: node_runtime.client(), host: run, probe: node_runtime.probe(), watch_client: None }
+    }
+
+    /// Lets other nodes of this machine watch this process.
+    pub(super) fn watched(mut self, node_runtime: &NodeRuntime) -> Self {
+        let traces = node_runtime.traces();
+        let look = move || Some(Look { peers: traces.peers().into_iter().collect(), own: traces.session() });
+        self.watch_client.insert(WatchClient::new(look)).begin();
+        self
+    }
+}
+
+impl Backend for Local {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.client.call(work, timeout).map(|result| result.map_err(Error::from)).boxed()
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        async move {
+            let kept = client::kept(self.client.keep(opening, timeout).await?)?;
+            if let Some(watch_client) = &self.watch_client {
+                watch_client.name(kept.id, kept.validity.clone());
+            }
+            Ok(kept)
+        }
+        .boxed()
+    }
+
+    fn end(&self, session: SessionId) {
+        self.client.end(session);
+    }
+
+    fn host(&self) -> Option<protocol::state::Host> {
+        Some(self.host)
+    }
+
+    fn calls(&self) -> usize {
+        self.client.calls()
+    }
+
+    fn version(&self) -> BoxFuture<'_, Option<Version>> {
+        async {
+            let status = tokio::time::timeout(PATIENCE, self.probe.status()).await.ok().flatten()?;
+            (status.part != Part::Outside).then_some(status.version)
+        }
+        .boxed()
+    }
+}

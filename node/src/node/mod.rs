@@ -1,0 +1,381 @@
+//! A node: the part of a process that belongs to a cluster. It is started and stopped as a whole.
+//!
+//! ```no_run
+//! use tenure::prelude::*;
+//!
+//! #[task]
+//! async fn greet(name: String) -> Result<String, TaskError> {
+//!     Ok(format!("hello, {name}"))
+//! }
+//!
+//! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let list = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"];   // the same on every node
+//! let node = Node::builder("orders")
+//!     .data_dir("./data-1").listen("127.0.0.1:7001").http("127.0.0.1:8001")
+//!     .join(list).label("name", "n1").slots(8)
+//!     .task::<greet>()
+//!     .start().await?;
+//! node.ready().await;
+//! let handle = node.client().submit::<greet>("Ada".to_owned()).await?;
+//! println!("{}", handle.result().await?);
+//! node.shutdown(std::time::Duration::from_secs(20)).await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Invariants
+//!
+//! * Handlers run on the runtime on which the node was started. Leases, heartbeats and HTTP run on their own threads,
+//!   so a handler cannot delay them.
+//! * [`Node::shutdown`] sends a leave message to the other nodes; dropping a node does not. Its handlers stop in both
+//!   cases.
+
+mod inside;
+mod launch;
+mod local;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actors::NodeRuntime;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::replica::Status;
+use protocol::{ClusterId, Incarnation, NodeId};
+use security::audit;
+
+use self::inside::Inside;
+pub(crate) use self::launch::Plan;
+pub(crate) use self::local::Local;
+use crate::client::Client;
+use crate::diagnostic::{Code, Diagnostic};
+use crate::http::Server;
+use crate::members::Members;
+use crate::node_access::NodeAccess;
+use crate::readiness;
+use crate::readiness_state::DISK_MAX;
+use crate::service_thread::ServiceThread;
+use crate::{secrets, zookeeper};
+
+/// A running node.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use tenure::prelude::*;
+/// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("orders").ephemeral().start().await?;
+/// node.ready().await; // waits until the node is in a cluster with a working master
+/// node.client().kv().put("greeting", "hello").await?;
+/// node.shutdown(Duration::from_secs(20)).await; // finishes or hands back its tasks, and leaves the cluster
+/// # Ok(())
+/// # }
+/// ```
+pub struct Node {
+    inside: Arc<Inside>,
+    node_runtime: NodeRuntime,
+    server: Option<Server>,
+    zookeeper: Option<zookeeper::Serving>,
+    _service_thread: ServiceThread,
+}
+
+impl Node {
+    /// Lets the HTTP server answer every read from the data of this node, and refuse every write.
+    #[doc(hidden)]
+    pub fn serve_only_reads(&self) {
+        self.inside.read_only_since.get_or_init(std::time::Instant::now);
+    }
+
+    /// Returns a client that sends its calls through this node.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// node.client().kv().put("greeting", "hello").await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn client(&self) -> Client {
+        self.inside.client.clone()
+    }
+
+    /// Returns the node's id. It is random, and stays the same as long as the data folder exists.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// println!("node {}, incarnation {}", node.id(), node.incarnation());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        self.inside.identity.node
+    }
+
+    /// Returns the incarnation: the number of this run of the node. It grows with every restart.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// println!("node {}, incarnation {}", node.id(), node.incarnation());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        self.inside.identity.incarnation
+    }
+
+    /// Returns the node's name, for display.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// println!("its name is {}", node.name());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.inside.identity.name
+    }
+
+    /// Returns the address at which other nodes and [`Client::connect`] reach this node.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// println!("others join with --join {}", node.address());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.inside.identity.link
+    }
+
+    /// Returns the address of the node's HTTP server, if it has one.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// if let Some(http) = node.http_address() {
+    ///     println!("curl http://{http}/v1/status");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.server.as_ref().map(Server::address)
+    }
+
+    /// Returns the address at which the node answers the clients of ZooKeeper, if it does.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # fn example(node: Node) {
+    /// if let Some(address) = node.zookeeper_address() {
+    ///     println!("zkCli.sh -server {address}");
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn zookeeper_address(&self) -> Option<SocketAddr> {
+        self.zookeeper.as_ref().map(|serving| serving.address)
+    }
+
+    /// Returns the members that this node sees, itself included, as a snapshot or as a stream that begins with one. The
+    /// list is a hint and may be out of date. No lock or other right depends on it.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// for member in node.members().snapshot() {
+    ///     println!("{} at {}", member.name, member.link);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn members(&self) -> Members {
+        self.inside.sightings.members(&self.inside.membership)
+    }
+
+    /// Returns the node's view of the cluster, read in one step, or `None` if its control plane does not answer.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) {
+    /// if let Some(status) = node.status().await {
+    ///     println!("{:?} in epoch {}, {} entries applied", status.role, status.epoch, status.applied);
+    /// }
+    /// # }
+    /// ```
+    pub async fn status(&self) -> Option<Status> {
+        self.inside.status().await
+    }
+
+    /// Waits until this node is in a cluster that has a working master. From then on, the cluster answers requests
+    /// through this node. Cancellation safe.
+    ///
+    /// The node may not be a voter yet, and may not hold the data yet. [`Node::seated`] waits for that, too.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// node.ready().await;
+    /// println!("the cluster accepts writes");
+    /// # Ok(()) }
+    /// ```
+    pub async fn ready(&self) {
+        loop {
+            match self.status().await {
+                Some(status) if status.cluster != ClusterId::NONE && status.leader.is_some() && status.master_fresh => {
+                    return;
+                }
+                _ => tokio::time::sleep(POLL).await,
+            }
+        }
+    }
+
+    /// Waits until this node has its final role and the data. It is then a voter that holds all committed data, or no
+    /// voter's place is free for it. Do not replace another machine of the cluster before that. Cancellation safe.
+    ///
+    /// `/readyz` and `tenure status --exit-when-ready` check the same conditions. The wait may take minutes: a voter
+    /// that does not answer keeps its place for some time ([`Builder::replace_after`](crate::Builder::replace_after)),
+    /// and a node that could replace it waits until then.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// node.seated().await;
+    /// println!("the next machine may be replaced");
+    /// # Ok(()) }
+    /// ```
+    pub async fn seated(&self) {
+        while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
+            tokio::time::sleep(SEAT_POLL).await;
+        }
+    }
+
+    /// Waits until this node cannot continue, and returns the reason: its disk failed, it does not belong to the
+    /// cluster that it found, or another process runs with its identity. Then shut the node down. Cancellation safe.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// tokio::select! {
+    ///     why = node.fatal() => eprintln!("it stopped by itself: {why}"),
+    ///     _ = tokio::signal::ctrl_c() => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn fatal(&self) -> impl Future<Output = String> + Send + 'static {
+        self.node_runtime.fatal()
+    }
+
+    /// Waits until an operator has removed this node from the cluster. Then shut the node down. Cancellation safe.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// node.removed().await;
+    /// node.shutdown(Duration::from_secs(20)).await; // an operator has removed it
+    /// # Ok(()) }
+    /// ```
+    pub fn removed(&self) -> impl Future<Output = ()> + Send + 'static {
+        let mut mastership = self.node_runtime.mastership();
+        async move {
+            if mastership.wait_for(|now| now.is_removed).await.is_err() {
+                // The node is stopping in any case.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Reads the files of [`Builder::secret_file`](crate::Builder::secret_file) and
+    /// [`Builder::certificates`](crate::Builder::certificates) again. New connections and datagrams use the new content,
+    /// and links to other nodes stay open.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) {
+    /// if let Err(error) = node.reload_secret() {
+    ///     eprintln!("the old secret stays in use: {}", error.message);
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be used, or if the node has no secret. Then nothing changes.
+    pub fn reload_secret(&self) -> Result<(), Diagnostic> {
+        let keyring = self.inside.keyring.as_ref();
+        let keyring = keyring.ok_or_else(|| Diagnostic::new(Code::Config, "this node was started without a secret"))?;
+        let before = keyring.keys().ids();
+        keyring.reload().map_err(|error| secrets::explain(&error))?;
+        let secrets = keyring.keys().ids();
+        if secrets != before {
+            audit::record(&audit::Event::SecretsChanged { secrets });
+        }
+        Ok(())
+    }
+
+    /// Shuts the node down gracefully: it accepts no more work, waits at most `drain` for running attempts, stops the
+    /// others, and leaves the cluster.
+    ///
+    /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
+    /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
+    /// as the death of a worker. A task that may run only once, and has begun, ends as lost.
+    ///
+    /// If nothing runs, the shutdown takes about a second, also on the last of several nodes that stop together. After
+    /// `drain`, it takes at most seven election timeouts and four seconds. That is the time to find out that no other
+    /// node can take over or receive the leave message.
+    ///
+    /// Not cancellation safe: if the future is dropped, the node stops without a leave message.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// node.shutdown(Duration::from_secs(20)).await; // running tasks have 20 s to end
+    /// # Ok(()) }
+    /// ```
+    pub async fn shutdown(self, drain: Duration) {
+        self.ending(drain).await;
+    }
+
+    /// Returns the work of [`Node::shutdown`], boxed for the same reason as in [`Node::start`].
+    fn ending(self, drain: Duration) -> BoxFuture<'static, ()> {
+        self.end(drain).boxed()
+    }
+
+    async fn end(self, drain: Duration) {
+        let Self { inside, node_runtime, server, zookeeper, .. } = self;
+        // These clients take their sessions to other nodes.
+        drop(zookeeper);
+        inside.is_leaving.store(true, Ordering::Relaxed);
+        let last_answers = async {
+            if let Some(server) = server {
+                server.stop().await;
+            }
+        };
+        node_runtime.shutdown(drain, inside.is_last(), last_answers).await;
+        // Membership ends last, because the other nodes must keep their links to this node until the last result is
+        // recorded.
+        inside.membership.leave(FAREWELL).await;
+    }
+}
+
+impl std::fmt::Debug for Node {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Node").field("identity", &self.inside.identity).finish_non_exhaustive()
+    }
+}
+
+/// Interval between two checks while the node is not ready.
+const POLL: Duration = Duration::from_millis(10);
+
+/// Interval between two checks while the node is not seated. Each check may send a query to the master.
+const SEAT_POLL: Duration = Duration::from_millis(100);
+
+/// Time limit for the leave message to the members.
+const FAREWELL: Duration = Duration::from_secs(1);
