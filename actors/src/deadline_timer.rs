@@ -22,8 +22,13 @@ use crate::clock::Clock;
 
 /// A timer that is moved only if it would ring too late, or too early by [`EARLY`] or more. If it rings a little early,
 /// the state machine finds nothing due, and the timer is set again. That costs less than moving it with each input.
+///
+/// Under load, each request brings a near deadline and removes it again. So the timer is postponed at most once per
+/// [`EARLY`], which saves up to three system calls per write.
 pub(crate) struct DeadlineTimer {
     set: Option<Nanos>,
+    /// The time before which the timer is not postponed again.
+    stays_until: Nanos,
     timer: Arc<Timer>,
     ringer: AbortHandle,
 }
@@ -58,7 +63,7 @@ impl DeadlineTimer {
                 }
             }
         });
-        Ok(Self { set: None, timer, ringer: ringer.abort_handle() })
+        Ok(Self { set: None, stays_until: Nanos(0), timer, ringer: ringer.abort_handle() })
     }
 
     /// Sets the timer for `deadline`. It may ring earlier, and must then be set again. A deadline in the past is due in
@@ -67,10 +72,16 @@ impl DeadlineTimer {
         if self.timer.has_rung.swap(false, Ordering::Relaxed) {
             self.set = None;
         }
-        // A timer that is due is about to ring. If it were moved each time, it would never ring.
-        let is_good = |at| at <= deadline && (deadline.since(at) < EARLY || at <= clock.now());
-        if deadline == Nanos::NEVER || self.set.is_some_and(is_good) {
+        if deadline == Nanos::NEVER {
             return;
+        }
+        if let Some(at) = self.set.filter(|at| *at <= deadline) {
+            let now = clock.now();
+            // A timer that is due is about to ring. If it were moved each time, it would never ring.
+            if deadline.since(at) < EARLY || at <= now || now < self.stays_until {
+                return;
+            }
+            self.stays_until = now + EARLY;
         }
         self.set = Some(deadline);
         let wait = clock.until(deadline).clamp(SOONEST, LATEST);
@@ -152,6 +163,24 @@ mod tests {
         let soon = Duration::from_millis(30);
         assert!(rings_after(&[LATEST, soon, soon + EARLY / 2, Duration::MAX]).await >= soon);
         assert!(rings_after(&[soon, soon + 3 * EARLY]).await >= soon + 3 * EARLY);
+    }
+
+    #[tokio::test]
+    async fn a_deadline_that_comes_and_goes_postpones_it_once() {
+        let clock = Clock::default();
+        // On a busy machine, the four calls may take too long; then the test tries again.
+        loop {
+            let (mut timer, _heard) = timer();
+            let start = clock.now();
+            let (near, far) = (start + LATEST / 2, start + LATEST);
+            let set = [near, far, near, far].map(|deadline| {
+                timer.set(deadline, &clock);
+                timer.set
+            });
+            if clock.now() < start + EARLY {
+                return assert_eq!(set, [near, far, near, near].map(Some));
+            }
+        }
     }
 
     #[tokio::test]
