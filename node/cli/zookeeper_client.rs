@@ -7,7 +7,9 @@ use bytes::{Bytes, BytesMut};
 use tenure::diagnostic::{Code, Diagnostic};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use zookeeper::wire::{self, AUTH_XID, Acl, Create, EVENT_XID, Event, Header, Hello, Reply, Request, Welcome, op};
+use zookeeper::wire::{
+    self, AUTH_XID, Acl, Create, EVENT_XID, Event, Header, Hello, PING_XID, Reply, Request, Welcome, op,
+};
 
 /// The answer of a server to one request.
 pub(crate) type Answer = Result<Reply, wire::Code>;
@@ -119,18 +121,32 @@ impl ZooKeeper {
         Ok(Some(if code == wire::Code::OK { Ok(Reply::decode(op, body).map_err(malformed)?) } else { Err(code) }))
     }
 
+    /// Returns the next frame that is no answer to a ping.
+    ///
+    /// A silent server gets pings, as from any other client. A follower of ZooKeeper 3.8.0 sometimes overlooks a
+    /// committed write until the next request arrives.
     async fn frame(&mut self) -> Result<Bytes, Diagnostic> {
-        let Self { address, stream, received, unsent, .. } = self;
-        loop {
-            if let Some(frame) = wire::take_frame(received, REPLY_MAX).map_err(|error| broken(address, error))? {
-                return Ok(frame);
+        let Self { address, stream, received, unsent, session, .. } = self;
+        let mut silence = Duration::ZERO;
+        while silence < PATIENCE {
+            match wire::take_frame(received, REPLY_MAX).map_err(|error| broken(address, error))? {
+                Some(frame) if frame.starts_with(&PING_XID.to_be_bytes()) => continue,
+                Some(frame) => return Ok(frame),
+                None => in_time(address, stream.write_all_buf(unsent)).await?,
             }
-            in_time(address, stream.write_all_buf(unsent)).await?;
             received.reserve(READ_BYTES);
-            if in_time(address, stream.read_buf(received)).await? == 0 {
-                return Err(broken(address, "it closed the connection"));
+            if let Ok(read) = tokio::time::timeout(PING_AFTER, stream.read_buf(received)).await {
+                if read.map_err(|error| broken(address, error))? == 0 {
+                    return Err(broken(address, "it closed the connection"));
+                }
+            } else {
+                silence += PING_AFTER;
+                if session.timeout_ms > 0 {
+                    Request::Ping.encode(PING_XID, unsent);
+                }
             }
         }
+        Err(silent(address))
     }
 }
 
@@ -142,8 +158,12 @@ pub(crate) fn create(path: String, data: Option<Bytes>) -> Create {
 async fn in_time<T>(address: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T, Diagnostic> {
     match tokio::time::timeout(PATIENCE, work).await {
         Ok(result) => result.map_err(|error| broken(address, error)),
-        Err(_) => Err(broken(address, format!("no answer within {} s", PATIENCE.as_secs()))),
+        Err(_) => Err(silent(address)),
     }
+}
+
+fn silent(address: &str) -> Diagnostic {
+    broken(address, format!("no answer within {} s", PATIENCE.as_secs()))
 }
 
 fn broken(address: &str, why: impl std::fmt::Display) -> Diagnostic {
@@ -161,3 +181,45 @@ const READ_BYTES: usize = 16 * 1024;
 
 /// The number of events that are kept until they are taken. A server sends only those that were asked for.
 const EVENTS_MAX: usize = 1024;
+
+/// The silence after which the server gets a ping.
+const PING_AFTER: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Reads one frame, and returns its first number. In a request, that is the xid.
+    async fn next_xid(stream: &mut TcpStream) -> i32 {
+        let mut frame = vec![0; stream.read_u32().await.unwrap() as usize];
+        stream.read_exact(&mut frame).await.unwrap();
+        i32::from_be_bytes(*frame.first_chunk().unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_server_that_overlooks_a_request_is_woken_by_a_ping() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            next_xid(&mut stream).await;
+            let mut out = BytesMut::new();
+            Welcome { timeout_ms: 30_000, ..Welcome::default() }.encode(&mut out);
+            stream.write_all(&out).await.unwrap();
+            let request = next_xid(&mut stream).await;
+            assert_eq!(next_xid(&mut stream).await, PING_XID);
+            for xid in [PING_XID, request] {
+                // The length, the xid, a zxid in two halves, and no error.
+                stream.write_all([16, xid, 0, 1, 0].map(i32::to_be_bytes).as_flattened()).await.unwrap();
+            }
+            stream
+        };
+        let client = async {
+            let mut client = ZooKeeper::open(&address, PATIENCE).await.unwrap();
+            client.call(&Request::Delete { path: "/a".into(), version: -1 }).await.unwrap()
+        };
+        assert!(tokio::join!(server, client).1.is_ok());
+    }
+}
