@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -179,6 +180,10 @@ class _Server(ThreadingHTTPServer):
         self.address = f"127.0.0.1:{self.server_port}"
         self.is_dead = False
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        if not isinstance(sys.exc_info()[1], ConnectionError):  # A client was killed.
+            super().handle_error(request, client_address)
 
     def end(self) -> None:
         if not self.is_dead:

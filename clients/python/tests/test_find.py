@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import sys
 import tempfile
 import unittest
 from pathlib import Path
 from unittest import mock
 
-from tenure import TenureError
+from tenure import Client, TenureError
 from tenure._find import DEFAULT_NODE, find, parse_simple_toml
 
 CONTEXTS = """\
@@ -45,6 +46,35 @@ class Find(unittest.TestCase):
         self.addCleanup(environment.stop)
         for name in ("TENURE_NODES", "TENURE_TOKEN", "TENURE_CA"):
             os.environ.pop(name, None)
+
+    def test_a_tilde_is_the_home_folder(self) -> None:
+        (self.folder / "ca.pem").write_text("authority")
+        os.environ["HOME"] = str(self.folder)
+        place = find("unix:~/http.sock", ca="~/ca.pem")
+        assert (place.nodes, place.authority) == ((f"unix:{self.folder}/http.sock",), "authority")
+
+    def test_a_new_connection_trusts_what_the_file_of_the_authority_has_now(self) -> None:
+        def context(cadata: str) -> mock.Mock:
+            if cadata == "damaged":
+                raise ssl.SSLError
+            return mock.Mock(text=cadata)
+
+        file = self.folder / "ca.pem"
+        file.write_text("old")
+        with mock.patch("ssl.create_default_context", context), mock.patch("http.client.HTTPSConnection") as connect:
+            client = Client("https://127.0.0.1:1", ca=str(file))
+            for text in ("new", "damaged"):
+                file.write_text(text)
+                client._http._connection(client.nodes[0], 1.0)
+                assert connect.call_args.kwargs["context"].text == "new"
+
+    def test_a_refused_certificate_has_its_own_hint(self) -> None:
+        for code, words in ((10, "compare the clock"), (20, "secret of the cluster was replaced")):
+            error = ssl.SSLCertVerificationError()
+            error.verify_code = code
+            refusal = mock.patch("http.client.HTTPConnection.connect", side_effect=error)
+            with refusal, self.assertRaisesRegex(TenureError, words):
+                Client("127.0.0.1:1", timeout=0.5).status()
 
     def save_contexts(self, mode: int = 0o600) -> None:
         path = self.folder / "context.toml"

@@ -5,9 +5,11 @@ from __future__ import annotations
 import argparse
 import importlib
 import os
+import re
 import signal
 import sys
 
+from ._fork import process
 from .errors import TenureError
 from .tasks import TaskFunction
 from .worker import Worker
@@ -24,20 +26,29 @@ def main(words: list[str] | None = None) -> int:
     functions = [function for name in args.modules for function in _load(name)]
     if not functions:
         parser.error("no function of these modules is marked with @tenure.task")
-    running = Worker(functions, slots=args.slots, note=lambda line: print(line, file=sys.stderr, flush=True))
+    running = Worker(functions, slots=args.slots, note=_say)
+    own = process()
 
     def stop(kind: int, _frame: object) -> None:
-        running.stop()
         signal.signal(kind, signal.SIG_DFL)  # A second signal ends the process at once.
+        if process() == own:
+            running.stop()
+        else:
+            signal.raise_signal(kind)  # A task has forked this process, and ends it as `Pool.terminate` does.
 
     for kind in (signal.SIGTERM, signal.SIGINT):
         signal.signal(kind, stop)
     try:
         running.run()
     except TenureError as error:
-        print(f"error: {error}", file=sys.stderr)
+        _say(f"error: {error}")
         return 3 if error.code == "unreachable" else 1
     return 0
+
+
+def _say(line: str) -> None:
+    """Print a line whose control characters cannot command the terminal."""
+    print(_CONTROL.sub(lambda sign: sign[0].encode("unicode_escape").decode(), line), file=sys.stderr, flush=True)
 
 
 def _load(name: str) -> list[TaskFunction[..., object]]:
@@ -49,6 +60,8 @@ def _load(name: str) -> list[TaskFunction[..., object]]:
     module = importlib.import_module(name)
     return [value for value in vars(module).values() if isinstance(value, TaskFunction)]
 
+
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 
 if __name__ == "__main__":
     sys.exit(main())

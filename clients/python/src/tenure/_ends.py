@@ -10,12 +10,25 @@ from itertools import islice
 from typing import Any
 
 from ._fields import result_of
+from ._fork import PerProcess
 from ._http import Transport, escape
 from .errors import TaskFailed, Unavailable
 
 
 class Ends:
-    """Sets the results of futures when their tasks end. Its thread lives only while there are such futures."""
+    """Sets the results of futures when their tasks end. Each process waits for its own futures."""
+
+    def __init__(self, http: Transport) -> None:
+        self.http = http
+        self._watcher = PerProcess(lambda: _Watcher(http))
+
+    def add(self, tasks: Iterable[tuple[str, Future[Any]]]) -> None:
+        """Wait for these tasks. A future that is cancelled is forgotten."""
+        self._watcher.get().add(tasks)
+
+
+class _Watcher:
+    """The futures of one process. Its thread lives only while there are any."""
 
     def __init__(self, http: Transport) -> None:
         self.http = http
@@ -24,7 +37,6 @@ class Ends:
         self._is_running = False
 
     def add(self, tasks: Iterable[tuple[str, Future[Any]]]) -> None:
-        """Wait for these tasks. A future that is cancelled is forgotten."""
         with self._changed:
             for id, future in tasks:
                 self._awaited.setdefault(id, []).append(future)

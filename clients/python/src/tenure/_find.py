@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from ._tokens import Hidden, masked
 from .errors import TenureError
 
 DEFAULT_NODE = "127.0.0.1:7480"
@@ -28,6 +29,8 @@ class Place:
     token: str | None = None
     #: The authorities of the nodes, in PEM format.
     authority: str | None = None
+    #: The file from which the authorities come. It is read again for each new connection.
+    authority_file: Path | None = None
 
     def __repr__(self) -> str:
         return f"Place({', '.join(self.nodes)})"
@@ -41,20 +44,62 @@ def find(
     context: str | None = None,
 ) -> Place:
     """Return the cluster that these arguments and the environment name."""
+    token = token and Hidden(token)
+    try:
+        return _find(nodes, token, ca, context)
+    except TenureError as error:
+        why, hint = error.message, error.hint
+    # The frames and the causes of the first error may hold a token, or the whole file with the contexts.
+    raise _unusable(why, hint)
+
+
+def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, context: str | None) -> Place:
     listed = _listed(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
     saved = _saved(context) if context or not listed else {}
     if "secret" in saved:
         raise _unusable("the context has the secret of the cluster", "save a context with --token-file instead")
-    token = token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token")
+    listed = listed or _listed(saved.get("nodes", ())) or _local() or (DEFAULT_NODE,)
+    if any(masked(node) != node for node in listed):
+        raise _unusable("the address of a node contains a token", "give the token with `token` or TENURE_TOKEN")
+    token = _token(token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token"))
     ca = ca or os.environ.get("TENURE_CA")
-    authority = _read(Path(ca)) if ca else saved.get("authority")
-    return Place(listed or _listed(saved.get("nodes", ())) or _local() or (DEFAULT_NODE,), token, authority)
+    if ca:
+        file = _path(ca).absolute()
+        return Place(listed, token, _read(file), file)
+    return Place(listed, token, saved.get("authority"), _own_file(saved.get("authority_file")))
+
+
+def _token(text: str | None) -> Hidden | None:
+    """Return a token without the line break of its file. Refuse one that ``http.client`` would quote in an error."""
+    token = (text or "").strip()
+    if not re.fullmatch(r"[!-~\xa1-\xff]*", token):
+        hint = "give only the line that `tenure token new` has printed"
+        raise _unusable("the token has a space, a line break or another character that no token has", hint)
+    return Hidden(token) if token else None
+
+
+def _own_file(name: str | None) -> Path | None:
+    """Return the file of a context, unless another user could have put it there."""
+    try:
+        return _path(name) if name and _path(name).stat().st_uid in (0, os.geteuid()) else None
+    except OSError:
+        return None
+
+
+def _path(name: str) -> Path:
+    return Path(os.path.expanduser(name))
 
 
 def _listed(nodes: str | Sequence[str]) -> tuple[str, ...]:
     words = nodes.split(",") if isinstance(nodes, str) else nodes
     bare = (word.strip().rstrip("/") for word in words)
-    return tuple(word[len("http://") :] if word.startswith("http://") else word for word in bare if word)
+    return tuple(_address(word) for word in bare if word)
+
+
+def _address(word: str) -> str:
+    if word.startswith("unix:"):
+        return "unix:" + os.path.expanduser(word[len("unix:") :])
+    return word[len("http://") :] if word.startswith("http://") else word
 
 
 def _local() -> tuple[str, ...]:
@@ -101,9 +146,9 @@ def _saved(name: str | None) -> Mapping[str, Any]:
 
 def _folder(variable: str, default: str) -> Path:
     if os.environ.get("TENURE_CONTEXT"):
-        return Path(os.environ["TENURE_CONTEXT"])
+        return _path(os.environ["TENURE_CONTEXT"])
     base = os.environ.get(variable)
-    return (Path(base) if base else Path.home() / default) / "tenure"
+    return (_path(base) if base else Path.home() / default) / "tenure"
 
 
 def _read(path: Path) -> str:

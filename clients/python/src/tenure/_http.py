@@ -15,11 +15,14 @@ import ssl
 import threading
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
 from ._find import Place
+from ._fork import PerProcess
+from ._tokens import Hidden, masked
 from .errors import TenureError, Unavailable, of_problem
 
 
@@ -40,9 +43,10 @@ class Reply:
 class _Unreached(Exception):
     """A node gave no answer."""
 
-    def __init__(self, why: str, *, sent: bool) -> None:
+    def __init__(self, why: str, *, sent: bool, hint: str | None = None) -> None:
         super().__init__(why)
         self.sent = sent
+        self.hint = hint
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -58,24 +62,40 @@ class _UnixConnection(http.client.HTTPConnection):
         self.sock.connect(self._path)
 
 
+class _Connections:
+    """The idle connections of one process, and its settings for TLS."""
+
+    def __init__(self, place: Place) -> None:
+        self.lock = threading.Lock()
+        self.idle: dict[str, list[http.client.HTTPConnection]] = {}
+        self.tls = ssl.create_default_context(cadata=place.authority) if place.authority else None
+        self._authority, self._file = place.authority, place.authority_file
+
+    def follow_authority(self) -> None:
+        """Trust the authorities that their file has now. They change when the secret of the cluster is replaced."""
+        with suppress(OSError, ValueError):  # The last usable text stays in use.
+            text = self._file.read_text("utf-8") if self._file and self._file.is_file() else ""
+            if text and text != self._authority:
+                self.tls, self._authority = ssl.create_default_context(cadata=text), text
+
+
 class Transport:
-    """Sends requests to the nodes of a cluster. Threads can share it."""
+    """Sends requests to the nodes of a cluster. Threads can share it, and each process has its own connections."""
 
     def __init__(self, place: Place, timeout: float = 10.0) -> None:
         self.place = place
         self.timeout = timeout
-        self._lock = threading.Lock()
         #: The place of the node that is asked first: usually the one that answered last.
         self._first = 0
-        self._idle: dict[str, list[http.client.HTTPConnection]] = {}
+        self._connections = PerProcess(lambda: _Connections(place))
         self._is_closed = False
-        self._tls = ssl.create_default_context(cadata=place.authority) if place.authority else None
 
     def close(self) -> None:
         """Close the connections that nobody uses, and later the others."""
-        with self._lock:
+        own = self._connections.get()
+        with own.lock:
             self._is_closed = True
-            idle, self._idle = self._idle, {}
+            idle, own.idle = own.idle, {}
         for connection in (one for all_ in idle.values() for one in all_):
             connection.close()
 
@@ -155,14 +175,14 @@ class Transport:
             sent["Content-Type"] = "application/json"
         connection, is_private = self._connection(node, span)
         if self.place.token and is_private:
-            sent["Authorization"] = f"Bearer {self.place.token}"
+            sent["Authorization"] = Hidden(f"Bearer {self.place.token}")
         try:
             if connection.sock is None:
                 connection.timeout = min(span, 1.0)
                 connection.connect()
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            raise _Unreached(str(error) or type(error).__name__, sent=False) from None
+            raise _Unreached(str(error) or type(error).__name__, sent=False, hint=_remedy(error)) from None
         try:
             connection.sock.settimeout(span)
             connection.request(method, path, body=body, headers=sent)
@@ -174,10 +194,11 @@ class Transport:
         except BaseException:
             connection.close()  # Its answer would be taken for that of another request.
             raise
-        with self._lock:
+        own = self._connections.get()
+        with own.lock:
             keeps = not response.will_close and not self._is_closed
             if keeps:
-                self._idle.setdefault(node, []).append(connection)
+                own.idle.setdefault(node, []).append(connection)
         if not keeps:
             connection.close()
         return reply
@@ -185,10 +206,11 @@ class Transport:
     def _connection(self, node: str, span: float) -> tuple[http.client.HTTPConnection, bool]:
         """Return a connection, and true if no other machine can read what is sent through it."""
         is_local = node.startswith("unix:") or _is_local(node)
-        is_encrypted = node.startswith("https://") or (self._tls is not None and not is_local)
+        own = self._connections.get()
+        is_encrypted = node.startswith("https://") or (own.tls is not None and not is_local)
         while True:
-            with self._lock:
-                idle = self._idle.get(node)
+            with own.lock:
+                idle = own.idle.get(node)
                 connection = idle.pop() if idle else None
             if connection is None:
                 break
@@ -198,11 +220,12 @@ class Transport:
         if node.startswith("unix:"):
             return _UnixConnection(node[len("unix:") :], span), True
         if is_encrypted:
-            if self._tls is None:
+            own.follow_authority()
+            if own.tls is None:
                 hint = "name its file with `ca` or TENURE_CA"
                 raise TenureError(f"{node} uses HTTPS, and no authority is known", code="config", hint=hint)
             address = node[len("https://") :] if node.startswith("https://") else node
-            return http.client.HTTPSConnection(address, timeout=span, context=self._tls), True
+            return http.client.HTTPSConnection(address, timeout=span, context=own.tls), True
         return http.client.HTTPConnection(node, timeout=span), is_local
 
 
@@ -230,16 +253,40 @@ def _problem(reply: Reply) -> TenureError:
         problem = reply.json()
     except ValueError:
         problem = None
-    if not isinstance(problem, dict):
-        return TenureError(f"{reply.node} answered {reply.status}: {reply.body[:200].decode('utf-8', 'replace')}")
-    return of_problem(reply.status, problem)
+    if isinstance(problem, dict) and ("code" in problem or reply.status not in _GATEWAY_ERRORS):
+        return of_problem(reply.status, problem)
+    why = f"{reply.node} answered {reply.status}: {masked(reply.body[:1000].decode('utf-8', 'replace'))[:200]}"
+    if reply.status in _GATEWAY_ERRORS:
+        return Unavailable(why, code="deadline", maybe_applied=True)
+    return TenureError(why)
 
 
 def _silence(nodes: tuple[str, ...], why: _Unreached) -> Unavailable:
-    hint = "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"
+    hint = why.hint or "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"
     return Unavailable(f"no node was reached at {', '.join(nodes)}: {why}", code="unreachable", hint=hint)
+
+
+def _remedy(error: Exception) -> str | None:
+    """Return the hint for a certificate that was refused."""
+    code = error.verify_code if isinstance(error, ssl.SSLCertVerificationError) else None
+    if code in _WRONG_TIME:
+        return "compare the clock of this machine with that of the node: they may differ by an hour at most"
+    if code in _UNKNOWN_ISSUER:
+        return (
+            "if the secret of the cluster was replaced, write the new output of `tenure secret authority` into the "
+            "file of `ca` or TENURE_CA, or run `tenure context add` again"
+        )
+    return None
 
 
 def escape(text: str) -> str:
     """Escape a name for a path or a query."""
     return quote(text, safe="")
+
+
+#: The statuses with which a proxy says that it has no answer of the node.
+_GATEWAY_ERRORS = (502, 503, 504)
+
+#: OpenSSL's codes for a certificate that is not yet valid or has expired, and for one of an unknown authority.
+_WRONG_TIME = (9, 10)
+_UNKNOWN_ISSUER = (2, 7, 19, 20, 21)

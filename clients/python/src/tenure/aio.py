@@ -9,6 +9,7 @@ from datetime import datetime, timedelta, tzinfo
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ._fork import PerProcess
 from .client import Client
 from .schedules import Missed, Overlap, Schedule
 from .submitted import RunOptions, SubmitOptions, Task
@@ -30,7 +31,7 @@ class AsyncClient:
     def __init__(self, client: Client | None = None) -> None:
         self._client = client or Client()
         self._own_client = client is None
-        self._pool = ThreadPoolExecutor(8, thread_name_prefix="tenure-client")
+        self._pool = PerProcess(lambda: ThreadPoolExecutor(8, thread_name_prefix="tenure-client"))
         self.schedules = AsyncSchedules(self)
 
     async def __aenter__(self) -> Self:
@@ -43,7 +44,7 @@ class AsyncClient:
         """Close the client, unless it was given."""
         if self._own_client:
             await self._call(self._client.close)
-        self._pool.shutdown(wait=False)
+        self._pool.get().shutdown(wait=False)
 
     async def submit(self, kind: str | TaskFunction[Any, Any], *args: Any, **options: Unpack[SubmitOptions]) -> Task:
         """Submit a task, as :meth:`tenure.Client.submit` does."""
@@ -78,7 +79,7 @@ class AsyncClient:
 
     async def _call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         # The threads are not those of the loop, which other code may need meanwhile.
-        return await asyncio.get_running_loop().run_in_executor(self._pool, partial(function, *args, **kwargs))
+        return await asyncio.get_running_loop().run_in_executor(self._pool.get(), partial(function, *args, **kwargs))
 
 
 class AsyncSchedules:

@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Any
 from ._ends import Ends
 from ._fields import decoded
 from ._find import find
+from ._fork import process
 from ._http import Transport, escape
+from ._tokens import Hidden
 from .errors import Held, Lost, TenureError, Unavailable
 from .kv import Kv
 from .schedules import Schedule, Schedules, describe_schedule
@@ -29,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Client:
-    """A client of a cluster. Threads can share it.
+    """A client of a cluster. Threads can share it, and after a ``fork`` it works in both processes.
 
     Without arguments, it finds the cluster like the command line: by ``TENURE_NODES``, a context of ``tenure context``,
     or ``tenure dev`` on this machine. If a node dies, requests continue at another one.
@@ -44,6 +46,7 @@ class Client:
         context: str | None = None,
         timeout: float = 10.0,
     ) -> None:
+        token = token and Hidden(token)
         self._http = Transport(find(nodes, token=token, ca=ca, context=context), timeout)
         self._ends = Ends(self._http)
         self._sessions: set[Session] = set()
@@ -211,11 +214,15 @@ class Client:
 
 
 class Session:
-    """A session, which a thread renews. When it ends, so do its keys and rights."""
+    """A session, which a thread renews. When it ends, so do its keys and rights.
+
+    It belongs to the process that has opened it. A child of that process can neither end it nor rely on it.
+    """
 
     def __init__(self, http: Transport, ttl: float, label: str, on_end: Callable[[Session], object]) -> None:
         self._http = http
         self._on_end = on_end
+        self._process = process()
         asked = time.monotonic()
         # A session that nobody knows, because the answer was lost, expires.
         opened = http.send("POST", "/v1/sessions", {"ttl_ms": int(ttl * 1000), "label": label}, repeatable=True).json()
@@ -236,11 +243,15 @@ class Session:
     @property
     def valid_for(self) -> float:
         """The time in seconds for which the session certainly lasts. Zero if it may have ended."""
-        return 0.0 if self._closed.is_set() else max(0.0, self._until - time.monotonic())
+        return max(0.0, self._until - time.monotonic()) if self._is_open() else 0.0
+
+    def _is_open(self) -> bool:
+        # A child would not learn that its parent has ended the session.
+        return self._process == process() and not self._closed.is_set()
 
     def close(self) -> None:
         """End the session."""
-        if not self._closed.is_set():
+        if self._is_open():
             self._closed.set()
             self._on_end(self)
             # If this fails, the session expires by itself.

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from ._tokens import masked
+
 
 class TenureError(Exception):
     """An error of the cluster, or of the way to it."""
@@ -12,6 +14,8 @@ class TenureError(Exception):
     def __init__(
         self, message: str, *, code: str = "internal", hint: str | None = None, maybe_applied: bool = False
     ) -> None:
+        # The text may quote a token that was given in the wrong place, or that a proxy has repeated.
+        message, hint = masked(str(message)), hint and masked(str(hint))
         super().__init__(f"{message} ({hint})" if hint else message)
         self.message = message
         #: The kind of failure, as ``tenure`` prints it.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import json
+import sys
 import threading
 import time
 from collections import deque
@@ -15,6 +16,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._ends import PATIENCE
+from ._fork import OwnFuture, PerProcess, process
 from .client import Client
 from .errors import TenureError, Unavailable
 from .submitted import describe
@@ -32,22 +34,15 @@ class Executor(BaseExecutor):
     ``with tenure.Executor() as ex: ex.map(f, xs)`` returns each result once, whatever node or worker dies meanwhile.
     Failed functions are tried again: see ``retries`` of :func:`tenure.task`. A future that has failed for good raises
     :class:`tenure.TaskFailed`.
+
+    After a ``fork``, both processes can submit. A future and a shutdown concern only the process that made them.
     """
 
     def __init__(self, *, client: Client | None = None) -> None:
-        self._client = client or Client()
-        self._own_client = client is None
-        self._changed = threading.Condition()
-        #: New tasks, each with the size of its input.
-        self._new: deque[tuple[Future[Any], dict[str, Any], int]] = deque()
-        self._open: dict[str, Future[Any]] = {}
-        self._is_sending = False
+        used, first = client or Client(), process()
         self._is_closed = False
-        self._is_cancelled = False
-        self._thread = threading.Thread(target=self._send, name="tenure-send", daemon=True)
-        self._thread.start()
-        # The thread ends with the program, which may forget the shutdown.
-        atexit.register(self._flush)
+        self._sender = PerProcess(lambda: _Sender(used, own_client=client is None, is_forked=process() != first))
+        self._sender.get().start()
 
     # The result of an `async` function is that of its coroutine.
     @overload
@@ -59,14 +54,9 @@ class Executor(BaseExecutor):
     def submit(self, fn: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Future[Any]:
         """Submit a function with its arguments, which must have a JSON form. ``fn`` may also be the kind of a task."""
         new = describe(fn, args, kwargs)  # type: ignore[arg-type]
-        size = len(json.dumps(new["payload"]))
-        future: Future[Any] = Future()
-        with self._changed:
-            if self._is_closed:
-                raise RuntimeError("cannot schedule new futures after shutdown")
-            self._new.append((future, new, size))
-            self._changed.notify_all()
-        return future
+        if self._is_closed:
+            raise RuntimeError(_CLOSED)
+        return self._sender.get().add(new)
 
     def map(
         self,
@@ -103,13 +93,62 @@ class Executor(BaseExecutor):
         finally:
             for future in futures:
                 future.cancel()
-            left = set(futures)
-            with self._changed:
-                running = [id for id, future in self._open.items() if future in left]
-            self._cancel(running, "nobody waits for its result")
+            self._sender.get().abandon(set(futures))
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Take no more functions. With ``cancel_futures``, those that wait or run are cancelled."""
+        self._is_closed = True
+        self._sender.get().shutdown(wait, cancel_futures)
+
+
+class _Sender:
+    """The tasks that one process has given to an executor, and the thread that submits them."""
+
+    def __init__(self, client: Client, *, own_client: bool, is_forked: bool) -> None:
+        self._client = client
+        self._own_client = own_client
+        self._is_forked = is_forked
+        self._process = process()
+        self._changed = threading.Condition()
+        #: New tasks, each with the size of its input.
+        self._new: deque[tuple[Future[Any], dict[str, Any], int]] = deque()
+        self._open: dict[str, Future[Any]] = {}
+        self._is_sending = False
+        self._is_closed = False
+        self._is_cancelled = False
+        self._thread = threading.Thread(target=self._send, name="tenure-send", daemon=True)
+
+    def start(self) -> None:
+        """Start the thread, unless that was done."""
+        with self._changed:
+            if self._thread.ident is not None:
+                return
+            # The thread ends with the program, which may forget the shutdown.
+            atexit.register(self._flush)
+            if self._is_forked and "multiprocessing.util" in sys.modules:
+                # A process of that module ends without the functions of `atexit`.
+                sys.modules["multiprocessing.util"].Finalize(self, self._flush, exitpriority=0)
+            self._thread.start()
+
+    def add(self, new: dict[str, Any]) -> Future[Any]:
+        """Return the future of a new task."""
+        size = len(json.dumps(new["payload"]))
+        future: Future[Any] = OwnFuture()
+        with self._changed:
+            if self._is_closed:
+                raise RuntimeError(_CLOSED)
+            self.start()
+            self._new.append((future, new, size))
+            self._changed.notify_all()
+        return future
+
+    def abandon(self, futures: set[Future[Any]]) -> None:
+        """Cancel the tasks of these futures."""
+        with self._changed:
+            running = [id for id, future in self._open.items() if future in futures]
+        self._cancel(running, "nobody waits for its result")
+
+    def shutdown(self, wait: bool, cancel_futures: bool) -> None:
         with self._changed:
             self._is_closed = True
             self._is_cancelled = self._is_cancelled or cancel_futures
@@ -119,11 +158,13 @@ class Executor(BaseExecutor):
             running = list(self._open) if cancel_futures else []
             self._changed.notify_all()
         self._cancel(running, "the executor was shut down")
-        if wait:
+        if wait and self._thread.ident is not None:
             self._thread.join()
 
     def _flush(self) -> None:
         """Submit what is left when the program ends. It cannot wait for results, because that may need new threads."""
+        if self._process != process():
+            return  # A child inherits the functions of `atexit`.
         with self._changed:
             self._is_closed = True
             self._changed.notify_all()
@@ -202,6 +243,8 @@ def _fail(futures: list[Future[Any]], error: Exception) -> None:
     for future in futures:
         future.set_exception(error)
 
+
+_CLOSED = "cannot schedule new futures after shutdown"
 
 #: Maximum number of tasks in one request, and the size of their inputs above which no further one is added.
 BATCH_MAX = 500

@@ -12,6 +12,7 @@ from datetime import timedelta
 from functools import update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
 
+from ._fork import PerProcess
 from .errors import TenureError
 
 if TYPE_CHECKING:
@@ -160,7 +161,7 @@ class Attempt:
         self._save = save
         self._undo = undo
         self._write = write
-        self._writing = threading.Lock()
+        self._writing = PerProcess(threading.Lock)
         self._written = 0
 
     def stop(self) -> None:
@@ -194,7 +195,7 @@ class Attempt:
     def log(self, text: str) -> None:
         """Add a line to the output that ``tenure task logs`` shows."""
         line = f"{text}\n".encode("utf-8", "replace")
-        with self._writing:
+        with self._writing.get():
             offset, self._written = self._written, self._written + len(line)
             if self._write is not None:
                 self._write(offset, line)

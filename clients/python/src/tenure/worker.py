@@ -2,6 +2,9 @@
 
 A worker registers at one node. If this node dies, the worker registers at another one. Attempts that it has then go on,
 but the cluster refuses their results, because they run again elsewhere.
+
+A function runs once for a fence, even if a node of an older release sends the attempt again. If a report does not get
+through, a short failure with the reason takes its place.
 """
 
 from __future__ import annotations
@@ -9,16 +12,20 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import os
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
 from ._fields import decoded, encoded
+from ._fork import process
+from ._tokens import masked
 from .client import Client
 from .errors import Lost, NotFound, TenureError, Unavailable
 from .submitted import describe
@@ -54,6 +61,7 @@ class Worker:
     def run(self) -> None:
         """Run tasks until :meth:`stop` is called from another thread or from a signal handler."""
         is_known = False
+        self._loop = None  # After a fork, the loop of an earlier call has no thread.
         places: list[_Place] = []
         try:
             while not self._is_stopping.is_set():
@@ -120,6 +128,10 @@ class _Place:
         self._path = f"/v1/workers/{registered['worker']}"
         self._ttl: float = registered["ttl_ms"] / 1000
         self._running: dict[int, Attempt] = {}
+        #: The fences of the last attempts that have ended.
+        self._ended: deque[int] = deque(maxlen=ENDED_MAX)
+        #: The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
+        self._answers = 0
         self._changed = threading.Condition()
         self._is_lost = threading.Event()
         self._heard = time.monotonic()
@@ -132,10 +144,8 @@ class _Place:
         with self._changed:
             return bool(self._running)
 
-    def _ask(self, verb: str, body: dict[str, Any], *, wait: float = 0.0, timeout: float | None = None) -> Any:
-        path = f"{self._path}/{verb}"
-        reply = self._http.send("POST", path, body, repeatable=True, wait=wait, node=self.node, timeout=timeout)
-        return reply.json()
+    def _ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
+        return self._http.send("POST", f"{self._path}/{verb}", body, repeatable=True, node=self.node, **options).json()
 
     def serve(self) -> None:
         """Run attempts until the worker stops, or until it should register at another node."""
@@ -162,7 +172,8 @@ class _Place:
         wait = min(1.0, self._ttl / 2)
         try:
             body = {"max": free, "wait_ms": int(wait * 1000), "held": held}
-            polled = self._ask("poll", body, wait=wait, timeout=self._ttl / 2)
+            key = {"Idempotency-Key": str(self._answers)}
+            polled = self._ask("poll", body, headers=key, wait=wait, timeout=self._ttl / 2)
         except NotFound:
             return False
         except Unavailable as error:
@@ -171,9 +182,16 @@ class _Place:
                 self._lose()
             return not self._is_lost.wait(0.2)
         self._heard = time.monotonic()
+        self._answers += 1
+        stays = not polled.get("is_leaving")
         for given in polled["tasks"]:
             with self._changed:
                 if given["fence"] in self._running:
+                    continue
+                if given["fence"] in self._ended:
+                    # No report gets through. The node takes the attempt back when this registration ends.
+                    self._worker._note(f"{given['attempt']}: the node has sent it again, but it does not run twice")
+                    stays = False
                     continue
                 attempt = self._running[given["fence"]] = Attempt(
                     task=given["id"],
@@ -187,7 +205,7 @@ class _Place:
                     write=partial(self._write, given["fence"]),
                 )
             self.pool.submit(self._run, given, attempt)
-        return not polled.get("is_leaving")
+        return stays
 
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
@@ -211,40 +229,44 @@ class _Place:
             self._worker._note(f"{attempt.attempt}: its result was not recorded: {error}")
         finally:
             with self._changed:
+                self._ended.append(attempt.fence)
                 self._running.pop(attempt.fence, None)
                 self._changed.notify_all()
 
     def _deliver(self, verb: str, report: dict[str, Any]) -> None:
+        """Send a report. If it does not get through, the attempt fails with the reason."""
         try:
             self._ask(verb, report, timeout=2 * self._ttl)
-        except (Lost, NotFound, Unavailable):
+        except Lost:
             raise
-        except TenureError as error:
-            if verb == "fail":
-                raise
-            # The result itself is refused, for example because it is too large. Without a report, the node would give
-            # the attempt to this worker again and again.
-            why = {"message": f"the result was refused: {error}", "retry": False}
+        except Exception as error:  # Also an effect that has no JSON form.
+            if verb == "complete":
+                message, retry = f"the result was refused: {error}", isinstance(error, Unavailable)
+            else:
+                message, retry = report["message"], report["retry"]
+            why = {"message": _sendable(message[:SHORT_MESSAGE_MAX]).decode(), "retry": retry}
             self._ask("fail", {"attempt": report["attempt"], "fence": report["fence"], **why}, timeout=2 * self._ttl)
+            raise
 
     def _report(self, given: dict[str, Any], attempt: Attempt) -> tuple[str, dict[str, Any]]:
         """Run the function and return the request with its result."""
         report: dict[str, Any] = {"attempt": attempt.attempt, "fence": attempt.fence}
         function = self._worker._functions[given["kind"]]
         try:
-            result = self._worker._call(function, attempt, function.decode(decoded(given, "payload")))
+            with _ending_children():
+                result = self._worker._call(function, attempt, function.decode(decoded(given, "payload")))
             # An empty output stands for no result, as in Rust.
             output = b"" if result is None else json.dumps(result).encode()
             if len(output) > OUTPUT_MAX:
                 raise Fatal(f"the result has {len(output)} bytes, more than the {OUTPUT_MAX} allowed")
         except BaseException as error:
             trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
-            message = error.message if isinstance(error, Fatal) else f"{type(error).__name__}: {error}"
+            message = error.message if isinstance(error, Fatal) else f"{type(error).__name__}: {_text(error)}"
             return "fail", {
                 **report,
-                "message": _sendable(message[:MESSAGE_MAX]).decode(),
+                "message": _sendable(masked(message)[:MESSAGE_MAX]).decode(),
                 "retry": not isinstance(error, Fatal),
-                **encoded(_sendable(trace[-TRACE_MAX:]), "output"),
+                **encoded(_sendable(masked(trace)[-TRACE_MAX:]), "output"),
             }
         return "complete", {**report, **encoded(output, "output"), "effects": attempt.effects}
 
@@ -306,6 +328,32 @@ class _Place:
             self._changed.notify_all()
 
 
+@contextmanager
+def _ending_children() -> Iterator[None]:
+    """End a process that is forked in the block when it leaves the block. Only its parent reports the attempt."""
+    own, code = process(), 1
+    try:
+        yield
+        code = 0
+    except SystemExit as end:
+        code = end.code if isinstance(end.code, int) else int(end.code is not None)
+        raise
+    except BaseException:
+        if process() != own:
+            traceback.print_exc()
+        raise
+    finally:
+        if process() != own:
+            os._exit(code)
+
+
+def _text(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:
+        return "its text cannot be shown"
+
+
 def _sendable(text: str) -> bytes:
     """Return a text as UTF-8. The name of a file may have parts that no node accepts."""
     return text.encode("utf-8", "replace")
@@ -317,3 +365,9 @@ OUTPUT_MAX = 1024 * 1024
 #: Length of the reason and of the trace of a failure, above which they are cut.
 MESSAGE_MAX = 4096
 TRACE_MAX = 64 * 1024
+
+#: Length of the reason in a failure that replaces a report.
+SHORT_MESSAGE_MAX = 256
+
+#: Number of ended attempts that are remembered. A node has no more slots for workers.
+ENDED_MAX = 4096
