@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::version::Version;
 use serde_json::Value;
+use tenure::diagnostic::Code;
 use tenure::http::client::Request;
 use tenure::http::types::{Claim, Counter, NewClaim, Part, RosterStatus, Task, TaskState};
 
@@ -98,6 +99,35 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
     assert_eq!(states[0].output.as_deref(), Some("\"done\""));
     let again = ask(&cluster, &["submit", "tenure.echo", "\"done\"", "--key", "first", "-o", "name"]);
     assert_eq!(out(&again), "t1", "a once key holds");
+}
+
+#[test]
+fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let folder = cluster.processes.folder().join(cluster.processes.label(0));
+    let [older, newer] = ["older", "newer"].map(|name| cluster.processes.folder().join(name));
+    let session = cluster.open_session("holder");
+    save(&cluster, 0, &older);
+    let mut fences = vec![lock(&cluster, "first")];
+
+    for (number, backup) in [Some(&older), Some(&newer), None, Some(&older)].into_iter().enumerate() {
+        cluster.processes.kill_all();
+        let done = match backup {
+            Some(backup) => {
+                fs::remove_dir_all(&folder).expect("its data is there");
+                ask(&cluster, &["backup", "restore", text(backup), "--data", text(&folder)])
+            }
+            None => ask(&cluster, &["node", "recover", "--yes", "--data", text(&folder)]),
+        };
+        assert!(done.status.success() && !err(&done).contains("clock"), "{}", err(&done));
+        cluster.processes.restart(0).expect("it starts");
+        cluster.until("it serves", || cluster.is_ready(0));
+        let renewal = cluster.wait(cluster.http().patient().send(Request::put(format!("/v1/sessions/{session}"))));
+        assert_eq!(renewal.err().map(|refusal| refusal.code), Some(Code::NoSession));
+        fences.push(lock(&cluster, &format!("lock-{number}")));
+        save(&cluster, 0, &newer);
+    }
+    assert!(fences.is_sorted_by(|earlier, later| earlier < later), "{fences:?}");
 }
 
 /// Saves a backup through exactly this node. Returns the report.

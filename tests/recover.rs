@@ -12,7 +12,7 @@ use tenure::Fence;
 use tenure::fenced::Gate;
 use tenure::http::client::Request;
 use tenure::http::types::{
-    Claim, Counter, Holder, Key, Keys, Members, NewClaim, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
+    Claim, Counter, Key, Keys, Members, NewClaim, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
 };
 
 use crate::support::{PATIENCE, TestCluster, command};
@@ -199,8 +199,8 @@ fn lock(cluster: &TestCluster, name: &str) -> u64 {
 }
 
 /// Checks that the cluster holds the data of [`fill`]. Returns the parts with numbers that the cluster has chosen: the
-/// revision of a key, the list with this key, and the holders of a lock.
-fn read_all(cluster: &TestCluster, flags: &[&str]) -> (u64, Vec<Key>, Vec<Holder>) {
+/// revision of a key, the list with this key, and the fence of a lock.
+fn read_all(cluster: &TestCluster, flags: &[&str]) -> (u64, Vec<Key>, u64) {
     let color: Key = read(cluster, &["kv", "get", "color"], flags);
     let listed: Keys = read(cluster, &["kv", "ls", "color"], flags);
     assert_eq!((color.value.as_deref(), listed.keys.len()), (Some("blue"), 1));
@@ -220,7 +220,7 @@ fn read_all(cluster: &TestCluster, flags: &[&str]) -> (u64, Vec<Key>, Vec<Holder
     assert!(names.iter().all(|name| !name.is_empty()), "{names:?}");
     let sessions: Sessions = read(cluster, &["session", "ls"], flags);
     assert!(sessions.sessions.iter().any(|session| session.label == "stock"), "{sessions:?}");
-    (color.revision, listed.keys, stock.holders)
+    (color.revision, listed.keys, stock.holders[0].fence)
 }
 
 /// Returns the answer to a command that reads. With flags, it must be marked as possibly old.

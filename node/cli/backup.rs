@@ -26,6 +26,7 @@ use crate::frame::Frame;
 use crate::output::{Format, Output, Paint};
 use crate::signals::interrupted;
 use crate::start_command::starting;
+use crate::successor_clock::warn_of_clock;
 use crate::value::cell;
 
 /// The verbs under `backup`.
@@ -47,8 +48,8 @@ pub(super) enum Verb {
     },
     /// Make a new cluster from a backup, when the old one is lost
     ///
-    /// Creates the data folder of its first node. Sessions and locks of the old cluster end when their time to live has
-    /// passed. Old data folders do not fit the new cluster.
+    /// Creates the data folder of its first node. Clients lose their sessions, and their locks are free when the time
+    /// to live has passed. Old data folders do not fit the new cluster.
     Restore(Restore),
 }
 
@@ -126,6 +127,7 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
     let restored =
         Restored { cluster: name, cluster_id: new.cluster.to_string(), node: new.node.to_string(), folder: &folder };
     Report::new(&args.file, &description, &saved.state().contents(), bytes).print(Some(restored), output);
+    warn_of_clock(saved.state(), Some(description.unix_ms), output);
     output.note("Next:");
     output.note(format!("  {}", starting(name, &args.data)));
     let target = saved.state().roster().target;

@@ -22,6 +22,7 @@ use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::{Format, Output, Paint};
 use crate::start_command::starting;
+use crate::successor_clock::warn_of_clock;
 
 /// Flags of `node recover`.
 #[derive(Debug, clap::Args)]
@@ -49,6 +50,7 @@ pub(super) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if !output.is_json() {
         found.show(output);
     }
+    warn_of_clock(&recovery.remembered.state, None, output);
     if args.dry_run {
         if output.is_json() {
             output.json(found.report(None));
@@ -56,7 +58,7 @@ pub(super) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         output.note("nothing was changed; without --dry-run, this command makes a new cluster from the folder");
         return Ok(Exit::OK);
     }
-    if recovery.damaged.is_none() && recovery.remembered.is_unused() {
+    if recovery.is_done_already() {
         return Err(found.unused());
     }
     if !args.yes && !agrees(output)? {
@@ -242,7 +244,9 @@ impl<'a> Found<'a> {
             output.note("  Check every folder that is left with --dry-run before you recover one.");
         }
         output.note("The recovery makes a new cluster with all data above, and with this node as its only voter.");
-        output.note("  New revisions and fences are far above all old ones. The old files are kept.");
+        output.note(
+            "  New revisions and fences are above all old ones. Clients lose their sessions. The old files are kept.",
+        );
         output.note(
             "  The other voters must be lost for good. Otherwise the old cluster may continue beside the new one.",
         );

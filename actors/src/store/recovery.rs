@@ -77,6 +77,13 @@ impl Recovery {
         Ok(Self { folder, remembered, written, damaged })
     }
 
+    /// Returns true if the folder is the result of a recovery, and no node has used it since.
+    #[must_use]
+    pub fn is_done_already(&self) -> bool {
+        let has_old_files = self.folder.file(&format!("{ASIDE}0")).exists();
+        has_old_files && self.damaged.is_none() && self.remembered.is_unused()
+    }
+
     /// Turns the folder into that of a new cluster with this name. Returns the folder with the old files.
     ///
     /// # Errors
@@ -84,7 +91,7 @@ impl Recovery {
     /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
     pub fn finish(&self, new: Successor, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { folder, remembered, .. } = self;
-        begin_anew(folder, remembered.succeeded_by(new), remembered.state.version(), name, unix_ms)
+        begin_anew(folder, remembered.succeeded_by(new, unix_ms), remembered.state.version(), name, unix_ms)
     }
 }
 

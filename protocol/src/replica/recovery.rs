@@ -8,18 +8,18 @@
 //! * Every entry that the node holds counts, committed or not. So an acknowledged write that is held here stays. A
 //!   write that was not acknowledged may be done. Its client does not know the outcome anyway.
 //! * The cluster and the node have new identities, so old members and old copies of the folder do not match the result.
-//! * Revisions, fences, sessions, claims and task numbers continue far above all that the old cluster can have used
-//!   ([`State::succeed`]).
+//! * Revisions, fences, task numbers and epochs continue above all that earlier clusters can have used (see
+//!   [`super::numbering`]).
 //! * The snapshot covers one entry more than the old log had. So it is after the genesis even if that log was empty,
 //!   and every node that joins receives the state.
-//! * Sessions stay, with all that they own, and expire. So a client that still works under a right of the old cluster
-//!   stops before the right is granted again.
+//! * Clients lose their sessions at once, but the rights of a session are granted again only when it would have expired.
 
 use crate::durable::{Ballot, ConfState, Durable, GENESIS, Genesis, HardState, Payload, SnapMeta, Snapshot};
 use crate::image::{Done, Work};
-use crate::state::{LEAP, State, Summary, beyond};
-use crate::types::{ClusterId, Epoch, Incarnation, Index, LogId, NodeId, Revision};
+use crate::state::{State, Summary};
+use crate::types::{ClusterId, Epoch, Incarnation, Index, LogId, NodeId};
 
+use super::numbering::Numbering;
 use super::{batch, images};
 
 /// The identities of a recovered cluster and of its only voter. They are random and were never used before.
@@ -48,6 +48,8 @@ pub struct Remembered {
     pub voters: Vec<NodeId>,
     /// The state after the last entry.
     pub state: State,
+    /// True if the node has voted in its epoch, or holds entries.
+    has_worked: bool,
 }
 
 /// Reason why a node's data cannot be recovered.
@@ -113,6 +115,7 @@ impl Remembered {
             epoch: durable.hard_state.epoch.max(last.epoch),
             voters,
             state,
+            has_worked: durable.hard_state.vote.is_some() || !durable.entries.is_empty(),
         })
     }
 
@@ -128,11 +131,10 @@ impl Remembered {
         self.voters == [self.node]
     }
 
-    /// Returns true if this data is the result of a recovery and nothing has happened since.
+    /// Returns true if this data is the result of a recovery or a restoration, and nothing has happened since.
     #[must_use]
     pub fn is_unused(&self) -> bool {
-        let Revision(revision) = self.state.revision();
-        self.is_alone() && revision > 0 && revision.is_multiple_of(LEAP)
+        self.is_alone() && self.last != GENESIS && !self.has_worked
     }
 
     /// Returns counts over the state.
@@ -141,23 +143,24 @@ impl Remembered {
         self.state.summary()
     }
 
-    /// Returns the data of the only voter of the new cluster.
+    /// Returns the data of the only voter of the new cluster. `unix_ms` is the wall clock.
     ///
     /// # Panics
     ///
     /// Panics if a new identity equals the old one, which is a bug of the caller.
     #[must_use]
-    pub fn succeeded_by(&self, new: Successor) -> Durable {
+    pub fn succeeded_by(&self, new: Successor, unix_ms: u64) -> Durable {
         assert!(new.cluster != self.cluster && new.node != self.node, "a successor has identities of its own");
-        let mut state = self.state.clone();
-        state.succeed(new.node, beyond);
-        first_data(new, state, LogId { epoch: self.epoch, index: self.last.index.next() })
+        let last = LogId { epoch: self.epoch, ..self.last };
+        first_data(new, self.state.clone(), last, Numbering::new(unix_ms, unix_ms))
     }
 }
 
-/// Returns the first data of the only voter of a new cluster. Its log begins after `last`, with a snapshot of this
-/// state.
-pub(super) fn first_data(new: Successor, state: State, last: LogId) -> Durable {
+/// Returns the first data of the only voter of a new cluster: a snapshot of the successor of this state. `old` has the
+/// highest known epoch and index of the lost cluster.
+pub(super) fn first_data(new: Successor, mut state: State, old: LogId, numbering: Numbering) -> Durable {
+    state.succeed(new.node, |last| numbering.number_after(last));
+    let last = LogId { epoch: numbering.epoch_after(old.epoch), index: old.index.next() };
     let voters = vec![new.node];
     let ballot = Ballot { round: 1, node: new.node };
     let target = state.roster().target;

@@ -1,23 +1,13 @@
 //! Restoration: the state in a backup becomes a new cluster, after the disks of all voters were lost.
 //!
-//! This is a recovery (see [`super::recovery`]) without a log. After the backup was made, the old cluster has
-//! continued. It has given out further revisions, fences, task numbers and epochs, and the backup does not tell how
-//! many. The same backup may even be restored a second time, after the first successor was lost, too. So the numbers of
-//! the new cluster depend on the time: they begin where a cluster would be that has used [`NUMBERS_PER_SECOND`] since
-//! 1970. No cluster uses so many. If the old cluster was ahead of that, as after a recovery, the new one is ahead by as
-//! much.
-//!
-//! # Invariants
-//!
-//! * All numbers of the new cluster are above those that the old cluster and its earlier successors have used, if the
-//!   wall clock is right. Even if it is wrong, they are at least half a [`LEAP`] above those in the backup.
+//! This is a recovery (see [`super::recovery`]) without a log.
 
 use crate::consensus::{EPOCH_MAX, INDEX_MAX};
 use crate::durable::{Durable, SnapMeta};
-use crate::state::{LEAP, State, beyond};
-use crate::types::{Epoch, LogId};
+use crate::state::State;
 
 use super::Successor;
+use super::numbering::Numbering;
 use super::recovery::first_data;
 
 /// The state in a backup.
@@ -47,43 +37,17 @@ impl SavedState {
     /// Returns the data of the only voter of a new cluster. `unix_ms` is the wall clock.
     #[must_use]
     pub fn succeeded_by(&self, new: Successor, unix_ms: u64) -> Durable {
-        let since_then = |least, per_second| first(least, per_second, self.unix_ms, unix_ms);
-        let mut state = self.state.clone();
-        state.succeed(new.node, |last| since_then(beyond(last), NUMBERS_PER_SECOND));
-        let LogId { epoch, index } = self.meta.last;
-        let epoch = Epoch(since_then(epoch.0 + EPOCH_LEAP, EPOCHS_PER_SECOND));
-        first_data(new, state, LogId { epoch, index: index.next() })
+        first_data(new, self.state.clone(), self.meta.last, Numbering::new(self.unix_ms, unix_ms))
     }
 }
-
-/// Returns the first number of a restored cluster: that of a cluster which has used `per_second` numbers since 1970. If
-/// the old cluster was ahead of that with `least` when it was saved, the new one is ahead by as much. The result is
-/// never below `least`.
-fn first(least: u64, per_second: u64, saved_ms: u64, now_ms: u64) -> u64 {
-    let usual = |unix_ms: u64| unix_ms.saturating_mul(per_second) / 1000;
-    let lead = least.saturating_sub(usual(saved_ms));
-    usual(now_ms).saturating_add(lead).max(least)
-}
-
-/// More revisions or tasks per second than any cluster reaches over a long time. [`LEAP`] assumes the same. JSON
-/// numbers are exact up to 2^53, which is reached after 2,800 years.
-const NUMBERS_PER_SECOND: u64 = 100_000;
-
-/// More elections per second than any cluster holds over a long time.
-const EPOCHS_PER_SECOND: u64 = 10;
-
-/// The smallest distance between the epoch in a backup and those of the new cluster, in case the wall clock is wrong.
-const EPOCH_LEAP: u64 = 1_000_000;
-
-const _: () = assert!(LEAP / 2 / NUMBERS_PER_SECOND > 365 * 24 * 3600, "half a leap lasts for more than a year");
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::durable::{ConfState, GENESIS};
-    use crate::replica::Remembered;
-    use crate::state::{Add, Answer, Command, CounterOperation, Operation};
-    use crate::types::{ClusterId, ClusterTime, Index, NodeId, Seq};
+    use crate::replica::{Remembered, is_clock_unfit};
+    use crate::state::{Add, Answer, Command, CounterOperation, LEAP, Operation};
+    use crate::types::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId, Seq};
 
     const YEAR: u64 = 365 * 24 * 3600 * 1000;
     const NOW: u64 = 56 * YEAR;
@@ -123,34 +87,57 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_above_those_of_every_earlier_cluster() {
-        // The last number of a cluster that begins with `from` and is busy for this many milliseconds.
-        let used = |from: u64, span: u64| from + span * NUMBERS_PER_SECOND / 1000 - 1;
-        let numbers = |found: &Remembered| (found.state.revision().0, found.epoch.0);
-        let backup = saved(NOW, State::default());
-        let first = numbers(&restored(&backup, 9, NOW + YEAR));
-        assert!(first.0 > used(0, YEAR), "the old cluster was busy for a year after the backup");
-        let second = numbers(&restored(&backup, 10, NOW + 2 * YEAR));
-        assert!(second.0 > used(first.0, YEAR) && second.1 > first.1 + YEAR / 1000, "the same backup, once more");
-
-        // A recovery has brought the cluster far ahead of the time.
-        let mut state = restored(&backup, 9, NOW).state;
-        state.succeed(NodeId(1), beyond);
-        state.succeed(NodeId(1), beyond);
-        let backup = saved(NOW, state);
-        let first = numbers(&restored(&backup, 9, NOW + 1000));
-        let second = numbers(&restored(&backup, 10, NOW + 2000));
-        assert!(first.0 > backup.state().revision().0 + LEAP / 2 && second.0 > used(first.0, 1000));
+    fn numbers_grow_across_every_sequence_of_restorations_and_recoveries() {
+        // Each digit of a sequence chooses one of the earlier clusters, and its backup or its data folder.
+        for sequence in 0..2 * 4 * 6 * 8 {
+            let (mut choices, mut now) = (sequence, NOW);
+            let mut clusters = vec![(restored(&saved(now, filled()), 1, now), now)];
+            for number in 2..6 {
+                let choice = choices % (2 * clusters.len());
+                choices /= 2 * clusters.len();
+                now += 1000;
+                let (old, begun) = &clusters[choice / 2];
+                let new = if choice % 2 == 0 {
+                    restored(&saved(begun + 1, old.state.clone()), number, now)
+                } else {
+                    let new = Successor { cluster: ClusterId(number.into()), node: NodeId(number) };
+                    Remembered::of(&old.succeeded_by(new, now)).unwrap()
+                };
+                // The latest cluster was very busy for its second.
+                let (latest, _) = clusters.last().unwrap();
+                assert!(new.state.revision().0 > latest.state.revision().0 + 900_000, "sequence {sequence}");
+                assert!(new.epoch.0 > latest.epoch.0 + 900, "sequence {sequence}");
+                assert!(!is_clock_unfit(&old.state, now));
+                clusters.push((new, now));
+            }
+        }
     }
 
     #[test]
-    fn a_wrong_clock_costs_only_the_margin() {
+    fn numbers_are_above_the_successors_that_earlier_releases_made() {
+        // These began at 100,000 per second since 1970, and up to a leap and a half higher with each generation.
+        let found = restored(&saved(NOW, State::default()), 9, NOW);
+        assert!(found.state.revision().0 > NOW * 100 + 100 * LEAP);
+    }
+
+    #[test]
+    fn a_wrong_clock_is_noticed_and_costs_only_the_order_of_successors() {
         let state = restored(&saved(NOW, State::default()), 9, NOW).state;
         let last = state.revision().0;
-        for (then, now) in [(NOW, 0), (u64::MAX, NOW), (0, 0), (NOW, u64::MAX)] {
+        for (then, now) in [(NOW, 0), (NOW, NOW - YEAR / 2), (u64::MAX, NOW), (0, 0), (NOW, u64::MAX)] {
             let found = restored(&saved(then, state.clone()), 9, now);
-            assert!(found.state.revision().0 >= last + LEAP / 2 && found.epoch.0 > EPOCH_LEAP, "{then} and {now}");
+            assert!((last + LEAP / 2..1 << 53).contains(&found.state.revision().0), "{then} and {now}");
+            assert!(is_clock_unfit(&state, now), "{now}");
         }
+        let young = restored(&saved(NOW, filled()), 9, 0);
+        assert!(young.state.revision().0 > LEAP, "in 1970, the numbers do not begin anew");
+    }
+
+    #[test]
+    fn the_successors_of_a_backup_that_is_ahead_of_the_clock_grow() {
+        let backup = saved(NOW, restored(&saved(NOW, State::default()), 9, NOW + YEAR).state);
+        let [first, second] = [1000, 2000].map(|later| restored(&backup, 9, NOW + later).state.revision().0);
+        assert!(first > backup.state().revision().0 + LEAP / 2 && second > first + 900_000);
     }
 
     #[test]

@@ -35,6 +35,7 @@ mod rights;
 mod roster;
 mod schedules;
 mod sessions;
+mod succession;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -132,21 +133,6 @@ impl State {
     /// Sets the voters of the genesis and the wanted number of voters, before any entry is applied.
     pub fn found(&mut self, voters: &[NodeId], target: u8) {
         self.roster.found(voters, target);
-    }
-
-    /// Turns the state of a lost cluster into the first state of its successor.
-    ///
-    /// The successor has one voter and wants as many as the lost cluster did. All records are kept. The lost cluster
-    /// may have used more revisions and task ids than the known ones. So `beyond` chooses a number far above the last
-    /// known one, usually the function [`beyond`].
-    pub(crate) fn succeed(&mut self, voter: NodeId, beyond: impl Fn(u64) -> u64) {
-        self.revision = Revision(beyond(self.revision.0));
-        self.tasks.pass_over(|last| TaskId(beyond(last.0)));
-        self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
-        self.roster.found(&[voter], self.roster.target);
-        // Nodes of the lost cluster cannot be in the new one with their old data.
-        self.joins = Joins::default();
-        self.pauses.forget_workers();
     }
 
     /// Returns the part of the state with which the master of this epoch begins.
@@ -408,16 +394,10 @@ impl State {
     }
 }
 
-/// Returns the first multiple of [`LEAP`] that is more than half a leap above `last`.
-pub(crate) fn beyond(last: u64) -> u64 {
-    (last.saturating_add(LEAP / 2) / LEAP + 1).saturating_mul(LEAP)
-}
-
-/// The distance between the numbers of a lost cluster and those of its successor, for revisions and task ids.
+/// The distance between the numbers of a lost cluster and those of its successor, if the wall clock cannot give them.
 ///
-/// The lost cluster may have continued without the recovered node. At 100,000 revisions per second without a pause,
-/// half a leap lasts for a year and a half. JSON numbers are exact up to 2^53, which is reached after 900 leaps. The
-/// value is a power of ten, so that people can read the numbers.
+/// The lost cluster may have continued after the last known number. At 100,000 revisions per second without a pause,
+/// half a leap lasts for a year and a half. The value is a power of ten, so that people can read the numbers.
 pub const LEAP: u64 = 10_000_000_000_000;
 
 impl Hash for State {

@@ -346,7 +346,8 @@ impl Host {
         self.disk.look();
         let remembered = Remembered::of(&self.disk.durable).expect("a node that voted holds a log");
         self.replace_disk(new.node);
-        self.disk.durable = remembered.succeeded_by(new);
+        // The simulation recovers once, so every date is as good as another.
+        self.disk.durable = remembered.succeeded_by(new, 1_800_000_000_000);
         self.lost.last().expect("it has just lost one").1.durable.entries.clone()
     }
 

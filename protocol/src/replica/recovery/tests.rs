@@ -11,13 +11,14 @@ use crate::message::Body;
 use crate::profile::Profile;
 use crate::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
 use crate::state::{
-    Add, Answer, Claim, Command, CounterOperation, Delivery, LEAP, MasterCommand, Mode, Offer, Operation, Put, Query,
-    RightId, RightKind, RightOperation, TaskSpec, TaskState,
+    Add, Answer, Claim, Command, Connect, Connection, CounterOperation, Delivery, LEAP, MasterCommand, Mode, Offer,
+    Operation, Put, Query, Refused, RightId, RightKind, RightOperation, TaskSpec, TaskState, TokenHash, TreeOperation,
 };
-use crate::types::{Attempt, ClusterTime, Fence, Nanos, Seq, SessionId, TaskId};
+use crate::types::{Attempt, ClusterTime, Fence, Nanos, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
 use crate::wire;
 
+const NOW_MS: u64 = 1_800_000_000_000;
 const OLD: NodeId = NodeId(1);
 const NEW: Successor = Successor { cluster: ClusterId(9), node: NodeId(9) };
 
@@ -168,7 +169,7 @@ fn everything_in_the_log_counts_and_numbers_go_on_far_above() {
     let before = survivor.remembered();
     assert_eq!(before.committed, GENESIS.index, "nobody said that anything is committed");
 
-    let mut recovered = Recovered::start(before.succeeded_by(NEW));
+    let mut recovered = Recovered::start(before.succeeded_by(NEW, NOW_MS));
     let old = before.state.revision();
     assert!(recovered.replica.state().revision().0 >= LEAP, "{old}");
     assert_eq!(recovered.replica.founding().genesis().unwrap().cluster, NEW.cluster);
@@ -185,11 +186,44 @@ fn everything_in_the_log_counts_and_numbers_go_on_far_above() {
 }
 
 #[test]
+fn clients_lose_their_sessions_at_once_and_their_rights_pass_on_only_later() {
+    let mut survivor = Survivor::new();
+    let (holder, ttl) = (survivor.client, Duration::from_secs(60));
+    let connect = Connect { resumes: None, password: TokenHash([7; 32]), ttl, label: "zk".into(), date: UnixTime(1) };
+    let answer = survivor.write(Operation::Tree(TreeOperation::Connect(connect.clone())));
+    let Answer::Connected(Connection { session: waiter, .. }) = answer else { panic!("no session: {answer:?}") };
+    let lock = RightId::new(RightKind::Lock, "stock");
+    for session in [holder, waiter] {
+        let claim = Claim { right: lock.clone(), session, mode: Mode::Exclusive, value: "".into(), wait: true };
+        survivor.write(Operation::Right(RightOperation::Claim(claim)));
+        survivor.write(Operation::Put(Put { owner: Some(session), ..Put::new(format!("owned/{session}"), "") }));
+    }
+    let mut state = Remembered::of(&survivor.remembered().succeeded_by(NEW, NOW_MS)).unwrap().state;
+    let begun = state.time();
+    let mut apply = |command| state.apply(begun, &command, &mut Vec::new());
+
+    let sessions = vec![holder, waiter];
+    assert_eq!(apply(Command::Renew { sessions: sessions.clone() }), Answer::Renewed { ended: sessions });
+    let Answer::Registered(session) = apply(Command::Register { ttl: ttl * 2 }) else { panic!("no session") };
+    let operation = Operation::Tree(TreeOperation::Connect(Connect { resumes: Some(waiter), ..connect }));
+    let resumed = apply(Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation });
+    assert_eq!(resumed, Answer::Refused(Refused::NoSession(waiter)));
+    assert_eq!(state.query(&Query::Waiters(lock)), Answer::Waiters(Vec::new()));
+
+    let mut owned_after = |passed| {
+        state.apply(begun + passed, &Command::Expire { before: ClusterTime::NEVER }, &mut Vec::new());
+        (state.summary().rights, state.summary().keys)
+    };
+    assert_eq!(owned_after(ttl - Duration::from_millis(1)), (1, 2), "the holder may still work");
+    assert_eq!(owned_after(ttl), (0, 0));
+}
+
+#[test]
 fn tasks_of_lost_nodes_go_again_and_those_that_run_once_do_not() {
     let mut survivor = Survivor::new();
     let often = survivor.submit(Delivery::AtLeastOnce);
     let once = survivor.submit(Delivery::AtMostOnce);
-    let mut recovered = Recovered::start(survivor.remembered().succeeded_by(NEW));
+    let mut recovered = Recovered::start(survivor.remembered().succeeded_by(NEW, NOW_MS));
     recovered.now = recovered.now + Duration::from_secs(10);
     recovered.command(Command::Expire { before: ClusterTime(u64::MAX) });
     recovered.command(Command::Expire { before: ClusterTime(u64::MAX) });
@@ -214,20 +248,19 @@ fn a_snapshot_and_what_follows_it_are_the_same_as_the_whole_log() {
         assert_eq!(found.committed, half.last.index);
         assert_eq!(Remembered { committed: whole.committed, ..found }, whole);
     }
-    assert!(whole.succeeded_by(NEW).snapshot.unwrap().chunks.len() > 1);
+    assert!(whole.succeeded_by(NEW, NOW_MS).snapshot.unwrap().chunks.len() > 1);
 }
 
 #[test]
 fn a_recovered_node_can_be_recovered_again() {
-    let first = Survivor::new().remembered().succeeded_by(NEW);
+    let first = Survivor::new().remembered().succeeded_by(NEW, NOW_MS);
     let again = Remembered::of(&first).unwrap();
     assert_eq!((again.cluster, again.is_alone(), again.is_unused()), (NEW.cluster, true, true));
-    let mut used = Recovered::start(first);
-    used.command(Command::Expire { before: ClusterTime(u64::MAX) });
-    assert!(used.replica.state().revision().0 > LEAP, "what has been at work is not taken for unused");
+    let used = Durable { hard_state: HardState { epoch: again.epoch.next(), vote: Some(NEW.node) }, ..first };
+    assert!(!Remembered::of(&used).unwrap().is_unused(), "it has elected itself");
     let other = Successor { cluster: ClusterId(10), node: NodeId(10) };
-    let second = Remembered::of(&again.succeeded_by(other)).unwrap();
-    assert!(second.state.revision().0 - again.state.revision().0 >= LEAP / 2);
+    let second = Remembered::of(&again.succeeded_by(other, NOW_MS + 1)).unwrap();
+    assert!(second.state.revision() > again.state.revision());
     assert!(second.last > again.last, "{}", second.last);
 }
 

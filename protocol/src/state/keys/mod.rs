@@ -157,6 +157,14 @@ impl Keys {
         }
     }
 
+    /// Gives all keys of a session to another one, and reports nothing.
+    pub(super) fn transfer(&mut self, from: SessionId, to: SessionId) {
+        for key in self.owned.get(&from).map(|owned| owned.keys.clone()).unwrap_or_default() {
+            let Stored { value, attributes, .. } = self.values[&key].clone();
+            self.set(key, Value { owner: Some(to), ..value }, attributes.as_deref().cloned());
+        }
+    }
+
     /// Removes one expired key. Returns false if there is none.
     pub(super) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
         let Some((_, key)) = self.expiries.get_min().filter(|(expires, _)| *expires <= time).cloned() else {

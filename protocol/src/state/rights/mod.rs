@@ -116,6 +116,23 @@ impl Rights {
         }
     }
 
+    /// Gives the grants of a session to another one, and ends its waiting claims. Grants and reports nothing, so it
+    /// must be called for all sessions.
+    pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: Revision) {
+        for (id, right) in self.owned.remove(&from).unwrap_or_default() {
+            let mut record = self.open(&right);
+            let claim = record.remove(id).expect("an owned claim is in its record");
+            self.totals.remove_claim(&right, id, &claim);
+            if claim.held.is_some() {
+                let claim = Standing { session: to, ..claim };
+                self.totals.add_claim(&right, id, &claim);
+                self.owned.entry(to).or_default().insert(id, right.clone());
+                record.insert(id, claim);
+            }
+            self.put_back(&right, record, revision);
+        }
+    }
+
     fn claim(&mut self, claim: &Claim, room: u64, step: &mut Step<'_>) -> Result<Claimed, Refused> {
         let Claim { right, session, mode, value, wait } = claim;
         check_mode(right.kind, *mode)?;

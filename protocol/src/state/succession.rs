@@ -1,0 +1,50 @@
+//! Succession: the state of a lost cluster becomes the first state of a new one, in a recovery or a restoration.
+//!
+//! The state lacks the last writes of the lost cluster. So a client may believe in a lock that the state does not know,
+//! and must not be allowed to continue with its session. The opposite happens, too: a client that the state knows as a
+//! holder may still work, until its session has ended by its own clock. Therefore each session gets a new id, which no
+//! client knows, and expires under that id.
+//!
+//! # Invariants
+//!
+//! * No client can renew, resume or use a session of the lost cluster (F33 in `docs/rules.md`).
+//! * A right that was held stays held, under its fence, for the time to live of its session.
+
+use super::joins::Joins;
+use super::{OpenSession, Roster, SessionView, State};
+use crate::types::{NodeId, Revision, SessionId, TaskId};
+
+impl State {
+    /// Turns the state of a lost cluster into the first state of its successor.
+    ///
+    /// The successor has one voter and wants as many as the lost cluster did. The lost cluster may have used more
+    /// revisions and task ids than the known ones, so `above` chooses the number that follows the last known one.
+    pub(crate) fn succeed(&mut self, voter: NodeId, above: impl Fn(u64) -> u64) {
+        let newest_session = SessionId::from(self.revision);
+        self.revision = Revision(above(self.revision.0));
+        self.tasks.pass_over(|last| TaskId(above(last.0)));
+        while let Some(session) = self.oldest_session().filter(|session| session.id <= newest_session) {
+            self.abandon(session);
+        }
+        self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
+        self.roster.found(&[voter], self.roster.target);
+        // Nodes of the lost cluster cannot be in the new one with their old data.
+        self.joins = Joins::default();
+        self.pauses.forget_workers();
+        self.next_expiry = self.upcoming();
+    }
+
+    fn oldest_session(&self) -> Option<SessionView> {
+        self.clients.page(SessionId(0), 1, self.time, |_| (0, 0)).pop()
+    }
+
+    /// Ends a session for its client. Its keys and grants pass to a new session that has no client.
+    fn abandon(&mut self, SessionView { id, ttl, about, .. }: SessionView) {
+        self.clients.close(id);
+        self.passwords.remove(id);
+        self.revision = self.revision.next();
+        let successor = self.clients.open(self.revision, &OpenSession { ttl, about }, self.time);
+        self.keys.transfer(id, successor);
+        self.rights.transfer(id, successor, self.revision);
+    }
+}
