@@ -4,15 +4,16 @@
 //! the fence and then replaces the file. So a crash between the two steps can leave a fence that is too high, but never
 //! one that is too low. The same holder can then write again.
 
-use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use protocol::Fence;
 
 use super::Error;
+use super::fence_file::{self, FenceFile};
+use super::paths::{failed, folder, sync_folder, target};
 
 /// A file that refuses writes of a former holder.
 ///
@@ -28,10 +29,12 @@ use super::Error;
 /// Every write checks the fence again. This works between all processes that use the type, on file systems that support
 /// `flock`: local ones, and some network file systems. The calls block. In async code, use
 /// `tokio::task::spawn_blocking` for large files.
+///
+/// A symbolic link stays a link: the file behind it is written, and its fence counts under each name. A file with
+/// several hard links is refused, because no name leads to the fences of the others.
 #[derive(Clone, Debug)]
 pub struct File {
     path: PathBuf,
-    beside: PathBuf,
     fence: Fence,
 }
 
@@ -50,10 +53,12 @@ impl File {
     ///
     /// # Errors
     ///
-    /// [`Error::Stale`] if a later holder has opened the file, or an error of the file system.
+    /// [`Error::Stale`] if a later holder has opened the file, [`Error::HardLinks`], or an error of the file system.
     pub fn open(path: impl Into<PathBuf>, fence: impl Into<Fence>) -> Result<Self, Error> {
         let path = path.into();
-        let file = Self { beside: beside(&path), path, fence: fence.into() };
+        // The process may change its working folder later.
+        let path = std::path::absolute(&path).map_err(failed("find", &path))?;
+        let file = Self { path, fence: fence.into() };
         file.admit()?;
         Ok(file)
     }
@@ -61,7 +66,7 @@ impl File {
     /// Replaces the content of the file durably. Readers see the old content or the new one, never a part.
     ///
     /// The mode of the file stays the same. Its owner and group also stay the same if this process may set them. Other
-    /// attributes and hard links are not kept. After a crash, the new content may remain in a file of the same folder
+    /// attributes are not kept. After a crash, the new content may remain in a file of the same folder
     /// whose name begins with `.tenure-new-`.
     ///
     /// ```
@@ -78,20 +83,23 @@ impl File {
     ///
     /// See [`File::open`].
     pub fn write(&self, content: &[u8]) -> Result<(), Error> {
-        let _lock = self.admit()?;
-        let folder = folder(&self.path);
+        let (path, _locks) = self.admit()?;
+        if path.exists() && !path.is_file() {
+            return Err(failed("replace", &path)(io::Error::other("it is not a regular file")));
+        }
+        let folder = folder(&path);
         // The new file has a unique name. If it replaces a file, it is private until it has the permissions of that
         // file. If not, it has the usual permissions of this process.
-        let permissions = fs::Permissions::from_mode(if self.path.exists() { 0o600 } else { 0o666 });
+        let permissions = fs::Permissions::from_mode(if path.exists() { 0o600 } else { 0o666 });
         let made = tempfile::Builder::new().prefix(".tenure-new-").permissions(permissions).tempfile_in(folder);
         let mut new = made.map_err(failed("create a file in", folder))?;
-        let written = like(new.as_file(), &self.path).and_then(|()| {
+        let written = like(new.as_file(), &path).and_then(|()| {
             new.write_all(content)?;
             new.as_file().sync_all()
         });
         written.map_err(failed("write", new.path()))?;
-        new.persist(&self.path).map_err(|error| failed("replace", &self.path)(error.error))?;
-        sync_folder(&self.path)
+        new.persist(&path).map_err(|error| failed("replace", &path)(error.error))?;
+        sync_folder(&path)
     }
 
     /// Appends to the file durably. After a crash, only a part may be written.
@@ -111,14 +119,14 @@ impl File {
     ///
     /// See [`File::open`].
     pub fn append(&self, content: &[u8]) -> Result<(), Error> {
-        let _lock = self.admit()?;
-        let is_new = !self.path.exists();
-        let appended = OpenOptions::new().append(true).create(true).open(&self.path).and_then(|mut file| {
+        let (path, _locks) = self.admit()?;
+        let is_new = !path.exists();
+        let appended = OpenOptions::new().append(true).create(true).open(&path).and_then(|mut file| {
             file.write_all(content)?;
             file.sync_all()
         });
-        appended.map_err(failed("append to", &self.path))?;
-        if is_new { sync_folder(&self.path) } else { Ok(()) }
+        appended.map_err(failed("append to", &path))?;
+        if is_new { sync_folder(&path) } else { Ok(()) }
     }
 
     /// Returns the content of the file. It is empty if the file does not exist.
@@ -160,48 +168,23 @@ impl File {
     ///
     /// If the fence cannot be read.
     pub fn current(path: impl AsRef<Path>) -> Result<Option<Fence>, Error> {
-        let beside = beside(path.as_ref());
-        match fs::File::open(&beside) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            other => highest(&mut other.map_err(failed("read", &beside))?, &beside),
-        }
+        let name = path.as_ref();
+        Ok(fence_file::read(name)?.max(fence_file::read(&target(name)?)?))
     }
 
-    /// Checks the fence and raises it durably. No other process can write while the returned file is open.
-    fn admit(&self) -> Result<fs::File, Error> {
-        let at = &self.beside;
-        let is_new = !at.exists();
-        let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(at);
-        let mut file = opened.map_err(failed("open", at))?;
-        file.lock().map_err(failed("lock", at))?;
-        match highest(&mut file, at)? {
-            Some(current) if current > self.fence => return Err(Error::Stale { held: self.fence, current }),
-            Some(current) if current == self.fence => return Ok(file),
-            _ => {}
+    /// Checks the fence and raises it durably. Returns the path behind all links. No other process can write there
+    /// while the returned files are open.
+    fn admit(&self) -> Result<(PathBuf, Vec<FenceFile>), Error> {
+        let target = target(&self.path)?;
+        if let Some(found) = fs::metadata(&target).ok().filter(|found| found.is_file() && found.nlink() > 1) {
+            return Err(Error::HardLinks { path: target, links: found.nlink() });
         }
-        // The text has a fixed length and fits into one sector. So after a crash, the file contains the old fence or
-        // the new one.
-        let raised = file
-            .rewind()
-            .and_then(|()| file.write_all(format!("{:020}\n", self.fence.0).as_bytes()))
-            .and_then(|()| file.sync_all());
-        raised.map_err(failed("write", at))?;
-        if is_new {
-            sync_folder(at)?;
+        let mut locks = fence_file::lock(&self.path, &target)?;
+        if let Some(current) = locks.iter().filter_map(FenceFile::fence).max().filter(|current| *current > self.fence) {
+            return Err(Error::Stale { held: self.fence, current });
         }
-        Ok(file)
-    }
-}
-
-/// Reads the fence from an open file. An empty file was just created and has no fence.
-fn highest(file: &mut fs::File, path: &Path) -> Result<Option<Fence>, Error> {
-    let mut text = String::new();
-    let mut reader = file.take(TEXT_MAX);
-    match reader.read_to_string(&mut text) {
-        Ok(0) => Ok(None),
-        Ok(_) => text.trim_end().parse().map(|number| Some(Fence(number))).map_err(|_| Error::Unreadable(path.into())),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(Error::Unreadable(path.into())),
-        Err(error) => Err(failed("read", path)(error)),
+        locks.iter_mut().try_for_each(|lock| lock.raise(self.fence))?;
+        Ok((target, locks))
     }
 }
 
@@ -221,36 +204,10 @@ fn like(new: &fs::File, old: &Path) -> io::Result<()> {
     new.set_permissions(fs::Permissions::from_mode(mode & 0o7777))
 }
 
-fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// Makes a new file name in a folder durable.
-fn sync_folder(path: &Path) -> Result<(), Error> {
-    let folder = folder(path);
-    fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed("sync", folder))
-}
-
-fn beside(path: &Path) -> PathBuf {
-    with_suffix(path, ".fence")
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = OsString::from(path.as_os_str());
-    name.push(suffix);
-    PathBuf::from(name)
-}
-
-fn failed(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-    let path = path.to_owned();
-    move |cause| Error::Io { what, path, cause }
-}
-
-/// Maximum length of the text. A fence has twenty digits.
-const TEXT_MAX: u64 = 64;
-
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::*;
 
     #[test]
@@ -269,6 +226,57 @@ mod tests {
         second.append(b" and more").unwrap();
         assert_eq!(second.read().unwrap(), b"second and more");
         assert_eq!(File::current(&path).unwrap(), Some(Fence(12)));
+    }
+
+    #[test]
+    fn a_file_has_one_content_and_one_fence_under_all_its_names() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        fs::create_dir(at("releases")).unwrap();
+        for (link, to) in [("current", "releases/7"), ("latest", "current"), ("all", "releases")] {
+            symlink(to, at(link)).unwrap();
+        }
+        // The first write goes through two links to a file that does not exist yet.
+        let names = ["latest", "releases/7", "current", "all/7", "all/../current"].map(at);
+        for (fence, name) in (1..).map(Fence).zip(&names) {
+            File::open(name, fence).unwrap().write(fence.to_string().as_bytes()).unwrap();
+            for other in &names {
+                assert_eq!(fs::read_to_string(other).unwrap(), fence.to_string(), "{name:?} and {other:?}");
+                assert_eq!(File::current(other).unwrap(), Some(fence));
+                assert!(File::open(other, Fence(fence.0 - 1)).unwrap_err().is_stale(), "{name:?} and {other:?}");
+            }
+        }
+        File::open(at("all"), Fence(9)).unwrap();
+        assert!(File::open(at("releases/"), Fence(8)).unwrap_err().is_stale(), "a folder can have a fence, too");
+    }
+
+    #[test]
+    fn a_link_keeps_its_fence_when_it_leads_to_another_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let link = folder.path().join("current");
+        symlink("7", &link).unwrap();
+        let replaced = File::open(&link, Fence(1)).unwrap();
+        File::open(&link, Fence(2)).unwrap();
+        fs::remove_file(&link).unwrap();
+        symlink("8", &link).unwrap();
+        assert!(replaced.write(b"late").unwrap_err().is_stale());
+    }
+
+    #[test]
+    fn names_that_cannot_be_fenced_are_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        let file = File::open(at("one"), Fence(1)).unwrap();
+        file.write(b"old").unwrap();
+        fs::hard_link(at("one"), at("other")).unwrap();
+        for refused in [file.write(b"new"), file.append(b"new"), File::open(at("other"), Fence(0)).map(drop)] {
+            assert!(matches!(refused, Err(Error::HardLinks { links: 2, .. })), "{refused:?}");
+        }
+        assert_eq!(file.read().unwrap(), b"old");
+        symlink("circle", at("circle")).unwrap();
+        assert!(matches!(File::open(at("circle"), Fence(1)), Err(Error::Io { .. })));
+        let _socket = std::os::unix::net::UnixListener::bind(at("socket")).unwrap();
+        assert!(matches!(File::open(at("socket"), Fence(1)).unwrap().write(b"new"), Err(Error::Io { .. })));
     }
 
     #[test]
@@ -309,7 +317,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         for rot in [&b"seven"[..], &[0xff, 0xfe], &[b'9'; 1000]] {
-            fs::write(beside(&path), rot).unwrap();
+            fs::write(path.with_extension("fence"), rot).unwrap();
             assert!(matches!(File::open(&path, Fence(u64::MAX)), Err(Error::Unreadable(_))));
         }
     }

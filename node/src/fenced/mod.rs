@@ -28,8 +28,10 @@
 //! * A target never accepts a fence that is lower than an accepted one. An equal fence comes from the same holder.
 //! * The check and the write are one step: no other writer can come between them.
 
+mod fence_file;
 mod file;
 mod gate;
+mod paths;
 mod sql;
 
 use std::io;
@@ -79,6 +81,14 @@ pub enum Error {
         /// The error of the operating system.
         cause: io::Error,
     },
+    /// The file has several hard links, so its fence would not count under each name. Nothing was written.
+    #[error("cannot fence {}: it has {links} hard links", path.display())]
+    HardLinks {
+        /// The path.
+        path: PathBuf,
+        /// The number of its names.
+        links: u64,
+    },
 }
 
 impl Error {
@@ -108,6 +118,9 @@ impl From<Error> for Diagnostic {
                 "claim the right again, and write its fence, a number, into the file: it keeps out earlier holders",
             ),
             Error::Io { .. } => Self::new(Code::DataFolder, message),
+            Error::HardLinks { .. } => {
+                Self::new(Code::DataFolder, message).hint("replace its other names by symbolic links, or by copies")
+            }
         }
     }
 }

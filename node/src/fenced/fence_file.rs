@@ -1,0 +1,104 @@
+//! The file `NAME.fence`, which stores the highest fence of `NAME`. Writers lock it.
+//!
+//! The fence is stored next to the file behind all links, so it counts under each name. A link has a fence file of its
+//! own in addition, which still counts when the link leads to another file.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Read as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use protocol::Fence;
+
+use super::Error;
+use super::paths::{failed, sync_folder};
+
+/// A fence file that is locked until it is dropped.
+pub(super) struct FenceFile {
+    path: PathBuf,
+    file: fs::File,
+    /// `None` if the file is new.
+    fence: Option<Fence>,
+}
+
+/// Locks the fence files of a name and of the file behind it. All writers lock in this order.
+pub(super) fn lock(name: &Path, target: &Path) -> Result<Vec<FenceFile>, Error> {
+    let (of_name, of_target) = (beside(name), beside(target));
+    let target_file = open(&of_target).map_err(failed("open", &of_target))?;
+    let name_file = match open(&of_name) {
+        // A second lock on the same file would wait for the first one.
+        Ok(file) if identity(&file, &of_name)? == identity(&target_file, &of_target)? => None,
+        Ok(file) => Some(file),
+        Err(error) if is_read_only(&error) && !of_name.exists() => None,
+        Err(error) => return Err(failed("open", &of_name)(error)),
+    };
+    let files = name_file.map(|file| (of_name, file)).into_iter().chain([(of_target, target_file)]);
+    files.map(|(path, file)| FenceFile::lock(path, file)).collect()
+}
+
+/// Returns the fence that is stored next to this name, without a lock.
+pub(super) fn read(name: &Path) -> Result<Option<Fence>, Error> {
+    let path = beside(name);
+    match fs::File::open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => parse(&other.map_err(failed("read", &path))?, &path),
+    }
+}
+
+impl FenceFile {
+    fn lock(path: PathBuf, file: fs::File) -> Result<Self, Error> {
+        file.lock().map_err(failed("lock", &path))?;
+        Ok(Self { fence: parse(&file, &path)?, path, file })
+    }
+
+    /// Returns the stored fence, if there is one.
+    pub(super) fn fence(&self) -> Option<Fence> {
+        self.fence
+    }
+
+    /// Stores a fence durably, unless the stored one is as high.
+    pub(super) fn raise(&mut self, fence: Fence) -> Result<(), Error> {
+        if self.fence >= Some(fence) {
+            return Ok(());
+        }
+        // The text has a fixed length and fits into one sector. So after a crash, the file contains the old fence or
+        // the new one.
+        let written = self.file.write_all_at(format!("{:020}\n", fence.0).as_bytes(), 0);
+        written.and_then(|()| self.file.sync_all()).map_err(failed("write", &self.path))?;
+        let is_new = self.fence.replace(fence).is_none();
+        if is_new { sync_folder(&self.path) } else { Ok(()) }
+    }
+}
+
+/// Reads the fence from an open file. An empty file was just created and has no fence.
+fn parse(file: &fs::File, path: &Path) -> Result<Option<Fence>, Error> {
+    let mut text = String::new();
+    match file.take(TEXT_MAX).read_to_string(&mut text) {
+        Ok(0) => Ok(None),
+        Ok(_) => text.trim_end().parse().map(|number| Some(Fence(number))).map_err(|_| Error::Unreadable(path.into())),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(Error::Unreadable(path.into())),
+        Err(error) => Err(failed("read", path)(error)),
+    }
+}
+
+fn open(path: &Path) -> io::Result<fs::File> {
+    OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)
+}
+
+/// Returns the device and the inode of a file.
+fn identity(file: &fs::File, path: &Path) -> Result<(u64, u64), Error> {
+    file.metadata().map(|found| (found.dev(), found.ino())).map_err(failed("read", path))
+}
+
+fn is_read_only(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
+}
+
+fn beside(name: &Path) -> PathBuf {
+    let mut path = name.as_os_str().to_owned();
+    path.push(".fence");
+    path.into()
+}
+
+/// Maximum length of the text. A fence has twenty digits.
+const TEXT_MAX: u64 = 64;

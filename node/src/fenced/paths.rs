@@ -1,0 +1,41 @@
+//! Paths of fenced files: the file behind a name, and its folder.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::Error;
+
+/// Returns the path of the file behind all symbolic links. The file need not exist.
+pub(super) fn target(name: &Path) -> Result<PathBuf, Error> {
+    // The system follows the links first. It refuses circles, and links that other users have placed in shared folders.
+    match fs::metadata(name) {
+        Ok(_) => fs::canonicalize(name).map_err(failed("find", name)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let follow = |link: &PathBuf| Some(folder(link).join(fs::read_link(link).ok()?));
+            let chain = std::iter::successors(Some(name.to_owned()), follow);
+            Ok(chain.take(LINKS_MAX + 1).last().expect("it begins with the name"))
+        }
+        Err(error) => Err(failed("find", name)(error)),
+    }
+}
+
+/// Returns the folder that contains a file.
+pub(super) fn folder(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Makes a new file name in a folder durable.
+pub(super) fn sync_folder(path: &Path) -> Result<(), Error> {
+    let folder = folder(path);
+    fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed("sync", folder))
+}
+
+/// Returns a function that adds the operation and the path to an error of the system.
+pub(super) fn failed(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    let path = path.to_owned();
+    move |cause| Error::Io { what, path, cause }
+}
+
+/// The number of links that Linux follows in one path.
+const LINKS_MAX: usize = 40;
