@@ -19,10 +19,10 @@ use protocol::{Incarnation, NodeId, replica};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 
+use crate::fatal::Fatal;
 use crate::join_names::{self, JoinAddresses, JoinNames};
 use crate::links::{Role, Target};
 use crate::outbound::Outbound;
-use crate::supervisor::Fatal;
 
 /// An update about a member. It does not depend on the gossip protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@ mod client;
 mod clock;
 mod connector;
 mod deadline_timer;
+mod fatal;
 mod inbound;
 mod join_names;
 pub mod links;
@@ -31,6 +32,7 @@ pub use actor_thread::Frozen;
 pub use client::{ClientHandle, KeptSession};
 pub use clock::{Clock, now, unix_ms};
 pub use connector::MemberUpdate;
+pub use fatal::Fatal;
 pub use join_names::JoinAddresses;
 pub use node_runtime::{
     MembershipFeed, NodeRuntime, Notes, Probe, Settings, StartError, Storage, Traces, Transport, WorkerFeed,

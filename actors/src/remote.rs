@@ -11,11 +11,12 @@ use tokio::sync::watch;
 
 use crate::actor_thread::{ActorThread, Built};
 use crate::client::ClientHandle;
+use crate::fatal::Fatal;
 use crate::links::{self, Links, Target, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::node_runtime::{StartError, client_config};
 use crate::outbound::{Outbound, Routes};
-use crate::supervisor::{Fatal, Stopping, Supervisor};
+use crate::supervisor::{Stopping, Supervisor};
 use crate::{clock, inbound};
 
 /// Settings of an outside client.
@@ -120,7 +121,7 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
     let (links, inbox) = cluster::start(config).await?;
     let links: Arc<dyn Links> = links;
     let outbound = Outbound::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
-    let (supervisor, _) = Supervisor::spawn(None, Supervisor, Fatal::new()).await.expect("it cannot fail to begin");
+    let (supervisor, _) = Supervisor::spawn(None, Supervisor, Fatal::default()).await.expect("it cannot fail to begin");
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
     let arguments = MachineDriver::new(machine, outbound.clone())?;
     let (client, _) = Actor::spawn_linked(None, crate::client::Client, arguments, supervisor.get_cell())

@@ -14,9 +14,9 @@ use security::audit;
 use tokio::sync::{oneshot, watch};
 
 use crate::clock;
+use crate::fatal::Fatal;
 use crate::links::{Credit, Links};
 use crate::machine_driver::MachineDriver;
-use crate::supervisor::Fatal;
 use crate::tree_feed::TreeFeed;
 use crate::violations::Violations;
 

@@ -5,39 +5,8 @@
 //! finds there. The user or the service manager restarts the process.
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::sync::watch;
 
-/// The reason why this node must stop. Only the first reason is kept.
-#[derive(Clone, Debug)]
-pub(crate) struct Fatal {
-    why: watch::Sender<Option<String>>,
-}
-
-impl Fatal {
-    pub(crate) fn new() -> Self {
-        Self { why: watch::Sender::new(None) }
-    }
-
-    /// Stops the node.
-    pub(crate) fn raise(&self, reason: impl Into<String>) {
-        let reason = reason.into();
-        self.why.send_if_modified(|why| {
-            let is_first = why.is_none();
-            if is_first {
-                tracing::error!("this node must stop: {reason}");
-                *why = Some(reason);
-            }
-            is_first
-        });
-    }
-
-    /// Waits for the reason.
-    pub(crate) async fn raised(&self) -> String {
-        let mut watcher = self.why.subscribe();
-        let why = watcher.wait_for(Option::is_some).await.expect("the sender is in self");
-        why.clone().expect("waited for it")
-    }
-}
+use crate::fatal::Fatal;
 
 /// The parent of all actors of a node.
 pub(crate) struct Supervisor;

@@ -18,6 +18,7 @@ use super::settings::{Settings, StartError, Storage, Transport};
 use crate::actor_thread::Built;
 use crate::client::ClientHandle;
 use crate::connector;
+use crate::fatal::Fatal;
 use crate::join_names::JoinAddresses;
 use crate::links::cluster::Gate;
 use crate::links::{self, Inbox, Links, cluster};
@@ -27,7 +28,7 @@ use crate::replica::{Mastership, Views};
 use crate::store::{
     self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
 };
-use crate::supervisor::{Fatal, Stopping, Supervisor};
+use crate::supervisor::{Stopping, Supervisor};
 use crate::violations::Violations;
 use crate::worker::{Duty, Executor};
 use crate::{admission, clock, inbound};
@@ -89,8 +90,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let workers = watch::Sender::new(None);
     let (requests, wanted) = mpsc::channel(admission::REQUESTS_MAX);
     let (gate, known_workers) = (Gate { workers: workers.subscribe(), requests }, workers.subscribe());
-    let (links, inbox) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
-    let fatal = Fatal::new();
+    let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
 
     let late = Arc::new(OnceLock::new());
     let store = StoreThread::start(store, on_store(Arc::clone(&late)))?;
@@ -182,31 +182,19 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let arguments =
         connector::Arguments { outbound: outbound.clone(), node, fatal: fatal.clone(), join, known_addresses };
     let (connector, _) = spawned(Actor::spawn_linked(None, connector::Connector, arguments, parent()).await);
-    tokio::spawn(pass_on_part(mastership.subscribe(), connector.clone()));
-    let inbound = tokio::spawn(inbound::run(
-        node,
-        inbox,
-        outbound.clone(),
-        Some(connector.clone()),
-        inbound::ProcessKind::Node(views),
-    ));
-    tokio::spawn(look_for_original(identity, tls, known, Arc::clone(&links), fatal.clone()));
-    let deaf = fatal.clone();
-    tokio::spawn(async move {
-        // The task ends by itself when the links are shut down. After a panic, the node would receive nothing, so it
-        // must stop.
-        if let Err(error) = inbound.await
-            && error.is_panic()
-        {
-            deaf.raise(format!("the task that receives messages failed: {error}"));
-        }
-    });
+    tokio::spawn(fatal.guard("the watch of this node's part", pass_on_part(mastership.subscribe(), connector.clone())));
+    let kind = inbound::ProcessKind::Node(views);
+    let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);
+    tokio::spawn(fatal.guard("the task that receives messages", inbound));
+    let search = look_for_original(identity, tls, known, Arc::clone(&links), fatal.clone());
+    tokio::spawn(fatal.guard("the search for a copy of this node", search));
     outbound.wake_all();
 
     let address = links.address();
     let client = ClientHandle::new(client);
     if let Transport::Tcp { keyring: Some(keyring), .. } = &settings.transport {
-        tokio::spawn(admission::run(wanted, known_workers, client.clone(), keyring.clone()));
+        let admission = admission::run(wanted, known_workers, client.clone(), keyring.clone());
+        tokio::spawn(fatal.guard("the admission of workers", admission));
     }
     let patience = profile.election_timeout;
     let parts = Parts {
@@ -296,18 +284,19 @@ async fn open_links(
     identity: links::Identity,
     tls: Option<Arc<Tls>>,
     gate: Gate,
-) -> Result<(Arc<dyn Links>, Inbox), StartError> {
+) -> Result<(Arc<dyn Links>, Inbox, Fatal), StartError> {
     Ok(match &settings.transport {
         Transport::Tcp { listen, advertise, insecure, .. } => {
             let (listen, advertise, insecure) = (*listen, *advertise, *insecure);
             let config = cluster::Config { identity, listen, advertise, secret: None, tls, insecure };
             let (links, inbox) = cluster::start(config).await?;
             links.open_gate(gate);
-            (links as Arc<dyn Links>, inbox)
+            let fatal = links.fatal();
+            (links as Arc<dyn Links>, inbox, fatal)
         }
         Transport::Memory { hub, address } => {
             let (links, inbox) = hub.join(identity, *address);
-            (Arc::new(links) as Arc<dyn Links>, inbox)
+            (Arc::new(links) as Arc<dyn Links>, inbox, Fatal::default())
         }
     })
 }

@@ -10,8 +10,8 @@ use security::Tls;
 use tokio::task::JoinSet;
 
 use super::settings::{Settings, StartError, Transport};
+use crate::fatal::Fatal;
 use crate::links::{self, Links, cluster};
-use crate::supervisor::Fatal;
 
 /// Returns the addresses of other nodes, from the join list and from before the restart. Leaves out those to which this
 /// node must not connect.

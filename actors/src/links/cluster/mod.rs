@@ -38,6 +38,7 @@ pub use self::output::{Output, OutputPart, OutputQuestion};
 use self::session::{Frame, Gateway, GatewayWire, gateway_name};
 use super::table::{Newcomer, Table, next_generation};
 use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
+use crate::fatal::Fatal;
 
 mod accept;
 mod copies;
@@ -123,6 +124,8 @@ struct Shared {
     changes: watch::Sender<u64>,
     /// Stops accepting, dialling and the search for evidence.
     stop: CancellationToken,
+    /// Raised if a task of the links panics.
+    fatal: Fatal,
 }
 
 /// The state of a target address.
@@ -186,6 +189,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         suspects: Mutex::default(),
         changes: watch::channel(0).0,
         stop: CancellationToken::new(),
+        fatal: Fatal::default(),
     });
     let gateway = Gateway::spawn(shared.table.clone(), shared.gateway_name());
     let gateway = gateway.await.map_err(|error| StartError::Gateway(error.to_string()))?;
@@ -196,6 +200,13 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         shared.spawn(warn_for_ever());
     }
     Ok((Arc::new(ClusterLinks { shared, gateway }), inbox))
+}
+
+impl ClusterLinks {
+    /// Returns the handle that is raised if a task of the links panics.
+    pub(crate) fn fatal(&self) -> Fatal {
+        self.shared.fatal.clone()
+    }
 }
 
 impl Links for ClusterLinks {
@@ -297,7 +308,7 @@ impl Shared {
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
         self.suspects().forget(node);
         let monitor = LinkMonitor { shared: self.clone(), link, guard, ended, is_dialled_by_us, peers_gateway };
-        tokio::spawn(monitor.run(halves));
+        tokio::spawn(self.fatal.guard("the monitor of a link", monitor.run(halves)));
         self.changed();
         if role == Role::Worker {
             // An operator may have removed the worker since its hello was judged.
@@ -329,7 +340,7 @@ impl Shared {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(self.fatal.guard("a task of the links", task)));
     }
 
     fn changed(&self) {
