@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use axum::http::Method;
 use protocol::version::Version;
 use serde_json::Value;
 use tenure::diagnostic::Code;
@@ -10,7 +11,7 @@ use tenure::http::client::Request;
 use tenure::http::types::{Claim, Counter, NewClaim, Part, RosterStatus, Task, TaskState};
 
 use crate::command_line::{ask, err, out};
-use crate::support::{TestCluster, tenure};
+use crate::support::{PATIENCE, TestCluster, tenure};
 
 #[test]
 fn a_backup_brings_everything_back_after_all_disks_are_lost() {
@@ -106,6 +107,7 @@ fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let folder = cluster.processes.folder().join(cluster.processes.label(0));
     let [older, newer] = ["older", "newer"].map(|name| cluster.processes.folder().join(name));
+    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the version rises");
     let session = cluster.open_session("holder");
     save(&cluster, 0, &older);
     let mut fences = vec![lock(&cluster, "first")];
@@ -122,7 +124,8 @@ fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
         assert!(done.status.success() && !err(&done).contains("clock"), "{}", err(&done));
         cluster.processes.restart(0).expect("it starts");
         cluster.until("it serves", || cluster.is_ready(0));
-        let renewal = cluster.wait(cluster.http().patient().send(Request::put(format!("/v1/sessions/{session}"))));
+        let renewal =
+            cluster.wait(cluster.http().patient().send(Request::new(Method::PUT, format!("/v1/sessions/{session}"))));
         assert_eq!(renewal.err().map(|refusal| refusal.code), Some(Code::NoSession));
         fences.push(lock(&cluster, &format!("lock-{number}")));
         save(&cluster, 0, &newer);
