@@ -15,7 +15,6 @@ use tenure::http::types::{ClusterEvent, ClusterEvents, Document};
 use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::{Format, Output};
-use crate::printable::printable;
 use crate::signals::{interrupted, unread};
 
 /// Flags of `events`.
@@ -99,20 +98,8 @@ impl Reader<'_> {
 }
 
 fn cells(event: &ClusterEvent) -> Vec<String> {
-    // The text may contain the error message of a task.
-    vec![event.id.clone(), event.date.clone(), event.name.clone(), printable(&event.text)]
+    vec![event.id.clone(), event.date.clone(), event.name.clone(), event.text.clone()]
 }
 
 /// Time of one wait for the next event.
 const TURN: Duration = Duration::from_secs(20);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_error_message_of_a_task_controls_the_terminal() {
-        let event = ClusterEvent { text: "t1 (a) failed: \u{1b}[2Jno\rdisk".into(), ..ClusterEvent::default() };
-        assert_eq!(cells(&event)[3], "t1 (a) failed: ?[2Jno?disk");
-    }
-}

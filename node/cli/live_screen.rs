@@ -10,6 +10,8 @@ use std::io::{self, IsTerminal as _, Read as _, Write as _, stdin, stdout};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+use crate::printable::printable;
+
 /// The terminal, while a view has it.
 pub(crate) struct LiveScreen {
     before: Termios,
@@ -44,7 +46,7 @@ impl LiveScreen {
 
     /// Replaces the content of the terminal. Lines below its end are left out.
     pub(crate) fn draw(&self, lines: &[String]) -> io::Result<()> {
-        let lines: Vec<String> = lines.iter().take(rows()).map(|line| format!("{line}{CLEAR_LINE}")).collect();
+        let lines: Vec<String> = lines.iter().take(rows()).map(|line| printable(line) + CLEAR_LINE).collect();
         write(&format!("{HOME}{}{CLEAR_REST}", lines.join("\r\n")))
     }
 }
@@ -81,7 +83,7 @@ pub(crate) fn replace(before: usize, lines: &[String]) -> io::Result<usize> {
     // The cursor stands below the last line.
     let lines: Vec<&String> = lines.iter().take(rows().saturating_sub(1)).collect();
     let up = if before == 0 { String::new() } else { format!("\x1b[{before}A") };
-    let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+    let text: String = lines.iter().map(|line| printable(line) + "\n").collect();
     write(&format!("{up}\r{CLEAR_REST}{NO_WRAP}{text}{WRAP}"))?;
     Ok(lines.len())
 }

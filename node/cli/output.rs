@@ -6,18 +6,22 @@
 //! * A closed pipe ends the program without a message, as it ends `grep`.
 //! * Every JSON document contains `"schema": "tenure/v1"`.
 //! * Colour is never the only signal, and never reaches a pipe unless the user asks for it.
+//! * Control characters are escaped, also in JSON. Only [`Output::bytes`] and [`Output::complaints`] pass them on, and
+//!   `-o name` in a pipe.
 
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anstyle::{AnsiColor, Style};
 use serde::Serialize;
 use serde_json::Value;
 use tenure::diagnostic::{Code, Diagnostic, Tone};
+use tenure::escaping;
 
 use crate::exit::Exit;
+pub use crate::printable::Paint;
+use crate::printable::{printable, width};
 
 /// The printer for results, notes and errors, with the settings from the flags.
 #[derive(Clone, Debug)]
@@ -57,21 +61,6 @@ pub enum Color {
     Always,
     /// Never.
     Never,
-}
-
-/// The meaning of a piece of text, which decides its colour.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Paint {
-    /// All is well.
-    Good,
-    /// Something is wrong.
-    Bad,
-    /// Something is unusual.
-    Odd,
-    /// Less important.
-    Dim,
-    /// A heading.
-    Head,
 }
 
 impl Output {
@@ -166,10 +155,18 @@ impl Output {
         painted(self.color_err, paint, text)
     }
 
-    /// Prints one line of data.
+    /// Prints one line of data, with escapes for its control characters.
+    ///
+    /// With `-o name` in a pipe, a program reads the name and may use it. So only a line break is escaped, which would make
+    /// two names of one.
     pub fn line(&self, text: impl AsRef<str>) {
+        let (text, is_for_program) = (text.as_ref(), self.format == Format::Name && !self.has_terminal);
+        self.end_line(&if is_for_program { text.replace('\n', "\\n") } else { printable(text) });
+    }
+
+    fn end_line(&self, text: &str) {
         // One write for the whole line, so that an interrupted process does not leave half of it.
-        self.bytes(format!("{}\n", text.as_ref()).as_bytes());
+        self.bytes(format!("{text}\n").as_bytes());
     }
 
     /// Prints the revision of a change: as `revision 12` on a terminal, as a plain number in a pipe.
@@ -177,7 +174,7 @@ impl Output {
         self.line(revision_for(revision, self.has_terminal));
     }
 
-    /// Prints bytes unchanged. Ends the process if stdout is closed or cannot be written.
+    /// Prints bytes unchanged, for a value that the user has asked for. Ends the process if stdout is closed or cannot be written.
     pub fn bytes(&self, bytes: &[u8]) {
         if bytes.is_empty() {
             return;
@@ -213,7 +210,7 @@ impl Output {
             return false;
         }
         if !IS_OPEN.load(Ordering::Relaxed) {
-            let _ = write!(std::io::stderr().lock(), "{ERASE}{text}");
+            let _ = write!(std::io::stderr().lock(), "{ERASE}{}", printable(text));
             HAS_STATUS.store(true, Ordering::Relaxed);
         }
         true
@@ -224,12 +221,13 @@ impl Output {
         if self.format == Format::Jsonl {
             return self.json_line(value);
         }
-        self.line(serde_json::to_string_pretty(&self.complete(value)).expect("a JSON value has a text"));
+        let text = serde_json::to_string_pretty(&self.complete(value)).expect("a JSON value has a text");
+        self.end_line(&escaping::json(&text));
     }
 
     /// Prints one JSON document on one line in every format, for events that follow each other.
     pub fn json_line(&self, value: impl Serialize) {
-        self.line(self.complete(value).to_string());
+        self.end_line(&escaping::json(&self.complete(value).to_string()));
     }
 
     /// Adds the fields that every document has.
@@ -269,21 +267,25 @@ impl Output {
     /// Prints a note on stderr, unless `--quiet` is set.
     pub fn note(&self, text: impl AsRef<str>) {
         if !self.quiet {
-            stderr_line(text.as_ref());
+            stderr_line(&printable(text.as_ref()));
         }
     }
 
     /// Prints an error on stderr: as text, or as a problem document (RFC 9457) if the format is JSON.
     pub fn error(&self, diagnostic: &Diagnostic) {
         if self.is_json() {
-            stderr_line(&diagnostic.to_problem().to_string());
+            stderr_line(&escaping::json(&diagnostic.to_problem().to_string()));
             return;
         }
+        // The line breaks of the layout must be the only ones.
+        let mut diagnostic = diagnostic.clone();
+        let texts = [&mut diagnostic.message].into_iter().chain(&mut diagnostic.causes).chain(&mut diagnostic.hint);
+        texts.for_each(|text| *text = escaping::line(text).into_owned());
         let text = diagnostic.render(|tone, word| match tone {
             Tone::Error => self.paint_err(Paint::Bad, word),
             Tone::Hint => self.paint_err(Paint::Dim, word),
         });
-        stderr_line(text.trim_end());
+        stderr_line(&text.lines().map(printable).collect::<Vec<_>>().join("\n"));
     }
 }
 
@@ -313,7 +315,7 @@ impl List<'_> {
         }
         let is_first = !std::mem::replace(&mut self.has_rows, true);
         match self.output.format {
-            Format::Json => self.output.bytes(json_rows(self.field, rows, is_first).as_bytes()),
+            Format::Json => self.output.bytes(escaping::json(&json_rows(self.field, rows, is_first)).as_bytes()),
             Format::Jsonl => rows.iter().for_each(|row| self.output.json_line(row)),
             Format::Table | Format::Wide if !self.columns.is_empty() => {
                 let rows: Vec<Vec<String>> = rows.iter().map(cells).collect();
@@ -330,7 +332,10 @@ impl List<'_> {
     /// Prints the end of the list. `fields` is an object with the other fields of the JSON document.
     pub(crate) fn end(self, fields: Value) {
         match self.output.format {
-            Format::Json => self.output.line(json_end(self.field, self.has_rows, &self.output.complete(fields))),
+            Format::Json => {
+                let end = json_end(self.field, self.has_rows, &self.output.complete(fields));
+                self.output.end_line(&escaping::json(&end));
+            }
             Format::Table | Format::Wide if !self.has_rows && !self.columns.is_empty() => {
                 self.output.table(self.columns, &[]);
             }
@@ -374,17 +379,7 @@ fn revision_for(revision: u64, is_person: bool) -> String {
 }
 
 fn painted(color: bool, paint: Paint, text: &str) -> String {
-    if !color || text.is_empty() {
-        return text.to_owned();
-    }
-    let style = match paint {
-        Paint::Good => Style::new().fg_color(Some(AnsiColor::Green.into())),
-        Paint::Bad => Style::new().fg_color(Some(AnsiColor::Red.into())).bold(),
-        Paint::Odd => Style::new().fg_color(Some(AnsiColor::Yellow.into())),
-        Paint::Dim => Style::new().dimmed(),
-        Paint::Head => Style::new().bold(),
-    };
-    format!("{style}{text}{style:#}")
+    if color && !text.is_empty() { paint.around(text) } else { text.to_owned() }
 }
 
 /// True if the last line on stderr is a status line of [`Output::status`].
@@ -410,8 +405,8 @@ fn stderr_line(text: &str) {
 fn widths(head: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
     let mut widths: Vec<usize> = head.iter().map(|cell| cell.chars().count()).collect();
     for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(visible(cell));
+        for (column, cell) in widths.iter_mut().zip(row) {
+            *column = (*column).max(width(cell));
         }
     }
     widths
@@ -419,26 +414,12 @@ fn widths(head: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
 
 fn align(cells: &[String], widths: &[usize]) -> String {
     let mut line = String::new();
-    for (cell, width) in cells.iter().zip(widths) {
+    for (cell, column) in cells.iter().zip(widths) {
         line.push_str(cell);
-        line.extend(std::iter::repeat_n(' ', width.saturating_sub(visible(cell)) + 2));
+        line.extend(std::iter::repeat_n(' ', column.saturating_sub(width(cell)) + 2));
     }
-    line.truncate(line.trim_end().len());
+    line.truncate(line.trim_end_matches(' ').len());
     line
-}
-
-/// Returns the number of visible characters in a cell, without escape sequences.
-fn visible(cell: &str) -> usize {
-    let mut count = 0;
-    let mut chars = cell.chars();
-    while let Some(char) = chars.next() {
-        if char == '\u{1b}' {
-            chars.by_ref().find(|char| *char == 'm');
-        } else {
-            count += 1;
-        }
-    }
-    count
 }
 
 /// Moves the cursor to the beginning of the line and clears the line.
@@ -460,7 +441,7 @@ mod tests {
     fn colour_does_not_count_in_the_width_of_a_cell() {
         let painted = painted(true, Paint::Bad, "down");
         assert!(painted.len() > 4);
-        assert_eq!(visible(&painted), 4);
+        assert_eq!(width(&painted), 4);
         assert_eq!(align(&[painted.clone(), "x".into()], &[6, 1]), format!("{painted}    x"));
     }
 

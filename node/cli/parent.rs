@@ -17,7 +17,7 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::open_files;
+use tenure::{escaping, open_files};
 
 use crate::exit::Exit;
 
@@ -61,6 +61,6 @@ pub(super) fn run(args: Args) -> Result<Exit, Diagnostic> {
     // `exec` returns only if the command cannot be started. The request for the signal stays valid in the new
     // program.
     let error = Command::new(program).args(rest).exec();
-    eprintln!("{}: {error}", program.display());
+    eprintln!("{}: {error}", escaping::line(&program.to_string_lossy()));
     Ok(Exit(if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }))
 }

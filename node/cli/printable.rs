@@ -1,52 +1,102 @@
-//! Texts of users, nodes and handlers on a terminal: without the characters that control it.
+//! Lines for a terminal: with the colours of this program, and without any other control character.
+//!
+//! A verb builds a line from its own words, painted pieces and texts of users. So a painted piece cannot hold the escape
+//! sequence of its colour: a user could write the same one. It holds a random mark, and [`printable`] turns only that into
+//! a colour.
+//!
+//! # Invariants
+//!
+//! * Every line for people passes [`printable`] once, in the function that writes it. `protocol/tests/tidy.rs` lists the
+//!   files that may write in another way.
 
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-use tenure::diagnostic::{Code, Diagnostic};
+use std::sync::LazyLock;
 
-/// Returns the answer in a JSON document, with [`printable`] texts.
-///
-/// # Errors
-///
-/// If the document does not hold such an answer.
-pub(crate) fn answer<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
-    serde_json::from_value(cleaned(document))
-        .map_err(|error| Diagnostic::new(Code::Internal, format!("the answer of the node cannot be read: {error}")))
+use anstyle::{AnsiColor, Style};
+use tenure::escaping;
+
+/// The meaning of a piece of text, which decides its colour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Paint {
+    /// All is well.
+    Good,
+    /// Something is wrong.
+    Bad,
+    /// Something is unusual.
+    Odd,
+    /// Less important.
+    Dim,
+    /// A heading.
+    Head,
 }
 
-/// Replaces the characters of a text that could move the cursor, change colours, or turn the direction of the line.
-pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|char| if is_control(char) { '?' } else { char }).collect()
-}
+impl Paint {
+    /// Returns a text between the marks that begin and end this colour.
+    pub(crate) fn around(self, text: &str) -> String {
+        format!("{mark}{}{text}{mark}{RESET}", self as u8, mark = *MARK)
+    }
 
-fn cleaned(value: Value) -> Value {
-    match value {
-        Value::String(text) => Value::String(printable(&text)),
-        Value::Array(list) => list.into_iter().map(cleaned).collect(),
-        Value::Object(fields) => fields.into_iter().map(|(name, value)| (printable(&name), cleaned(value))).collect(),
-        other => other,
+    fn style(self) -> Style {
+        match self {
+            Self::Good => Style::new().fg_color(Some(AnsiColor::Green.into())),
+            Self::Bad => Style::new().fg_color(Some(AnsiColor::Red.into())).bold(),
+            Self::Odd => Style::new().fg_color(Some(AnsiColor::Yellow.into())),
+            Self::Dim => Style::new().dimmed(),
+            Self::Head => Style::new().bold(),
+        }
     }
 }
 
-/// Returns true for control characters, line separators and the marks of bidirectional text.
-fn is_control(char: char) -> bool {
-    char.is_control()
-        || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Returns a line with its colours, and with escapes in place of its control characters.
+pub(crate) fn printable(line: &str) -> String {
+    let mut printable = String::with_capacity(line.len());
+    for (code, text) in pieces(line) {
+        printable.extend(code.map(sequence));
+        printable.push_str(&escaping::line(text));
+    }
+    printable
 }
+
+/// Returns the number of characters that [`printable`] shows of a text.
+pub(crate) fn width(text: &str) -> usize {
+    pieces(text).map(|(_, text)| escaping::line(text).chars().count()).sum()
+}
+
+/// Splits a line at its marks. Each piece but the first comes with the character after its mark.
+fn pieces(line: &str) -> impl Iterator<Item = (Option<char>, &str)> {
+    line.split(MARK.as_str()).enumerate().map(|(place, piece)| {
+        let mut chars = piece.chars();
+        (if place == 0 { None } else { chars.next() }, chars.as_str())
+    })
+}
+
+/// Returns the escape sequence for the character after a mark.
+fn sequence(code: char) -> String {
+    let paint = PAINTS.into_iter().find(|paint| code.to_digit(10) == Some(*paint as u32));
+    paint.map_or_else(|| anstyle::Reset.to_string(), |paint| paint.style().to_string())
+}
+
+const PAINTS: [Paint; 5] = [Paint::Good, Paint::Bad, Paint::Odd, Paint::Dim, Paint::Head];
+
+/// The mark of a colour. The number of a [`Paint`] or [`RESET`] follows it. It is never printed, so no user knows it.
+static MARK: LazyLock<String> = LazyLock::new(|| format!("\x1b{:032x}", rand::random::<u128>()));
+
+const RESET: char = '.';
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn no_text_of_a_document_controls_the_terminal() {
-        let document = json!({ "a\u{1b}[2J": ["b\nc\u{9b}1m", "grün\u{202e}"] });
-        let read: BTreeMap<String, Vec<String>> = answer(document).unwrap();
-        assert_eq!(read, BTreeMap::from([("a?[2J".to_owned(), vec!["b?c?1m".to_owned(), "grün?".to_owned()])]));
-        assert!(answer::<u32>(json!("7")).is_err());
+    fn only_the_colours_of_this_program_reach_the_terminal() {
+        let line = format!("\x1b[32ma {}\n", Paint::Good.around("b\x1b[0m"));
+        assert_eq!(printable(&line), "\\u{1b}[32ma \x1b[32mb\\u{1b}[0m\x1b[0m\\n");
+        for paint in PAINTS {
+            assert_eq!(printable(&paint.around("a")), format!("{}a\x1b[0m", paint.style()));
+        }
+    }
+
+    #[test]
+    fn escapes_have_a_width_and_colours_have_none() {
+        assert_eq!(width(&Paint::Bad.around("grün\n")), 6);
     }
 }

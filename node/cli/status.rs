@@ -13,7 +13,6 @@ use tenure::http::types::{Document, Members, Part, RosterStatus, Secret, Status}
 use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::{Format, Output, Paint, or_dash};
-use crate::printable;
 
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
@@ -31,7 +30,7 @@ pub(super) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return watch::run(frame).await;
     }
     let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
-    show(&status, &frame.output)?;
+    show(&status, &frame.output);
     if let Some(why) = unled(&status) {
         return Err(why);
     }
@@ -132,16 +131,12 @@ async fn wait_until_ready(begin: Instant, patience: Duration, frame: &Frame) -> 
     }
 }
 
-fn show(status: &Document<Status>, output: &Output) -> Result<(), Diagnostic> {
+fn show(status: &Document<Status>, output: &Output) {
     match output.format() {
         Format::Json | Format::Jsonl => output.json(status),
         Format::Name => output.line(or_dash(status.master.as_ref())),
-        Format::Table | Format::Wide => {
-            let status: Status = printable::answer(status.json.clone())?;
-            lines(&status, output).iter().for_each(|line| output.line(line));
-        }
+        Format::Table | Format::Wide => lines(status, output).iter().for_each(|line| output.line(line)),
     }
-    Ok(())
 }
 
 /// Returns the status as people read it.

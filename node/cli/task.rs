@@ -275,7 +275,7 @@ pub(super) fn show(task: &Document<Task>, output: &Output) {
             }
             if task.output.as_ref().is_some_and(|text| !text.is_empty()) {
                 output.line(output.paint(Paint::Dim, "output"));
-                print_output(task, true, output);
+                if output.has_terminal() { quote_output(task, output) } else { print_output(task, true, output) }
             }
         }
     }
@@ -299,14 +299,26 @@ pub(super) fn budget_in_words(budget: &Budget) -> String {
 /// Prints the output of a task unchanged. For a command, its stderr goes to stderr. A missing line end is added only
 /// if more output follows, or on a terminal.
 fn print_output(task: &Task, is_followed: bool, output: &Output) {
-    let Some(bytes) = task.output() else { return };
-    let report = (task.kind == exec::KIND).then(|| exec::Report::parse(&bytes)).flatten();
-    let stdout = report.as_ref().map_or(&bytes, |report| &report.stdout);
-    output.bytes(stdout);
+    let Some((stdout, stderr)) = streams(task) else { return };
+    output.bytes(&stdout);
     if !stdout.is_empty() && !stdout.ends_with(b"\n") && (is_followed || output.has_terminal()) {
         output.bytes(b"\n");
     }
-    output.complaints(&report.map(|report| report.stderr).unwrap_or_default());
+    output.complaints(&stderr);
+}
+
+/// Prints the output of a task as a part of its description: line by line, with escapes for other control characters.
+fn quote_output(task: &Task, output: &Output) {
+    for bytes in streams(task).into_iter().flat_map(<[_; 2]>::from) {
+        String::from_utf8_lossy(&bytes).lines().for_each(|line| output.line(line.replace('\t', "    ")));
+    }
+}
+
+/// Returns the output of a task, and its stderr if it is a command.
+fn streams(task: &Task) -> Option<(Vec<u8>, Vec<u8>)> {
+    let bytes = task.output()?;
+    let report = (task.kind == exec::KIND).then(|| exec::Report::parse(&bytes)).flatten();
+    Some(report.map_or((bytes, Vec::new()), |report| (report.stdout, report.stderr)))
 }
 
 fn painted(state: &TaskState, output: &Output) -> String {

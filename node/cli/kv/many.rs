@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{Cluster, Request, escape};
 use tenure::http::types::{Document, Key, KeyChange, KeyChanges, Keys, TransactionAnswer};
-use tenure::parse;
+use tenure::{escaping, parse};
 
 use crate::exit::Exit;
 use crate::frame::Frame;
@@ -146,7 +146,7 @@ pub(super) async fn transact(file: &Path, frame: &Frame) -> Result<Exit, Diagnos
         Format::Table | Format::Wide => {
             let held = if has_held { "the conditions held" } else { "a condition did not hold" };
             frame.output.line(format!("{held}; revision {}", answer.revision));
-            answer.results.iter().for_each(|result| frame.output.line(result.to_string()));
+            answer.results.iter().for_each(|result| frame.output.line(escaping::json(&result.to_string())));
         }
     }
     Ok(if has_held { Exit::OK } else { Code::Conflict.into() })

@@ -16,7 +16,6 @@ use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::live_screen::{can_redraw, replace};
 use crate::output::{Format, Output, or_dash};
-use crate::printable;
 use crate::signals::{interrupted, unread};
 
 /// Prints the status until the user interrupts it, the reader closes the pipe, or no node has answered for as long as
@@ -37,13 +36,13 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
         let document: Document<Status> = cluster.get("/v1/status").await?;
         // Nodes that have answered once may come back.
         cluster = cluster.patient();
-        let status: Status = printable::answer(document.json.clone())?;
+        let status: &Status = &document;
         if is_in_place {
-            shown = replace(shown, &all_lines(&status, output))
+            shown = replace(shown, &all_lines(status, output))
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
         } else {
             let is_name = output.format() == Format::Name;
-            let line = if is_name { or_dash(status.master.as_ref()) } else { in_a_line(&status) };
+            let line = if is_name { or_dash(status.master.as_ref()) } else { in_a_line(status) };
             if last.as_ref() != Some(&line) {
                 if output.is_json() {
                     output.json_line(&document)

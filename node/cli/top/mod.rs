@@ -11,7 +11,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use protocol::TaskId;
-use serde_json::Value;
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::Cluster;
 use tenure::http::types::ExplainedTask;
@@ -24,7 +23,6 @@ use crate::explain;
 use crate::frame::Frame;
 use crate::live_screen::{self, Key, LiveScreen};
 use crate::output::{Format, Output};
-use crate::printable;
 use crate::signals::{arrival, interrupted};
 use snapshot::{Answers, Snapshot, epoch_age};
 use view::View;
@@ -130,10 +128,9 @@ async fn follow(mut cluster: Cluster, news: mpsc::Sender<News>) -> Infallible {
 }
 
 async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc::Sender<News>) {
-    let document = cluster.get::<Value>(format!("/v1/tasks/{task}/explain")).await;
-    let lines = match document.and_then(printable::answer::<ExplainedTask>) {
+    let lines = match cluster.get::<ExplainedTask>(format!("/v1/tasks/{task}/explain")).await {
         Ok(explained) => explain::lines(&explained.explanation, &output),
-        Err(error) => vec![printable::printable(&error.message)],
+        Err(error) => vec![error.message],
     };
     // The view may have ended.
     let _ = news.send(News::Explained(lines)).await;

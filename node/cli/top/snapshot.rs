@@ -4,18 +4,17 @@
 //!
 //! * Everything but the status and the members is read from one node, even if its data is old. So the view costs the
 //!   master nothing, and works without a quorum.
-//! * Texts of users are [printable] in a [`Snapshot`], and unchanged in [`Answers`].
 
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tenure::diagnostic::Diagnostic;
+use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{Cluster, Request};
 use tenure::http::types::{Kind, Kinds, Limit, Limits, Member, Members, Presence, Status, Task, Tasks};
 
 use crate::doctor::{address, epoch_age_s};
-use crate::printable;
 
 /// The documents that the nodes have sent.
 #[derive(Clone, Debug)]
@@ -80,11 +79,11 @@ impl Snapshot {
         Ok(Self {
             at: Instant::now(),
             node,
-            status: printable::answer(status)?,
-            members: printable::answer::<Members>(or_empty(members))?.members,
-            kinds: printable::answer::<Kinds>(or_empty(kinds))?.kinds,
-            limits: printable::answer::<Limits>(or_empty(limits))?.limits,
-            running: printable::answer::<Tasks>(or_empty(running))?.tasks,
+            status: read(status)?,
+            members: read::<Members>(or_empty(members))?.members,
+            kinds: read::<Kinds>(or_empty(kinds))?.kinds,
+            limits: read::<Limits>(or_empty(limits))?.limits,
+            running: read::<Tasks>(or_empty(running))?.tasks,
         })
     }
 
@@ -95,6 +94,11 @@ impl Snapshot {
         };
         self.members.iter().filter(is_here).filter_map(address)
     }
+}
+
+fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
+    serde_json::from_value(document)
+        .map_err(|error| Diagnostic::new(Code::Internal, format!("the answer of the node cannot be read: {error}")))
 }
 
 /// Returns the time since the epoch began. Nodes that started later know only a part of it, so this is the longest time

@@ -9,7 +9,6 @@ use super::News;
 use super::snapshot::{RUNNING_MAX, Snapshot};
 use crate::live_screen::Key;
 use crate::output::{Output, Paint, or_dash};
-use crate::printable::printable;
 
 /// The state of the view.
 #[derive(Debug)]
@@ -80,7 +79,7 @@ impl View {
             News::Silence(why) => {
                 let causes =
                     if why.causes.is_empty() { String::new() } else { format!(" ({})", why.causes.join("; ")) };
-                self.silence = Some(printable(&format!("{}{causes}", why.message)));
+                self.silence = Some(format!("{}{causes}", why.message));
             }
             News::Explained(lines) => self.explanation = Some(lines),
         }
