@@ -12,8 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use nix::unistd::{AccessFlags, eaccess};
 use security::audit;
 use tenure::diagnostic::{Code, Diagnostic};
+use tenure::escaping;
 
 /// The file. Dropping it writes the lines that wait.
 pub(super) struct AuditLog {
@@ -25,16 +27,14 @@ pub(super) struct AuditLog {
 impl AuditLog {
     /// Opens or creates the file, and begins to write.
     pub(super) fn start(path: PathBuf) -> Result<Self, Diagnostic> {
-        let unusable = |error: io::Error| {
-            Diagnostic::new(Code::Config, format!("cannot write the audit log {}: {error}", path.display()))
-        };
+        let unusable = |error| unusable(&path, &error);
         let file = Arc::new(Mutex::new(open(&path).map_err(unusable)?));
         let (lines, target) = (audit::follow(), file.clone());
         let writer = std::thread::Builder::new().name("tenure-audit".into()).spawn(move || {
             let mut is_lost = false;
             for line in lines {
                 let mut file = target.lock().unwrap_or_else(PoisonError::into_inner);
-                let written = file.write_all(format!("{line}\n").as_bytes());
+                let written = file.write_all(format!("{}\n", escaping::json(&line)).as_bytes());
                 if let Err(error) = &written
                     && !is_lost
                 {
@@ -45,6 +45,16 @@ impl AuditLog {
         });
         let writer = writer.map_err(unusable)?;
         Ok(Self { path, file, writer: Some(writer) })
+    }
+
+    /// Returns the error that [`AuditLog::start`] would return, without creating the file.
+    pub(super) fn rehearse(path: &Path) -> Result<(), Diagnostic> {
+        let allowed = match path.metadata() {
+            Ok(file) if file.is_dir() => Err(nix::Error::EISDIR),
+            Ok(_) => eaccess(path, AccessFlags::W_OK),
+            Err(_) => eaccess(&path.with_file_name("."), AccessFlags::W_OK),
+        };
+        allowed.map_err(|error| unusable(path, &error.into()))
     }
 
     /// Opens the file again, because another program may have moved it.
@@ -67,6 +77,10 @@ impl Drop for AuditLog {
             let _ = writer.join();
         }
     }
+}
+
+fn unusable(path: &Path, error: &io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Config, format!("cannot write the audit log {}: {error}", path.display()))
 }
 
 fn open(path: &Path) -> io::Result<File> {

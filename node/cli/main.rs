@@ -14,17 +14,19 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use nix::sys::signal::SigSet;
 use protocol::TaskId;
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::{builtin, open_files, parse};
+use tenure::{builtin, escaping, open_files, parse};
 use tokio::signal::unix::{SignalKind, signal};
 
 use exit::Exit;
 use frame::Frame;
 use output::{Format, Output};
+use sources::Sources;
 
 mod attached;
 mod audit_log;
@@ -76,9 +78,11 @@ mod schedule;
 mod secret;
 mod session;
 mod signals;
+mod sources;
 mod start_command;
 mod status;
 mod submit;
+mod successor_clock;
 mod task;
 mod task_logs;
 mod task_verb;
@@ -163,7 +167,7 @@ enum Verb {
     /// Without a terminal, it prints the view once.
     Top,
     /// Check this machine before a node starts, and a running cluster; name a remedy for each problem
-    Doctor(doctor::Args),
+    Doctor(Box<doctor::Args>),
     /// Show what has happened in the cluster: elections, lost nodes, failed tasks and more, in causal order
     Events(events::Args),
     /// List the nodes, as the node that answers sees them
@@ -306,8 +310,7 @@ fn main() -> ExitCode {
         Err(error) => {
             let error = with_tip(error, std::env::args_os().skip(1));
             let error = if let Ok(settings) = &settings { settings.explain(error) } else { error };
-            // clap prints usage errors to stderr and requested help to stdout, with its own exit codes 2 and 0.
-            let _ = error.print();
+            print_usage(&error);
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
@@ -332,7 +335,7 @@ fn main() -> ExitCode {
             builtin::janitor::run();
             return Exit::OK.into();
         }
-        Verb::Config(verb) => return exit_code(Ok(config::run(&verb, &settings, &frame.output)), &frame),
+        Verb::Config(verb) => return exit_code(config::run(verb, settings, &frame.output), &frame),
         verb => verb,
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -349,7 +352,7 @@ fn main() -> ExitCode {
         let _entered = runtime.enter();
         let _ = signal(SignalKind::child());
     }
-    let result = runtime.block_on(run(verb, &frame));
+    let result = runtime.block_on(run(verb, &settings.sources, &frame));
     // A handler that ignores its cancellation must not keep the process alive.
     runtime.shutdown_background();
     exit_code(result, &frame)
@@ -369,6 +372,24 @@ fn exit_code(result: Result<Exit, Diagnostic>, frame: &Frame) -> ExitCode {
             Exit::from(diagnostic.code).into()
         }
     }
+}
+
+/// Prints a usage error on stderr, or requested help on stdout.
+fn print_usage(error: &clap::Error) {
+    let quoted = error.context().filter_map(|(_, value)| match value {
+        ContextValue::String(text) if text.contains(escaping::is_control) => Some(text.as_str()),
+        _ => None,
+    });
+    let quoted: Vec<&str> = quoted.flat_map(|text| [text, text.trim()]).collect();
+    if quoted.is_empty() {
+        let _ = error.print();
+        return;
+    }
+    // clap quotes an argument as it is, and mixes it with its own colours.
+    let escape = |text: String, word: &&str| text.replace(word, &escaping::line(word));
+    let text = StyledStr::from(quoted.iter().fold(error.render().ansi().to_string(), escape)).to_string();
+    let output = Output::new(Format::Table, output::Color::Never, false, false);
+    text.lines().for_each(|line| output.note(line));
 }
 
 /// Adds a tip to a usage error if a flag that takes its value only after `=` was given the value after a space.
@@ -393,17 +414,17 @@ fn with_tip(mut error: clap::Error, words: impl Iterator<Item = OsString>) -> cl
     error
 }
 
-async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Bench(args) => bench::run(args, frame).await,
         Verb::Demo(args) => demo::run(args, frame).await,
         Verb::Dev(args) => dev::run(args, frame).await,
         Verb::Map(args) => map::run(args, frame).await,
-        Verb::Node(args) => node::run(*args, frame).await,
+        Verb::Node(args) => node::run(*args, sources, frame).await,
         Verb::Master(verb) => roster::master(verb, frame).await,
         Verb::Status(args) => status::run(args, frame).await,
         Verb::Top => top::run(frame).await,
-        Verb::Doctor(args) => doctor::run(args, frame).await,
+        Verb::Doctor(args) => doctor::run(*args, sources, frame).await,
         Verb::Events(args) => events::run(args, frame).await,
         Verb::Members(args) => members::run(args, frame).await,
         Verb::Submit(args) => submit::run(args, frame).await,
@@ -447,7 +468,7 @@ async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Help { topic } => help(&topic, frame),
         Verb::Parented(_) | Verb::Janitor | Verb::Config(_) => unreachable!("`main` has done it"),
         Verb::Guardian(args) => guardian::run(&args),
-        Verb::Hold(args) => bench::primitives::hold(args).await,
+        Verb::Hold(args) => bench::primitives::hold(args, &frame.output).await,
     }
 }
 
@@ -464,7 +485,7 @@ fn help(topic: &[String], frame: &Frame) -> Result<Exit, Diagnostic> {
                 .hint("`tenure help` lists the commands, and `tenure help exit-codes` the exit codes")
         })?;
     }
-    frame.output.line(command.render_help().to_string().trim_end());
+    command.render_help().to_string().trim_end().lines().for_each(|line| frame.output.line(line));
     Ok(Exit::OK)
 }
 

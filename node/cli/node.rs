@@ -1,5 +1,7 @@
 //! `tenure node`: runs one node until it is told to stop. The verbs under it are in [`roster`](crate::roster).
 
+mod conflicts;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use crate::full_disk;
 use crate::notify::Notifier;
 use crate::roster::NodeVerb;
 use crate::signals::{arrival, closed, hangup, has_terminal};
+use crate::sources::Sources;
 use crate::traces::Export;
 
 /// A verb of `node`, or the flags of a node to run.
@@ -33,7 +36,7 @@ pub(super) struct Args {
 ///
 /// Each flag is also a key of the configuration file (see [`config`](crate::config)). A flag whose value is a secret
 /// must have `hide_env_values`. Then no output contains the value.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct StartArgs {
     /// Configuration file in TOML; its keys are the flags below, without dashes. Flags and environment variables take
     /// precedence
@@ -44,25 +47,25 @@ pub(super) struct StartArgs {
     cluster: String,
     /// Folder for the data of this node
     #[arg(long, env = "TENURE_DATA", default_value = "tenure-data", value_name = "FOLDER")]
-    data: PathBuf,
-    /// Store nothing on disk: after a restart, this is a new node
+    pub(super) data: PathBuf,
+    /// Store nothing on disk: after a restart, this is a new node; excludes --data
     #[arg(long, env = "TENURE_EPHEMERAL")]
     ephemeral: bool,
     /// Address at which this node listens for other nodes, over TCP and UDP
     #[arg(long, env = "TENURE_LISTEN", default_value = "127.0.0.1:7400", value_name = "ADDR")]
-    listen: String,
+    pub(super) listen: String,
     /// Address at which other nodes reach this one, for a node in a container or behind NAT [default: that of --listen]
     #[arg(long, env = "TENURE_ADVERTISE", value_name = "ADDR")]
-    advertise: Option<String>,
+    pub(super) advertise: Option<String>,
     /// Address at which this node serves HTTP; beyond this machine, it speaks HTTPS, and clients need a token
     #[arg(long, env = "TENURE_HTTP", default_value = tenure::http::client::DEFAULT_NODE, value_name = "ADDR")]
-    http: String,
+    pub(super) http: String,
     /// HTTP address that other nodes show for this one [default: that of --http]
     #[arg(long, env = "TENURE_ADVERTISE_HTTP", value_name = "ADDR")]
     advertise_http: Option<String>,
     /// Addresses of the first nodes, the same list on every node; without it, a cluster of one node
     #[arg(long, env = "TENURE_JOIN", value_delimiter = ',', value_name = "ADDR,ADDR,…")]
-    join: Vec<String>,
+    pub(super) join: Vec<String>,
     /// Number of nodes in --join that vote; used only when the cluster is created
     #[arg(long, env = "TENURE_VOTERS", value_parser = clap::value_parser!(u8).range(1..=7))]
     voters: Option<u8>,
@@ -82,17 +85,17 @@ pub(super) struct StartArgs {
     /// File with the secret of the cluster, which encrypts all traffic between nodes: see `tenure secret new`; SIGHUP
     /// reads it again
     #[arg(long, env = "TENURE_SECRET_FILE", value_name = "FILE")]
-    secret: Option<PathBuf>,
+    pub(super) secret: Option<PathBuf>,
     /// Certificate of this node from an authority of your own, in place of the one that follows from --secret; gossip
     /// is still encrypted with --secret
-    #[arg(long, env = "TENURE_TLS_CERT", value_name = "FILE", requires = "tls_key", requires = "tls_ca")]
-    tls_cert: Option<PathBuf>,
+    #[arg(long, env = "TENURE_TLS_CERT", value_name = "FILE")]
+    pub(super) tls_cert: Option<PathBuf>,
     /// Private key of --tls-cert
-    #[arg(long, env = "TENURE_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
-    tls_key: Option<PathBuf>,
+    #[arg(long, env = "TENURE_TLS_KEY", value_name = "FILE")]
+    pub(super) tls_key: Option<PathBuf>,
     /// Authority for --tls-cert; each of its certificates is accepted, so it must serve this cluster only
-    #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE", requires = "tls_cert")]
-    tls_ca: Option<PathBuf>,
+    #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE")]
+    pub(super) tls_ca: Option<PathBuf>,
     /// File with the line that `tenure join-token new` has printed on a member, or `-` for standard input; this node
     /// joins as a worker without the secret, and needs the line only once
     #[arg(long, env = "TENURE_JOIN_TOKEN_FILE", value_name = "FILE")]
@@ -129,19 +132,20 @@ pub(super) struct StartArgs {
     /// Format of log lines
     #[arg(long, env = "TENURE_LOG_FORMAT", value_enum, default_value = "pretty")]
     log_format: crate::log::Format,
-    /// Make HTTP clients on this machine use a token, too; needs --secret, because other users could otherwise connect
-    /// like another node
+    /// Make HTTP clients on this machine use a token, too, except at the Unix socket; needs --secret, because other
+    /// users could otherwise connect like another node
     #[arg(long, env = "TENURE_REQUIRE_TOKEN")]
     require_token: bool,
     /// Serve HTTPS instead of HTTP on this machine, too
     #[arg(long, env = "TENURE_HTTPS")]
     https: bool,
-    /// Serve HTTP at this Unix socket, too; it needs no token, and only root and the user of this node can use it
+    /// Path of the Unix socket at which root and the user of this node need no token [default: with HTTPS or tokens,
+    /// `http.sock` in the data folder]
     #[arg(long, env = "TENURE_HTTP_SOCKET", value_name = "PATH")]
     http_socket: Option<PathBuf>,
     /// Answer the clients of ZooKeeper at this address, for example 127.0.0.1:2181
     #[arg(long, env = "TENURE_ZOOKEEPER", value_name = "ADDR")]
-    zookeeper: Option<String>,
+    pub(super) zookeeper: Option<String>,
     /// Accept ZooKeeper's clients only from these networks; needed unless --zookeeper is a loopback address
     #[arg(long, env = "TENURE_ZOOKEEPER_ALLOW", value_delimiter = ',', value_name = "NETWORK,NETWORK,…")]
     zookeeper_allow: Vec<String>,
@@ -166,17 +170,33 @@ enum ProfileName {
     Wan,
 }
 
-pub(super) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    match args.verb {
-        Some(verb) => crate::roster::node(verb, frame).await,
-        None => start(args.start, frame).await,
+impl StartArgs {
+    /// Returns the error with which a node would refuse these settings, or else its warnings. Changes nothing.
+    pub(super) fn rehearse(mut self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
+        crate::log::filter("info")?;
+        let mut warnings = self.resolve(sources)?;
+        self.audit_log.as_deref().map_or(Ok(()), AuditLog::rehearse)?;
+        let builder = builder(self);
+        warnings.extend(builder.doubts());
+        builder.rehearse()?;
+        Ok(warnings)
     }
 }
 
-async fn start(args: StartArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match args.verb {
+        Some(verb) => crate::roster::node(verb, frame).await,
+        None => start(args.start, sources, frame).await,
+    }
+}
+
+async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     crate::log::start(args.log_format, &frame.output)?;
     if let Some(file) = &args.config {
         tracing::info!(file = %file.display(), "read the configuration file; `tenure config show` lists all settings");
+    }
+    for Diagnostic { message, hint, .. } in args.resolve(sources)? {
+        tracing::warn!(remedy = hint, "{message}");
     }
     tenure::http::metrics::install();
     let audit_log = args.audit_log.clone().map(AuditLog::start).transpose()?;
@@ -293,7 +313,7 @@ async fn read_again(node: &Node, hangups: &mut Option<Signal>, has_secret: bool,
             Ok(()) => tracing::info!("the secret was read again; `tenure status` shows which nodes know it"),
             Err(error) => {
                 let remedy = error.hint.unwrap_or_default();
-                tracing::error!(remedy, "the old secret stays in use: {}", error.message);
+                tracing::error!(remedy, "the old secret and certificates stay in use: {}", error.message);
             }
         }
     }

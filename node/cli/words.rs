@@ -7,18 +7,21 @@
 //! * An empty environment variable counts as not set. The join list is an exception: an empty one is more likely a
 //!   mistake of a script, and the node would create a cluster of its own.
 
+use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
 
-use clap::builder::{BoolishValueParser, Resettable};
+use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser as _};
 use clap::{Arg, ArgAction, Command};
+use tenure::paths;
 
-/// Lets every argument of a command and its verbs be a negative number, and removes the blanks around values from the
+/// Lets every argument of a command and its verbs be a negative number, reads `~` in their paths, and removes the blanks around values from the
 /// environment.
 pub(super) fn forgiving(command: Command) -> Command {
     // The flag `-0` of `map` would be read as a number, too.
     let has_digit = command.get_arguments().any(|arg| arg.get_short().is_some_and(|short| short.is_ascii_digit()));
     let with_numbers = |arg| if has_digit { arg } else { with_negative_numbers(arg) };
-    command.mut_args(|arg| with_environment(with_numbers(arg))).mut_subcommands(forgiving)
+    command.mut_args(|arg| with_environment(with_home(with_numbers(arg)))).mut_subcommands(forgiving)
 }
 
 fn with_negative_numbers(arg: Arg) -> Arg {
@@ -27,6 +30,16 @@ fn with_negative_numbers(arg: Arg) -> Arg {
     } else {
         arg
     }
+}
+
+/// A shell replaces `~` neither after `--flag=` nor in a variable that a service manager sets.
+fn with_home(arg: Arg) -> Arg {
+    if is_path(&arg) { arg.value_parser(PathBufValueParser::new().try_map(paths::meant)) } else { arg }
+}
+
+/// Returns true if the value of an argument is a path.
+pub(super) fn is_path(arg: &Arg) -> bool {
+    arg.get_value_parser().type_id() == TypeId::of::<PathBuf>()
 }
 
 fn with_environment(arg: Arg) -> Arg {

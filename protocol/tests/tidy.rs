@@ -131,6 +131,30 @@ fn nothing_is_left_for_later() {
     assert_eq!(found, [""; 0]);
 }
 
+/// `Output` escapes control characters. A file that prints in another way is listed here, with its reason.
+#[test]
+fn the_binary_prints_text_only_through_its_output() {
+    let direct = [
+        "output.rs",
+        "log.rs",         // escapes its fields
+        "live_screen.rs", // escapes its lines
+        "parent.rs",      // escapes the name of a program
+        "recover.rs",     // asks a fixed question
+        "secret.rs",      // sets the mode of stdout
+        "signals.rs",     // polls stdout
+        "terminal.rs",    // asks if stdout is a terminal
+    ];
+    // These print a value that the user has asked for, or a file.
+    let verbatim =
+        ["output.rs", "backup.rs", "kv/mod.rs", "main.rs", "map/mod.rs", "secret.rs", "task.rs", "task_logs.rs"];
+    let streams = ["print!(", "println!(", "io::stdout", "io::stderr", "(stdout())", " stdout()", " stderr()"];
+    for (words, files) in [(&streams[..], direct), (&["output.bytes(", ".complaints("], verbatim)] {
+        let mut found = lines_with("node/cli", words);
+        found.retain(|line| !files.iter().any(|file| line.contains(&format!("node/cli/{file}:"))));
+        assert_eq!(found, [""; 0], "use `Output::line`, `note` or `table`");
+    }
+}
+
 /// The files of the binary import their tools from the files that define them. Imports from `main.rs`, which calls every
 /// verb, would tie all files into a circle.
 #[test]

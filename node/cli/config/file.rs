@@ -6,7 +6,7 @@
 //!   key.
 //! * Every error names the file, and the line and column of the mistake.
 //! * A relative path is relative to the folder of the file. So the data folder does not depend on the place from which
-//!   the node is started.
+//!   the node is started. `~` is the home folder.
 
 use std::error::Error as _;
 use std::ffi::{OsStr, OsString};
@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, ArgAction, Command, ValueHint};
+use clap::{Arg, ArgAction, Command};
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::parse;
+use tenure::{parse, paths};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -147,13 +147,16 @@ impl Reader<'_> {
         if let Some(delimiter) = flag.get_value_delimiter() {
             return Ok(words::list(&text).split(delimiter).map(OsString::from).collect());
         }
-        let is_path = matches!(
-            flag.get_value_hint(),
-            ValueHint::AnyPath | ValueHint::FilePath | ValueHint::DirPath | ValueHint::ExecutablePath
-        );
         // An empty path is a mistake, which the flag reports. It does not mean the folder. `-` is standard input.
-        let folder = self.path.parent().filter(|_| is_path && !text.is_empty() && text != "-");
-        Ok(vec![folder.map_or_else(|| text.clone().into(), |folder| folder.join(&text).into_os_string())])
+        let Some(folder) = self.path.parent().filter(|_| words::is_path(flag) && !text.is_empty() && text != "-")
+        else {
+            return Ok(vec![text.into()]);
+        };
+        let path = paths::meant_in(folder, Path::new(&text)).map_err(|why| {
+            let key = flag.get_long().unwrap_or_default();
+            self.error(value.span().start, &format!("`{text}` is not a value for `{key}`: {why}"))
+        })?;
+        Ok(vec![path.into()])
     }
 
     /// Returns the reason why a flag does not take its value.
@@ -259,6 +262,7 @@ mod tests {
             ("join = ['a:1']\nvoters = 9", "2:10", "`9` is not a value for `voters`: 9 is not in 1..=7", ""),
             ("profile = 'lam'", "1:11", "use one of dev, lan, wan", ""),
             ("label = [\n'a=b',\n'c']", "3:1", "`c` is not a label", ""),
+            ("data = '$HOME/data'", "1:8", "no shell replaces the variable in `$HOME`", ""),
             ("data = ''", "1:8", "`` is not a value for `data`", ""),
             ("join = ['a:1',\n'b']", "2:1", "`b` is not a value for `join`: it has no port", ""),
             ("listen = '::1'", "1:10", "`::1` is not a value for `listen`: an IPv6 address needs brackets", ""),

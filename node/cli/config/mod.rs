@@ -8,12 +8,12 @@
 //!
 //! * The flags of `tenure node` ([`StartArgs`]) define all settings. A new flag needs no change here.
 //! * The value of a secret is never printed.
+//! * `config show` ends with the error with which the node would refuse to start.
 
 mod example;
 mod file;
 
 use std::ffi::{OsStr, OsString};
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -26,13 +26,15 @@ use tenure::diagnostic::Diagnostic;
 use crate::exit::Exit;
 use crate::node::StartArgs;
 use crate::output::Output;
+use crate::sources::{Source, Sources};
 use crate::words;
 use file::File;
 
 /// The verbs under `config`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
-    /// Show all settings that `tenure node` would have with these flags, and the source of each value
+    /// Show all settings that `tenure node` would have with these flags, and the source of each value; fail if the
+    /// node would refuse them
     Show(Box<StartArgs>),
     /// Print a configuration file with all keys, their meanings and their defaults
     Example,
@@ -45,6 +47,7 @@ pub(super) struct Settings {
     file: Option<File>,
     /// The values of the file that no flag and no environment variable replaces, as arguments.
     arguments: Vec<OsString>,
+    pub(super) sources: Sources,
 }
 
 /// One setting, as it is printed.
@@ -57,29 +60,27 @@ struct Setting {
     source: Source,
 }
 
-/// The source of a value.
-#[derive(Debug, Serialize)]
-#[serde(tag = "source", rename_all = "lowercase")]
-enum Source {
-    Flag,
-    Environment { variable: String },
-    File { file: String, line: usize },
-    Default,
+pub(super) fn run(verb: Verb, settings: Settings, output: &Output) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Show(flags) => show(*flags, settings, output)?,
+        Verb::Example => example::text().lines().for_each(|line| output.line(line)),
+    }
+    Ok(Exit::OK)
 }
 
-pub(super) fn run(verb: &Verb, settings: &Settings, output: &Output) -> Exit {
-    match verb {
-        Verb::Show(flags) => {
-            if flags.config.is_none() {
-                output.note("there is no configuration file: --config or TENURE_CONFIG names one");
-            }
-            let mut list = output.list("settings", &["KEY", "VALUE", "SOURCE"]);
-            list.page(&settings.rows, |setting| &setting.key, Setting::cells);
-            list.end(json!({}));
-        }
-        Verb::Example => output.bytes(example::text().as_bytes()),
+/// Prints the settings, also those that the node would refuse: their sources show where the mistake is.
+fn show(flags: StartArgs, mut settings: Settings, output: &Output) -> Result<(), Diagnostic> {
+    if flags.config.is_none() {
+        output.note("there is no configuration file: --config or TENURE_CONFIG names one");
     }
-    Exit::OK
+    settings.overrule(flags.is_ephemeral(&settings.sources));
+    let mut list = output.list("settings", &["KEY", "VALUE", "SOURCE"]);
+    list.page(&settings.rows, |setting| &setting.key, Setting::cells);
+    list.end(json!({}));
+    for Diagnostic { message, hint, .. } in flags.rehearse(&settings.sources)? {
+        output.note(format!("warning: {message}; {}", hint.unwrap_or_default()));
+    }
+    Ok(())
 }
 
 impl Settings {
@@ -96,16 +97,18 @@ impl Settings {
         let node = node();
         let path: Option<&PathBuf> = given.get_one("config");
         let file = path.map(|path| File::read(path, &node)).transpose()?;
-        let is_doctor = matches.as_ref().is_ok_and(|matches| matches.subcommand_name() == Some(DOCTOR));
-        let flags = match command.find_subcommand(DOCTOR) {
-            Some(doctor) if is_doctor => shared(&node, doctor),
-            _ => node,
-        };
-        Ok(Self::new(&flags, given, file))
+        let mut settings = Self::new(&node, given, file);
+        // The doctor is a client, too.
+        if matches.as_ref().is_ok_and(|matches| matches.subcommand_name() != Some(DOCTOR)) {
+            let is_given = |flag: &&Arg| given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+            let flags = command.get_arguments().filter(|flag| flag.is_global_set()).filter(is_given);
+            settings.sources.client_flags = flags.filter_map(Arg::get_long).map(str::to_owned).collect();
+        }
+        Ok(settings)
     }
 
     fn new(node: &Command, given: &ArgMatches, file: Option<File>) -> Self {
-        let (mut rows, mut arguments) = (Vec::new(), Vec::new());
+        let (mut rows, mut arguments, mut sources) = (Vec::new(), Vec::new(), Sources::default());
         for flag in keys(node) {
             let is_flag = given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
             let variable = flag.get_env().filter(|_| words::is_in_environment(flag));
@@ -122,9 +125,23 @@ impl Settings {
                 }
                 (None, None) => (values(flag, given), Source::Default),
             };
+            if let Some(first) = values.first().filter(|_| !matches!(source, Source::Default)) {
+                sources.given.insert(key(flag).to_owned(), (source.clone(), first.to_string_lossy().into_owned()));
+            }
             rows.push(Setting { key: key(flag).to_owned(), value: shown(flag, &values), source });
         }
-        Self { rows, file, arguments }
+        Self { rows, file, arguments, sources }
+    }
+
+    /// Replaces the value of `ephemeral` or of `data` if the other one takes precedence.
+    fn overrule(&mut self, is_ephemeral: bool) {
+        let (winner, loser, value) =
+            if is_ephemeral { ("ephemeral", "data", Value::Null) } else { ("data", "ephemeral", false.into()) };
+        let source = self.sources.of(winner);
+        let is_overruled = self.sources.has(loser) && source.rank() > self.sources.of(loser).rank();
+        if let Some(row) = self.rows.iter_mut().find(|row| is_overruled && row.key == loser && row.value != value) {
+            (row.value, row.source) = (value, source.clone());
+        }
     }
 
     /// Adds the values of the configuration file to the arguments of the command line.
@@ -158,26 +175,9 @@ impl Setting {
     }
 }
 
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Flag => f.write_str("flag"),
-            Self::Environment { variable } => write!(f, "environment variable {variable}"),
-            Self::File { file, line } => write!(f, "{file}:{line}"),
-            Self::Default => f.write_str("default"),
-        }
-    }
-}
-
 /// Returns a command with the flags of a node and nothing else.
 fn node() -> Command {
     StartArgs::augment_args(Command::new("node"))
-}
-
-/// Returns a command with those flags of a node that another verb has, too.
-fn shared(node: &Command, verb: &Command) -> Command {
-    let is_shared = |flag: &&Arg| verb.get_arguments().any(|other| other.get_id() == flag.get_id());
-    Command::new("node").args(node.get_arguments().filter(is_shared))
 }
 
 /// Returns the flags that are keys of the configuration file: all but the one that names the file.
@@ -210,12 +210,16 @@ fn flags_of_node(matches: &ArgMatches) -> Option<&ArgMatches> {
     }
 }
 
-/// Returns the values of a flag from the command line, the environment or the default, as they were written.
+/// Returns the values of a flag from the command line, the environment or the default, as they were written. A path is
+/// the one that it stands for.
 fn values(flag: &Arg, given: &ArgMatches) -> Vec<OsString> {
     let id = flag.get_id().as_str();
     if is_switch(flag) {
         let is_on = matches!(given.try_get_one::<bool>(id), Ok(Some(true)));
         return vec![is_on.to_string().into()];
+    }
+    if let Ok(Some(path)) = given.try_get_one::<PathBuf>(id) {
+        return vec![path.into()];
     }
     given.get_raw(id).into_iter().flatten().map(OsStr::to_owned).collect()
 }
@@ -232,7 +236,7 @@ fn shown(flag: &Arg, values: &[OsString]) -> Value {
     if matches!(flag.get_action(), ArgAction::Append) { texts.collect() } else { texts.next().into() }
 }
 
-/// The verb that checks the settings of a node. It has only some of the flags.
+/// The verb that checks the settings of a node.
 const DOCTOR: &str = "doctor";
 
 #[cfg(test)]
@@ -280,7 +284,7 @@ mod tests {
         let path = folder.path().join("tenure.toml");
         std::fs::write(&path, "slots = 3").unwrap();
         let config = Command::new("config").subcommand(StartArgs::augment_args(Command::new("show")));
-        let doctor = shared(&node(), &Command::new("").args(["config", "slots"].map(Arg::new))).name("doctor");
+        let doctor = node().name("doctor");
         let command = Command::new("tenure").subcommand(node().subcommand(Command::new("found")));
         let command = command.subcommand(config).subcommand(doctor);
         let load = |words: &[&str]| {
@@ -295,8 +299,7 @@ mod tests {
         assert_eq!(load(&["tenure", "node", "--config=FILE", "--"]), "--");
         assert_eq!(load(&["tenure", "node", "--config=FILE", "found"]), "found");
         assert_eq!(load(&["tenure", "node", "--config=FILE", "--help"]), "--help");
-        std::fs::write(&path, "slots = 3\ndrain = '1s'").unwrap();
-        assert_eq!(load(&["tenure", "doctor", "--config=FILE"]), "--slots=3", "it has only some of the flags");
+        assert_eq!(load(&["tenure", "doctor", "--config=FILE"]), "--slots=3");
     }
 
     #[test]

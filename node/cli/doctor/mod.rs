@@ -18,18 +18,20 @@ mod limits;
 mod nodes;
 mod peers;
 mod ports;
+mod settings;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use security::{Files, TlsFiles};
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::http::client::{Cluster, DEFAULT_NODE};
+use tenure::http::client::Cluster;
 use tokio::time::timeout;
 
 use crate::contexts;
 use crate::exit::Exit;
 use crate::frame::Frame;
+use crate::node::StartArgs;
+use crate::sources::{Source, Sources};
 
 pub(super) use nodes::{address, epoch_age_s};
 
@@ -40,58 +42,20 @@ use folder::Folder;
 use ports::Ports;
 
 /// Flags of `doctor`.
-///
-/// Those that describe a node have the names that they have in `tenure node`, because the configuration file sets them, too
-/// (see [`config`](crate::config)).
 #[derive(Debug, clap::Args)]
 #[command(after_help = NOTES)]
 pub(super) struct Args {
-    /// Configuration file of the node on this machine, in place of the flags below
-    #[arg(long, env = "TENURE_CONFIG", value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Data folder of the node on this machine [default: tenure-data]
-    #[arg(long, env = "TENURE_DATA", value_name = "FOLDER")]
-    data: Option<PathBuf>,
-    /// Address at which the node on this machine listens for other nodes [default: 127.0.0.1:7400]
-    #[arg(long, env = "TENURE_LISTEN", value_name = "ADDR")]
-    listen: Option<String>,
-    /// Address at which other nodes reach it [default: that of --listen]
-    #[arg(long, env = "TENURE_ADVERTISE", value_name = "ADDR")]
-    advertise: Option<String>,
-    /// Address at which the node on this machine serves HTTP [default: 127.0.0.1:7480]
-    #[arg(long, env = "TENURE_HTTP", value_name = "ADDR")]
-    http: Option<String>,
-    /// Addresses of the first nodes
-    #[arg(long, env = "TENURE_JOIN", value_delimiter = ',', value_name = "ADDR,ADDR,…")]
-    join: Vec<String>,
-    /// File with the secret of the cluster
-    #[arg(long, env = "TENURE_SECRET_FILE", value_name = "FILE")]
-    secret: Option<PathBuf>,
-    /// Certificate of the node, if it is from an authority of your own
-    #[arg(
-        long,
-        env = "TENURE_TLS_CERT",
-        value_name = "FILE",
-        requires = "secret",
-        requires = "tls_key",
-        requires = "tls_ca"
-    )]
-    tls_cert: Option<PathBuf>,
-    /// Private key of --tls-cert
-    #[arg(long, env = "TENURE_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
-    tls_key: Option<PathBuf>,
-    /// Authority for --tls-cert
-    #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE", requires = "tls_cert")]
-    tls_ca: Option<PathBuf>,
+    #[command(flatten)]
+    node: StartArgs,
     /// Also print what is in order
     #[arg(short, long)]
     verbose: bool,
 }
 
 const NOTES: &str = "\
-Before a start, with the flags of the node:
+Before a start, with all flags of the node:
 
-    tenure doctor --data /var/lib/tenure --listen 10.0.0.1:7400 --join 10.0.0.1:7400,10.0.0.2:7400
+    tenure doctor --data /var/lib/tenure --listen 10.0.0.1:7400 --secret tenure.secret
     tenure doctor --config /etc/tenure/tenure.toml
 
 A running cluster, from any machine that reaches a node:
@@ -102,25 +66,26 @@ With --node and no other flag, this machine is not checked. The exit code is 1 i
 
 impl Args {
     /// Returns true if a flag or the environment describes the node on this machine.
-    fn names_machine(&self) -> bool {
-        let has_address = self.listen.is_some() || self.http.is_some() || !self.join.is_empty();
-        has_address || self.config.is_some() || self.data.is_some()
+    fn names_machine(&self, sources: &Sources) -> bool {
+        // Clients have variables, too, for example with the name of the cluster.
+        let has_flag = sources.given.values().any(|(source, _)| matches!(source, Source::Flag));
+        has_flag || self.node.config.is_some() || ["listen", "http", "join", "data"].iter().any(|key| sources.has(key))
     }
 
     /// Returns the files with the secret and the certificate, if the node encrypts.
     fn files(&self) -> Option<Files> {
-        let tls = self.tls_cert.clone().zip(self.tls_key.clone()).zip(self.tls_ca.clone());
+        let tls = self.node.tls_cert.clone().zip(self.node.tls_key.clone()).zip(self.node.tls_ca.clone());
         let tls = tls.map(|((certificate, key), authority)| TlsFiles { certificate, key, authority });
-        Some(Files { secret: self.secret.clone()?, tls })
+        Some(Files { secret: self.node.secret.clone()?, tls })
     }
 }
 
-pub(super) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     let limit = frame.timeout.unwrap_or(LIMIT);
     // A check asks up to three questions, one after the other.
     let client = frame.cluster()?.timeout(limit / 3);
-    let is_here = !frame.names_nodes() || args.names_machine();
-    let machine = async { if is_here { Some(Machine::measure(&args, &client, limit).await) } else { None } };
+    let is_here = !frame.names_nodes() || args.names_machine(sources);
+    let machine = async { if is_here { Some(Machine::measure(&args, sources, &client, limit).await) } else { None } };
     let (seen, machine) = tokio::join!(timeout(limit, Seen::ask(&client)), machine);
     let seen = seen.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {limit:?}"))));
     let mut findings = Vec::new();
@@ -165,6 +130,11 @@ fn unreached(error: &Diagnostic, client: &Cluster, is_expected: bool) -> Finding
 
 /// The measured values of this machine. A value is missing if its check took too long.
 struct Machine {
+    /// The refusal or the warnings of a node with these settings.
+    settings: Option<Result<Vec<Diagnostic>, Diagnostic>>,
+    /// True if the user has named the cluster.
+    has_cluster: bool,
+    is_ephemeral: bool,
     /// True if the data folder was named or exists.
     has_folder: bool,
     folder: Option<Folder>,
@@ -176,30 +146,39 @@ struct Machine {
 }
 
 impl Machine {
-    async fn measure(args: &Args, client: &Cluster, limit: Duration) -> Self {
-        let data = args.data.clone().unwrap_or_else(|| "tenure-data".into());
-        let listen = args.listen.as_deref().unwrap_or("127.0.0.1:7400");
-        let http = args.http.as_deref().unwrap_or(DEFAULT_NODE);
-        let (is_named, place) = (args.data.is_some(), data.clone());
+    async fn measure(args: &Args, sources: &Sources, client: &Cluster, limit: Duration) -> Self {
+        let node = &args.node;
+        let (data, place) = (node.data.clone(), node.data.clone());
+        let rehearsed = (node.clone(), sources.clone());
+        let settings = tokio::task::spawn_blocking(move || rehearsed.0.rehearse(&rehearsed.1));
         // A file system that hangs blocks these threads, but not the others.
         let folder = tokio::task::spawn_blocking(move || Folder::read(&place));
         let disk = tokio::task::spawn_blocking(move || Disk::measure(&data));
         let files = args.files();
         let certificates = tokio::task::spawn_blocking(|| files.map_or_else(Vec::new, certificates::check));
-        let own: Vec<&str> = std::iter::once(listen).chain(args.advertise.as_deref()).collect();
-        let (folder, disk, ports, peers, certificates) = tokio::join!(
+        let own: Vec<&str> = std::iter::once(node.listen.as_str()).chain(node.advertise.as_deref()).collect();
+        let (settings, folder, disk, ports, peers, certificates) = tokio::join!(
+            timeout(limit, settings),
             timeout(limit, folder),
             timeout(limit, disk),
-            timeout(limit, ports::check(listen, http, client)),
-            timeout(limit, peers::check(&args.join, &own, client)),
+            timeout(limit, ports::check(&node.listen, &node.http, client)),
+            timeout(limit, peers::check(&node.join, &own, client)),
             timeout(limit, certificates),
         );
+        let mut ports = ports.ok();
+        if let Some((ports, address)) = ports.as_mut().zip(node.zookeeper.as_deref()) {
+            // If the name server hangs, the check of the settings reports that.
+            let _ = timeout(limit, ports.add_zookeeper(address)).await;
+        }
         let folder = folder.ok().and_then(Result::ok);
         Self {
-            has_folder: is_named || folder.as_ref().is_none_or(Folder::exists),
+            settings: settings.ok().and_then(Result::ok),
+            has_cluster: sources.has("cluster"),
+            is_ephemeral: node.is_ephemeral(sources),
+            has_folder: sources.has("data") || folder.as_ref().is_none_or(Folder::exists),
             folder,
             disk: disk.ok().and_then(Result::ok),
-            ports: ports.ok(),
+            ports,
             peers: peers.ok(),
             certificates: certificates.ok().and_then(Result::ok),
         }
@@ -218,12 +197,14 @@ impl Machine {
         findings.extend(self.peers.unwrap_or_else(|| late("join", "addresses in --join", names)));
         findings.extend(self.certificates.unwrap_or_else(|| late("secret", "secret and certificates", hangs)));
         // The folder of a node that runs already may be anywhere.
-        if self.has_folder || !has_node {
+        if !self.is_ephemeral && (self.has_folder || !has_node) {
             let folder = self.folder.map(|folder| folder.judge(has_node));
             let disk = self.disk.map(|disk| disk.judge(quota));
             findings.extend(folder.unwrap_or_else(|| late("data", "data folder", hangs)));
             findings.extend(disk.unwrap_or_else(|| late("writes", "disk of the data folder", hangs)));
         }
+        let settings = self.settings.map(|result| settings::judge(result, has_node && !self.has_cluster, &findings));
+        findings.extend(settings.unwrap_or_else(|| late("settings", "settings", names)));
         findings
     }
 }
@@ -254,6 +235,9 @@ mod tests {
     #[test]
     fn a_check_that_hangs_is_a_fault_and_the_others_are_reported() {
         let machine = Machine {
+            settings: Some(Ok(Vec::new())),
+            has_cluster: false,
+            is_ephemeral: false,
             has_folder: true,
             folder: None,
             disk: None,

@@ -71,6 +71,16 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
     Ports { findings, has_node }
 }
 
+impl Ports {
+    /// Checks the address of `--zookeeper`, unless a node runs here and may listen there.
+    pub(super) async fn add_zookeeper(&mut self, address: &str) {
+        if !self.has_node {
+            let port = resolved(address).await.map_or_else(|error| refused(&error), |at| bound(TcpListener::bind(at)));
+            self.findings.push(judge("zookeeper", &format!("{address} (ZooKeeper)"), "--zookeeper", &port));
+        }
+    }
+}
+
 /// Returns the first address of `host:port`, which is the one that a node uses.
 async fn resolved(text: &str) -> io::Result<SocketAddr> {
     let found = lookup_host(text).await?.next();
@@ -131,7 +141,7 @@ fn judge(check: &'static str, what: &str, flag: &str, port: &Port) -> Finding {
         }
         Port::Refused(kind, error) => {
             let remedy = match kind {
-                io::ErrorKind::AddrNotAvailable if check == "http" => {
+                io::ErrorKind::AddrNotAvailable if flag != "--listen" => {
                     "use an address of this machine: `ip address` lists them".to_owned()
                 }
                 io::ErrorKind::AddrNotAvailable => "use an address of this machine: `ip address` lists them; if other \

@@ -1,6 +1,8 @@
 //! Settings of a node before it starts.
 
 mod checks;
+mod doubts;
+mod rehearsal;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,6 +16,7 @@ use protocol::version::{Build, Version};
 use security::TlsFiles;
 
 pub(crate) use self::checks::WRITE_ADDRESS;
+use crate::diagnostic::Diagnostic;
 use crate::error::StartError;
 use crate::node::Node;
 use crate::parse;
@@ -45,6 +48,8 @@ use crate::zookeeper::ZooKeeperPort;
 pub struct Builder {
     cluster: String,
     storage: Storage,
+    /// The argument of [`Builder::data_dir`], even if a later call has replaced it.
+    named_folder: Option<PathBuf>,
     listen: String,
     advertise: Option<String>,
     http: Option<String>,
@@ -101,6 +106,7 @@ impl Builder {
         Self {
             cluster,
             storage: Storage::Folder("tenure-data".into()),
+            named_folder: None,
             listen: "127.0.0.1:0".into(),
             advertise: None,
             http: None,
@@ -135,7 +141,10 @@ impl Builder {
         self
     }
 
-    /// Stores the node's data in this folder. The default is `tenure-data`.
+    /// Stores the node's data in this folder. The default is `tenure-data`. Of this call and [`Builder::ephemeral`], the
+    /// later one counts.
+    ///
+    /// In all paths of the builder, `~` at the beginning stands for the home folder.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -145,12 +154,14 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     pub fn data_dir(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.storage = Storage::Folder(folder.into());
+        let folder = folder.into();
+        self.named_folder = Some(folder.clone());
+        self.storage = Storage::Folder(folder);
         self
     }
 
     /// Stores nothing on disk. After a restart, the node has a new identity. Data that only such nodes held is lost
-    /// when they stop.
+    /// when they stop. After [`Builder::data_dir`], this call replaces the folder, and the node logs a warning.
     ///
     /// If all voters store their data on disk, an ephemeral node becomes a voter only if an operator promotes it by
     /// name.
@@ -576,7 +587,8 @@ impl Builder {
     }
 
     /// Serves HTTP at a Unix socket, too. Only root and the user of this process can use it. They need no token, and may
-    /// do everything. This needs [`Builder::http`].
+    /// do everything. This needs [`Builder::http`]. A node with HTTPS or tokens has such a socket by default: `http.sock` in
+    /// its data folder.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -621,6 +633,9 @@ impl Builder {
     ///
     /// [`StartError`] if the node did not start. Nothing is left running.
     pub async fn start(self) -> Result<Node, StartError> {
+        for Diagnostic { message, hint, .. } in self.doubts() {
+            tracing::warn!(remedy = hint, "{message}");
+        }
         let plan = self.plan().map_err(StartError::new)?;
         Node::start(plan).await
     }

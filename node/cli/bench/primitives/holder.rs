@@ -44,13 +44,13 @@ pub const VERB: &str = "hold";
 /// # Errors
 ///
 /// If the session or the lock is refused.
-pub async fn hold(args: Holder) -> Result<Exit, Diagnostic> {
+pub async fn hold(args: Holder, output: &Output) -> Result<Exit, Diagnostic> {
     let Holder { cluster, links: nodes, insecure, .. } = args;
     let settings = ClientSettings { cluster, nodes, profile: Profile::LAN, insecure };
     let client = rig::open(settings).await?;
     let session = client.session(Duration::from_millis(args.ttl)).label("holder").await?;
     let guard = client.lock(args.lock).session(&session).await?;
-    println!("{}", session.id().0);
+    output.line(session.id().0.to_string());
     let ended = tokio::task::spawn_blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
     let _ = ended.await;
     drop(guard);

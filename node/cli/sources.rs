@@ -1,0 +1,74 @@
+//! The sources of a node's settings. They decide between two settings that exclude each other.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+
+/// The source of a value.
+#[derive(Clone, Debug, Serialize)]
+#[serde(tag = "source", rename_all = "lowercase")]
+pub(crate) enum Source {
+    Flag,
+    Environment { variable: String },
+    File { file: String, line: usize },
+    Default,
+}
+
+/// The settings that the user has given.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sources {
+    /// The source and the first value of each such key, as it was written.
+    pub(crate) given: BTreeMap<String, (Source, String)>,
+    /// The flags for clients that were given to a node.
+    pub(crate) client_flags: Vec<String>,
+}
+
+impl Source {
+    /// Returns a number that is higher for the source that takes precedence.
+    pub(crate) fn rank(&self) -> u8 {
+        match self {
+            Self::Flag => 3,
+            Self::Environment { .. } => 2,
+            Self::File { .. } => 1,
+            Self::Default => 0,
+        }
+    }
+}
+
+impl Sources {
+    /// Returns the source of a key.
+    pub(crate) fn of(&self, key: &str) -> &Source {
+        self.given.get(key).map_or(&Source::Default, |(source, _)| source)
+    }
+
+    /// Returns the value of a key as it was written, unless it is the default.
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+        self.given.get(key).map(|(_, text)| text.as_str())
+    }
+
+    /// Returns true if the user has given a key.
+    pub(crate) fn has(&self, key: &str) -> bool {
+        self.given.contains_key(key)
+    }
+
+    /// Returns the name of a setting as the user has written it, for messages.
+    pub(crate) fn name(&self, key: &str) -> String {
+        match self.of(key) {
+            Source::Flag | Source::Default => format!("--{key}"),
+            Source::Environment { variable } => variable.clone(),
+            Source::File { file, line } => format!("`{key}` in {file}:{line}"),
+        }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Flag => f.write_str("flag"),
+            Self::Environment { variable } => write!(f, "environment variable {variable}"),
+            Self::File { file, line } => write!(f, "{file}:{line}"),
+            Self::Default => f.write_str("default"),
+        }
+    }
+}
