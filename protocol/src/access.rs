@@ -7,17 +7,24 @@
 //!
 //! * Every request type is matched without a wildcard. So a new request does not compile before it has a role.
 //! * Batches and transactions are judged item by item.
-//! * With a prefix, a client neither changes nor reads the tasks, keys, rights and counters of other names. It sees the
-//!   nodes, the client sessions and the counts of the whole cluster.
+//! * With a prefix, a client neither changes nor reads the objects of other names, and no answer has such a name
+//!   ([`Access::visible`]). Its lists have its own objects ([`Reading`]). It sees the nodes and the counts of the whole
+//!   cluster.
+//! * The changes that a client causes are judged like its requests: the effects of its results ([`judge_effects`]), and
+//!   the tasks of the schedules that it starts ([`judge_schedule`]).
 //! * With a prefix, a client attaches tasks, keys and claims only to sessions whose labels begin with it.
+
+mod reading;
+mod visible;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::reading::Reading;
 use crate::client::{RequestBody, Work};
 use crate::state::{
     Add, Caller, ClientEnd, Condition, CounterOperation, KeyOperation, Life, OpenSession, Operation, PauseOperation,
-    Put, Query, RightOperation, RosterChange, ScheduleOperation, TaskLimits, TaskSpec, TokenOperation, Transaction,
-    TreeOperation, TreeStep,
+    Put, Query, RightOperation, RosterChange, Schedule, ScheduleOperation, TaskEffect, TaskLimits, TaskSpec,
+    TokenOperation, Transaction, TreeOperation, TreeStep,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -145,6 +152,55 @@ pub fn judge(access: &Access, request: Request<'_>) -> Result<Vec<Unnamed>, Forb
     judged.map(|()| judge.unnamed)
 }
 
+/// Decides if a client may send a result with these effects. It may if it may make the same changes itself.
+///
+/// # Errors
+///
+/// [`Forbidden`] for the first effect that the client may not cause.
+pub fn judge_effects(access: &Access, effects: &[TaskEffect]) -> Result<(), Forbidden> {
+    let judge = Judge { access, unnamed: Vec::new() };
+    effects.iter().try_for_each(|effect| match effect {
+        TaskEffect::Put { key, .. } | TaskEffect::Delete(key) => judge.need(ClientRole::Submitter, Scope::Name(key)),
+        TaskEffect::Add { counter, .. } => judge.need(ClientRole::Submitter, Scope::Name(counter)),
+    })
+}
+
+/// Returns the stored schedule whose task an operation submits, at once or at the next date. Another client may have
+/// set it, so the caller must pass it to [`judge_schedule`].
+#[must_use]
+pub fn started_schedule(operation: &Operation) -> Option<&str> {
+    let Operation::Schedule(operation) = operation else { return None };
+    match operation {
+        ScheduleOperation::Run(name) | ScheduleOperation::Resume { name, .. } => Some(name),
+        ScheduleOperation::Set { .. }
+        | ScheduleOperation::Remove(_)
+        | ScheduleOperation::Pause(_)
+        | ScheduleOperation::Tick { .. } => None,
+    }
+}
+
+/// Decides if a client may submit the task of a stored schedule.
+///
+/// # Errors
+///
+/// [`Forbidden`] if the client may not use the kind or the limits of the task.
+pub fn judge_schedule(access: &Access, schedule: &Schedule) -> Result<(), Forbidden> {
+    // A stored schedule has no once key, so it names no session.
+    Judge { access, unnamed: Vec::new() }.schedule(schedule)
+}
+
+impl Unnamed {
+    /// Returns the reason for a refusal. It does not contain the name of the object, which the client may not see.
+    #[must_use]
+    pub fn refusal(self, access: &Access) -> String {
+        let name = match self {
+            Self::Task(task) => format!("the kind of {task}"),
+            Self::Session(session) => format!("the label of {session}"),
+        };
+        format!("the token is only for names that begin with `{}`, and {name} does not", access.prefix.escape_debug())
+    }
+}
+
 struct Judge<'a> {
     access: &'a Access,
     unnamed: Vec<Unnamed>,
@@ -239,10 +295,7 @@ impl Judge<'_> {
             Operation::Schedule(operation) => {
                 self.need(Operator, Scope::Name(operation.name()))?;
                 match operation {
-                    ScheduleOperation::Set { schedule, .. } => {
-                        self.task_spec(&schedule.task)?;
-                        self.task_limits(&schedule.limits)
-                    }
+                    ScheduleOperation::Set { schedule, .. } => self.schedule(schedule),
                     ScheduleOperation::Remove(_)
                     | ScheduleOperation::Pause(_)
                     | ScheduleOperation::Resume { .. }
@@ -315,11 +368,20 @@ impl Judge<'_> {
     fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {
         let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
         self.need(role, Scope::Name(&task.kind))?;
+        // A command reaches all names through its node. A prefix such as `e` must not allow that by chance.
+        if task.kind == EXEC && self.access.prefix != EXEC {
+            self.need(role, Scope::Everything)?;
+        }
         let Some(key) = &task.once_key else { return Ok(()) };
         match attached_to(key) {
             Some(session) => self.session(session),
             None => self.need(role, Scope::Name(key)),
         }
+    }
+
+    fn schedule(&mut self, schedule: &Schedule) -> Result<(), Forbidden> {
+        self.task_spec(&schedule.task)?;
+        self.task_limits(&schedule.limits)
     }
 
     fn task_limits(&self, TaskLimits { names, one_per }: &TaskLimits) -> Result<(), Forbidden> {
@@ -485,5 +547,7 @@ pub fn attached_to(once_key: &str) -> Option<SessionId> {
 /// The beginning of the once keys of tasks that end with the session of their client.
 pub const ATTACHED: &str = "while-";
 
+#[cfg(test)]
+mod team_tests;
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,195 @@
+//! Reads of a client with a prefix. A list of all names becomes the list of the client's own.
+//!
+//! A replica knows no tokens, so the node that has the client's token asks for it, perhaps several times:
+//!
+//! * Keys are asked for with the client's prefix.
+//! * Lists in the order of names begin at the prefix, and end behind it.
+//! * Tasks and sessions are in the order of their ids, so those of others are read and left out.
+//!
+//! # Invariants
+//!
+//! * Other names make no page shorter. So a client that takes a short page for the end misses nothing. A page of tasks
+//!   may be short or empty, but it names the place at which the search continues.
+//! * A wait for a change of the nodes does not end with a change that the client cannot see.
+
+use super::{Access, ClientRole, Forbidden, Request, Unnamed, judge};
+use crate::state::{Answer, NodeView, Query, RightId, RightKind};
+
+/// One read of a client. The caller sends [`Reading::query`] to the cluster, and passes the answer to
+/// [`Reading::take`], until that returns the answer for the client.
+#[derive(Debug)]
+pub struct Reading<'a> {
+    access: &'a Access,
+    /// The next query for the cluster.
+    query: Query,
+    goal: Goal,
+    /// The client's rows of the pages so far.
+    found: Option<Answer>,
+}
+
+/// The end of a read.
+#[derive(Clone, Copy, Debug)]
+enum Goal {
+    /// The first answer.
+    Answer,
+    /// A page with this number of rows, or the end of the list.
+    Rows(usize),
+    /// Nodes whose visible parts have another sum than this.
+    OtherNodes(u64),
+}
+
+impl<'a> Reading<'a> {
+    /// Decides if a client may read this. Also returns the objects whose names the caller must still check, like
+    /// [`judge`].
+    ///
+    /// # Errors
+    ///
+    /// [`Forbidden`] if the client may not read it.
+    pub fn begin(access: &'a Access, mut query: Query) -> Result<(Self, Vec<Unnamed>), Forbidden> {
+        let goal = if access.prefix.is_empty() { Goal::Answer } else { narrow(&mut query, &access.prefix) };
+        let unnamed = match goal {
+            Goal::Answer => judge(access, Request::Read(&query))?,
+            // The answers are filtered, so only the role counts.
+            Goal::Rows(_) | Goal::OtherNodes(_) => judge(&without_prefix(access.role), Request::Read(&query))?,
+        };
+        Ok((Self { access, query, goal, found: None }, unnamed))
+    }
+
+    /// Returns the next query for the cluster.
+    #[must_use]
+    pub fn query(&self) -> &Query {
+        &self.query
+    }
+
+    /// Takes the answer to the last query. Returns the answer for the client, or `None` if another query is needed.
+    pub fn take(&mut self, answer: Answer) -> Option<Answer> {
+        match self.goal {
+            Goal::Answer => Some(self.access.visible(answer)),
+            Goal::Rows(limit) => self.take_page(answer, limit),
+            Goal::OtherNodes(known) => self.take_nodes(answer, known),
+        }
+    }
+
+    fn take_page(&mut self, page: Answer, limit: usize) -> Option<Answer> {
+        let (next, all) = (query_after(&page, &self.access.prefix), rows(&page));
+        let own = self.access.visible(page);
+        let is_shortened = rows(&own) < all;
+        let found = joined(self.found.take(), own, limit);
+        match next {
+            Some(next) if is_shortened && rows(&found) < limit => {
+                (self.query, self.found) = (next, Some(found));
+                None
+            }
+            _ => Some(found),
+        }
+    }
+
+    fn take_nodes(&mut self, answer: Answer, known: u64) -> Option<Answer> {
+        let Answer::Nodes(all) = &answer else { return Some(self.access.visible(answer)) };
+        self.query = Query::AwaitNodes { known: NodeView::sum(all) };
+        let visible = self.access.visible(answer);
+        (!matches!(&visible, Answer::Nodes(nodes) if NodeView::sum(nodes) == known)).then_some(visible)
+    }
+}
+
+/// Turns a query into the first one for a client with this prefix. Other queries stay as they are, for [`judge`].
+fn narrow(query: &mut Query, prefix: &str) -> Goal {
+    let page = |limit: &mut u32| Goal::Rows(std::mem::replace(limit, PAGE).min(PAGE) as usize);
+    match query {
+        Query::List(list) if prefix.starts_with(&*list.prefix) => list.prefix = prefix.into(),
+        Query::Watch(watch) if prefix.starts_with(&*watch.prefix) => watch.prefix = prefix.into(),
+        Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return page(limit),
+        Query::Schedules { after, limit } | Query::Limits { after, limit } | Query::Kinds { after, limit } => {
+            *after = after.take().max(Some(just_before(prefix)));
+            return page(limit);
+        }
+        Query::Rights { limit, .. } | Query::Sessions { limit, .. } => return page(limit),
+        &mut Query::AwaitNodes { known } => {
+            *query = Query::Nodes;
+            return Goal::OtherNodes(known);
+        }
+        _ => {}
+    }
+    Goal::Answer
+}
+
+/// Returns the query for the next page that may have names with this prefix.
+fn query_after(page: &Answer, prefix: &str) -> Option<Query> {
+    let (after, limit) = (|last: &str| name_after(last, prefix), PAGE);
+    Some(match page {
+        Answer::Schedules(page) => Query::Schedules { after: Some(after(&page.last()?.name)?), limit },
+        Answer::Limits(page) => Query::Limits { after: Some(after(&page.last()?.name)?), limit },
+        Answer::Kinds(page) => Query::Kinds { after: Some(after(&page.last()?.kind)?), limit },
+        Answer::Rights(page) => Query::Rights { after: Some(right_after(&page.last()?.right, prefix)?), limit },
+        Answer::Sessions(page) => Query::Sessions { after: page.last()?.id, limit },
+        _ => return None,
+    })
+}
+
+/// Returns the name after which a list continues, or `None` if no later name has the prefix.
+fn name_after(last: &str, prefix: &str) -> Option<String> {
+    (last < prefix || last.starts_with(prefix)).then(|| just_before(prefix).max(last.to_owned()))
+}
+
+/// Does the same for rights, which are ordered by their kinds first.
+fn right_after(last: &RightId, prefix: &str) -> Option<RightId> {
+    match name_after(&last.name, prefix) {
+        Some(name) => Some(RightId::new(last.kind, name.as_str())),
+        None => {
+            let next = RightKind::ALL.into_iter().find(|kind| *kind > last.kind)?;
+            Some(RightId::new(next, just_before(prefix).as_str()))
+        }
+    }
+}
+
+/// Returns a name that comes shortly before the prefix. A list begins behind a name, and the prefix is a name, too.
+fn just_before(prefix: &str) -> String {
+    let mut name = prefix.to_owned();
+    if let Some(earlier) = name.pop().and_then(|last| ('\0'..last).next_back()) {
+        name.extend([earlier, char::MAX]);
+    }
+    name
+}
+
+fn rows(page: &Answer) -> usize {
+    match page {
+        Answer::Schedules(page) => page.len(),
+        Answer::Limits(page) => page.len(),
+        Answer::Kinds(page) => page.len(),
+        Answer::Rights(page) => page.len(),
+        Answer::Sessions(page) => page.len(),
+        _ => 0,
+    }
+}
+
+/// Returns the first rows of two pages, at most `limit`.
+fn joined(earlier: Option<Answer>, mut page: Answer, limit: usize) -> Answer {
+    match (earlier, &mut page) {
+        (Some(Answer::Schedules(earlier)), Answer::Schedules(rows)) => drop(rows.splice(..0, earlier)),
+        (Some(Answer::Limits(earlier)), Answer::Limits(rows)) => drop(rows.splice(..0, earlier)),
+        (Some(Answer::Kinds(earlier)), Answer::Kinds(rows)) => drop(rows.splice(..0, earlier)),
+        (Some(Answer::Rights(earlier)), Answer::Rights(rows)) => drop(rows.splice(..0, earlier)),
+        (Some(Answer::Sessions(earlier)), Answer::Sessions(rows)) => drop(rows.splice(..0, earlier)),
+        _ => {}
+    }
+    match &mut page {
+        Answer::Schedules(rows) => rows.truncate(limit),
+        Answer::Limits(rows) => rows.truncate(limit),
+        Answer::Kinds(rows) => rows.truncate(limit),
+        Answer::Rights(rows) => rows.truncate(limit),
+        Answer::Sessions(rows) => rows.truncate(limit),
+        Answer::Found { tasks, tenants, next } if tasks.len() > limit => {
+            tasks.drain(limit..).for_each(|task| drop(tenants.remove(&task.id)));
+            *next = tasks.last().map(|last| last.id);
+        }
+        _ => {}
+    }
+    page
+}
+
+fn without_prefix(role: ClientRole) -> Access {
+    Access { role, prefix: String::new() }
+}
+
+/// The largest page that a replica returns. Each query asks for it, because most rows may be those of other names.
+const PAGE: u32 = 1_000;

@@ -1,0 +1,157 @@
+//! Tests of two teams in one state: the changes that a client causes, and the names that it sees.
+
+use std::time::Duration;
+
+use super::*;
+use crate::state::{
+    About, Answer, Command, Failing, Limit, LimitOperation, Missed, NodeView, Offer, Overlap, State, TaskFilter,
+    TaskPlan, TaskRange, Timing,
+};
+use crate::types::{ClusterTime, Incarnation, NodeId, Seq};
+use crate::version::Version;
+use crate::worker::Share;
+
+fn team(prefix: &str) -> Access {
+    Access { role: ClientRole::Operator, prefix: prefix.into() }
+}
+
+/// Returns the state of the newest version after these operations.
+fn state_after(operations: impl IntoIterator<Item = Operation>) -> State {
+    let mut state = State::default();
+    let mut apply = |command: Command| state.apply(ClusterTime(1), &command, &mut Vec::new());
+    let mut version = Version::FIRST;
+    while version < Version::NEWEST {
+        version = version.next();
+        apply(Command::Raise { version });
+    }
+    let Answer::Registered(session) = apply(Command::Register { ttl: HOUR }) else { panic!("no session") };
+    for (seq, operation) in (1..).map(Seq).zip(operations) {
+        let answer = apply(Command::Client { session, seq, first_incomplete: seq, operation });
+        assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
+    }
+    state
+}
+
+/// Returns the answer for a client, and the number of queries that it took.
+fn read(state: &State, access: &Access, query: Query) -> (Answer, usize) {
+    let (mut reading, _) = Reading::begin(access, query).unwrap();
+    (1..=20).find_map(|count| Some((reading.take(state.query(reading.query()))?, count))).expect("it ends")
+}
+
+/// Returns names in their order: more than a page before those with `m/`, and more than a page behind them.
+fn names() -> Vec<String> {
+    let many = |prefix: &'static str| (0..1_100).map(move |number| format!("{prefix}{number:04}"));
+    let near = ["m", "m.\u{10ffff}\u{10ffff}", "m/", "m/1", "m/2", "m0"].map(str::to_owned);
+    many("b/").chain(near).chain(many("z/")).collect()
+}
+
+const OWN: [&str; 3] = ["m/", "m/1", "m/2"];
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[test]
+fn effects_need_the_names_that_they_change() {
+    let effects = |name: &str| {
+        let put = TaskEffect::Put { key: name.into(), value: "v".into() };
+        [put, TaskEffect::Delete(name.into()), TaskEffect::Add { counter: name.into(), by: 1 }]
+    };
+    assert_eq!(judge_effects(&team("a/"), &effects("a/x")), Ok(()));
+    for other in effects("b/x") {
+        let judged = judge_effects(&team("a/"), &[TaskEffect::Delete("a/x".into()), other]);
+        assert_eq!(judged, Err(Forbidden::Name { name: "b/x".into(), prefix: "a/".into() }));
+    }
+}
+
+#[test]
+fn a_schedule_is_started_only_by_a_client_that_may_submit_its_task() {
+    let judged = |kind: &str, limit: &str| {
+        let limits = TaskLimits { names: [limit.to_owned()].into(), one_per: None };
+        let (timing, task) = (Timing::Every(HOUR), TaskSpec::new(kind, ""));
+        judge_schedule(&team("a/"), &Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits })
+    };
+    assert_eq!(judged("a/x", "a/db"), Ok(()));
+    assert!(judged("b/x", "a/db").is_err() && judged(EXEC, "a/db").is_err() && judged("a/x", "b/db").is_err());
+}
+
+#[test]
+fn no_prefix_allows_commands_by_chance() {
+    let command = Operation::Submit(vec![TaskSpec::new(EXEC, "")]);
+    let allowed = ["", "e", "exe", EXEC, "a/"].map(|prefix| judge(&team(prefix), Request::Write(&command)).is_ok());
+    assert_eq!(allowed, [true, false, false, true, false]);
+}
+
+#[test]
+fn a_list_of_names_begins_at_the_prefix_and_ends_behind_it() {
+    let limit = Limit { at_once: Some(1), rate: None };
+    let state = state_after(names().into_iter().map(|name| Operation::Limit(LimitOperation::Set { name, limit })));
+    let page = |after: Option<&str>, limit| {
+        let query = Query::Limits { after: after.map(str::to_owned), limit };
+        let (Answer::Limits(page), 1) = read(&state, &team("m/"), query) else { panic!("one query is enough") };
+        page.into_iter().map(|view| view.name).collect::<Vec<_>>()
+    };
+    assert_eq!(page(None, 100), OWN);
+    assert_eq!(page(Some("b/0500"), 2), OWN[..2]);
+    assert_eq!(page(Some("m/1"), 2), OWN[2..]);
+    assert_eq!(page(Some("m/2"), 2), [""; 0]);
+}
+
+#[test]
+fn the_rights_and_sessions_of_others_make_no_page_shorter() {
+    let open = |label| Operation::OpenSession(OpenSession { ttl: HOUR, about: About { label, ..About::default() } });
+    let push =
+        |name: String| Operation::Right(RightOperation::Push { queue: name.into(), value: "".into(), priority: 0 });
+    let state = state_after(names().into_iter().flat_map(|name| [open(name.clone()), push(name)]));
+    for limit in [2, 100] {
+        let own = &OWN[..OWN.len().min(limit as usize)];
+        let (sessions, _) = read(&state, &team("m/"), Query::Sessions { after: SessionId(0), limit });
+        let Answer::Sessions(sessions) = sessions else { panic!("{sessions:?}") };
+        assert_eq!(sessions.iter().map(|view| &*view.about.label).collect::<Vec<_>>(), own);
+        let (rights, _) = read(&state, &team("m/"), Query::Rights { after: None, limit });
+        let Answer::Rights(rights) = rights else { panic!("{rights:?}") };
+        assert_eq!(rights.iter().map(|line| &*line.right.name).collect::<Vec<_>>(), own);
+    }
+}
+
+#[test]
+fn a_search_finds_each_own_task_once() {
+    let state = state_after([Operation::Submit(names().into_iter().map(|kind| TaskSpec::new(kind, "")).collect())]);
+    let (mut kinds, mut after) = (Vec::new(), Some(TaskId(0)));
+    while let Some(last) = after {
+        let query = Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::After(last), limit: 2 };
+        let (Answer::Found { tasks, next, .. }, _) = read(&state, &team("m/"), query) else { panic!("no tasks") };
+        assert!(tasks.len() <= 2);
+        kinds.extend(tasks.into_iter().map(|task| task.kind));
+        after = next;
+    }
+    assert_eq!(kinds, OWN);
+}
+
+#[test]
+fn the_limits_of_others_are_hidden_in_an_own_task() {
+    let limits = TaskLimits { names: ["b/bank".to_owned()].into(), one_per: Some("b/customer".into()) };
+    let plans = (0..2).map(|place| (place, TaskPlan { limits: limits.clone(), ..TaskPlan::default() })).collect();
+    let state = state_after([Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a/x", ""); 2], plans }]);
+    for query in [Query::LimitWait(TaskId(2)), Query::Describe { tasks: vec![TaskId(2)], with_input: false }] {
+        assert!(format!("{:?}", read(&state, &team(""), query.clone())).contains("b/customer"));
+        let shown = format!("{:?}", read(&state, &team("a/"), query));
+        assert!(shown.contains("(hidden)") && !shown.contains("b/"), "{shown}");
+    }
+}
+
+#[test]
+fn a_wait_for_the_nodes_outlasts_the_changes_of_other_kinds() {
+    let nodes = |kinds: &[&str]| {
+        let mut offer = Offer { kinds: kinds.iter().map(|&kind| kind.to_owned()).collect(), ..Offer::default() };
+        for &kind in kinds {
+            let failing = Failing { kind: kind.into(), since: ClusterTime(1), why: "no disk".into() };
+            offer.labels.insert(Failing::LABEL.into(), failing.to_label());
+            offer.labels.insert(format!("{}{kind}", Share::LABEL), "0 1".into());
+        }
+        let (node, incarnation, session) = (NodeId(1), Incarnation(1), SessionId(1));
+        vec![NodeView { node, incarnation, session, offer, ttl: HOUR, assigned: 0 }]
+    };
+    let access = team("a/");
+    let (mut reading, _) = Reading::begin(&access, Query::AwaitNodes { known: NodeView::sum(&nodes(&[])) }).unwrap();
+    assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x"]))), None);
+    assert_eq!(*reading.query(), Query::AwaitNodes { known: NodeView::sum(&nodes(&["b/x"])) });
+    assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x", "a/x"]))), Some(Answer::Nodes(nodes(&["a/x"]))));
+}

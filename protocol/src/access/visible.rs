@@ -1,0 +1,120 @@
+//! The part of an answer that a client with a prefix may see.
+//!
+//! # Invariants
+//!
+//! * Every answer is matched without a wildcard. So a new answer does not compile before its names are considered.
+//! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
+
+use super::Access;
+use crate::state::{Answer, Description, Failing, LimitWait, Offer, ScheduleView, TaskLimits};
+use crate::worker::Share;
+
+impl Access {
+    /// Returns the answer to an allowed request, without the names that the client may not use.
+    #[must_use]
+    pub fn visible(&self, mut answer: Answer) -> Answer {
+        if self.prefix.is_empty() {
+            return answer;
+        }
+        match &mut answer {
+            Answer::Tasks(tasks) => tasks.retain(|task| self.covers(&task.kind)),
+            Answer::Found { tasks, tenants, .. } => {
+                tasks.retain(|task| self.covers(&task.kind));
+                *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
+            }
+            Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
+            Answer::LimitWait(wait) => wait.iter_mut().for_each(|wait| self.hide_in_wait(wait)),
+            Answer::Schedules(schedules) => {
+                schedules.retain(|view| self.covers(&view.name));
+                schedules.iter_mut().for_each(|view| self.hide_in_schedule(view));
+            }
+            Answer::Agenda(agenda) => agenda.ticks.retain(|tick| self.covers(&tick.name)),
+            Answer::Limits(limits) => limits.retain(|view| self.covers(&view.name)),
+            Answer::Kinds(kinds) => kinds.retain(|view| self.covers(&view.kind)),
+            Answer::Pauses(pauses) => pauses.kinds.retain(|kind, _| self.covers(kind)),
+            Answer::Rights(rights) => rights.retain(|line| self.covers(&line.right.name)),
+            Answer::Sessions(sessions) => sessions.retain(|view| self.covers(&view.about.label)),
+            Answer::Nodes(nodes) => nodes.iter_mut().for_each(|view| self.hide_in_offer(&mut view.offer)),
+            // These are about the objects that the request has named, and `judge` has decided about those names.
+            Answer::Task(_)
+            | Answer::Sequenced { .. }
+            | Answer::Transacted(_)
+            | Answer::Value { .. }
+            | Answer::Keys(_)
+            | Answer::Changes(_)
+            | Answer::Events(_)
+            | Answer::Right(_)
+            | Answer::Claim(_)
+            | Answer::TreeChanged(_)
+            | Answer::Path(_)
+            | Answer::Tokens(_)
+            | Answer::Refused(_)
+            // These have only ids, numbers and nodes.
+            | Answer::Ok
+            | Answer::Registered(_)
+            | Answer::Renewed { .. }
+            | Answer::Submitted(_)
+            | Answer::Plan(_)
+            | Answer::Purged { .. }
+            | Answer::Written(_)
+            | Answer::Claimed(_)
+            | Answer::Ended(_)
+            | Answer::Waiters(_)
+            | Answer::Counted(_)
+            | Answer::Count(_)
+            | Answer::Summary(_)
+            | Answer::Room(_)
+            | Answer::Roster(_)
+            | Answer::Workers(_)
+            // Only clients without a prefix get these.
+            | Answer::Frozen(_)
+            | Answer::FrozenChunk(_)
+            | Answer::Joined { .. }
+            | Answer::Connected(_) => {}
+        }
+        answer
+    }
+
+    fn hide_in_description(&self, found: &mut Option<Description>) {
+        found.take_if(|found| !self.covers(&found.spec.kind));
+        if let Some(found) = found {
+            self.hide_in_limits(&mut found.limits);
+        }
+    }
+
+    fn hide_in_wait(&self, wait: &mut LimitWait) {
+        wait.limits.iter_mut().map(|view| &mut view.name).chain(&mut wait.one_per).for_each(|name| self.hide(name));
+    }
+
+    fn hide_in_schedule(&self, view: &mut ScheduleView) {
+        self.hide(&mut view.schedule.task.kind);
+        self.hide_in_limits(&mut view.schedule.limits);
+    }
+
+    fn hide_in_limits(&self, TaskLimits { names, one_per }: &mut TaskLimits) {
+        if !names.iter().all(|name| self.covers(name)) {
+            names.retain(|name| self.covers(name));
+            names.insert(HIDDEN.to_owned());
+        }
+        one_per.iter_mut().for_each(|name| self.hide(name));
+    }
+
+    /// Removes the other kinds of task from the offer of a node, also from the labels that Tenure adds.
+    fn hide_in_offer(&self, offer: &mut Offer) {
+        offer.kinds.retain(|kind| self.covers(kind));
+        offer.labels.retain(|label, _| label.strip_prefix(Share::LABEL).is_none_or(|kind| self.covers(kind)));
+        if !Failing::of(offer).is_some_and(|failing| self.covers(&failing.kind)) {
+            offer.labels.remove(Failing::LABEL);
+        }
+    }
+
+    fn hide(&self, name: &mut String) {
+        if !self.covers(name) {
+            HIDDEN.clone_into(name);
+        }
+    }
+}
+
+/// The text in the place of a name that the client may not see. For example, an administrator may put a task of the
+/// client under a limit of another team.
+const HIDDEN: &str = "(hidden)";
