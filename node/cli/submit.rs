@@ -102,7 +102,7 @@ pub(super) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let key = match &args.key {
         Some(key) => key.clone(),
         None if args.wait => return attached(&args, payload, frame, cluster).await,
-        None => format!("cli-{:032x}", rand::random::<u128>()),
+        None => new_key(&args.kind),
     };
     let mut recorded = record(&cluster, &new_task(&args, key, payload.as_deref())).await?;
     let note = recorded.note.clone();
@@ -187,6 +187,11 @@ async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document<Recorded>,
     cluster.post("/v1/tasks", task).await
 }
 
+/// Returns a new once key. It begins with the kind, so a token that may use the kind may use the key.
+fn new_key(kind: &str) -> String {
+    format!("{kind}#{:032x}", rand::random::<u128>())
+}
+
 fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
     parse::task(&recorded.id).map_err(|why| Diagnostic::new(Code::Internal, why))
 }
@@ -234,3 +239,18 @@ fn in_words(date: UnixTime) -> String {
 
 /// Time limit for the request that cancels a task.
 const GOODBYE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use protocol::access::{self, Access, ClientRole, judge};
+    use protocol::state::{Operation, TaskSpec};
+
+    use super::new_key;
+
+    #[test]
+    fn a_token_with_a_prefix_may_use_the_key_that_this_program_makes_up() {
+        let team = Access { role: ClientRole::Submitter, prefix: "photos/".into() };
+        let task = TaskSpec { once_key: Some(new_key("photos/resize")), ..TaskSpec::new("photos/resize", "") };
+        assert_eq!(judge(&team, access::Request::Write(&Operation::Submit(vec![task]))), Ok(Vec::new()));
+    }
+}
