@@ -32,7 +32,7 @@ async function list({ query, now, act, go }) {
   const filter = isDead ? "&dead" : state && `&state=${enc(state)}`;
   const page = await read(`/v1/tasks?${start}&limit=50${filter}${kind && `&kind=${enc(kind)}`}`);
   const replay = (/** @type {any} */ task) => act(`${task.id} is submitted again`, () =>
-    change("POST", "/v1/tasks:replay", { tasks: [task.id], lost: task.state === "lost" }));
+    change("POST", "/v1/tasks:replay", { tasks: [task.id] }));
   const chip = (/** @type {string} */ value, /** @type {string} */ text) =>
     h("a", { class: "chip", href: link({ state: value }), "aria-current": value === state && "true" }, text);
   /** @param {Event} event */
@@ -79,7 +79,7 @@ async function one({ query, now, act }, id) {
   const cancel = () => confirm(`Cancel ${id}?`) && act(`${id} is cancelled`, () =>
     change("POST", `${path}/cancel`, { reason: "cancelled on the page" }));
   const replay = () => act(`${id} is submitted again`, () =>
-    change("POST", "/v1/tasks:replay", { tasks: [id], lost: task.state === "lost" }));
+    change("POST", "/v1/tasks:replay", { tasks: [id] }));
   const numbers = Array.from({ length: Math.min(task.attempts, 20) }, (_, place) => task.attempts - place);
   const reasons = [...why.reasons, ...why.repeats].map((reason) => h("li", {}, reason.text));
   return [
