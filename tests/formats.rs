@@ -40,7 +40,27 @@ fn data_of_format_8_opens_whole() {
     assert_eq!(vault.path.access, Some(vec!["digest:ada:aGFzaA==:cdrwa".into()]));
 }
 
-/// Writes what the tests above expect in the present format. To keep it, run
+/// Release 0.3.0 has stored a refusal of 3 MB in this log. It could neither write a snapshot of it nor recover it.
+#[test]
+fn data_with_a_refusal_that_fits_into_no_snapshot_opens_and_is_saved() {
+    let Opened { cluster, folder } = &Opened::from("long-refusal.tar.gz");
+    cluster.until("the node serves", || cluster.answer(0).version == Some(Version::NEWEST.0));
+    let mut save = command(&["backup", "save", "saved"], folder.path());
+    save.current_dir(folder.path()).env("TENURE_NODES", cluster.processes.https().join(","));
+    let saved = save.output().expect("the binary is there");
+    assert!(saved.status.success(), "{}", String::from_utf8_lossy(&saved.stderr));
+    assert_eq!(cluster.get("app/colour").as_deref(), Some("blue"));
+}
+
+#[test]
+fn data_with_a_refusal_that_fits_into_no_snapshot_is_recovered() {
+    let folder = unpacked("long-refusal.tar.gz");
+    let mut recover = command(&["node", "recover", "--data", "n1", "--yes"], folder.path());
+    let recovered = recover.current_dir(folder.path()).output().expect("the binary is there");
+    assert!(recovered.status.success(), "{}", String::from_utf8_lossy(&recovered.stderr));
+}
+
+/// Writes what the tests of the formats expect in the present format. To keep it, run
 /// `tar -C FOLDER -czf tests/data/format-N.tar.gz n1`.
 #[test]
 #[ignore = "it writes data into the folder TENURE_DATA"]
@@ -100,20 +120,26 @@ fn check(cluster: &TestCluster) {
 /// A cluster of one node over a copy of stored data.
 struct Opened {
     cluster: TestCluster,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Opened {
     /// Unpacks a file of `tests/data`, and starts a node over it.
     fn from(name: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name);
-        let unpacked = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(folder.path()).status();
-        assert!(unpacked.expect("there is `tar`").success());
+        let folder = unpacked(name);
         let cluster = TestCluster::with(|settings| {
             settings.nodes = 1;
             settings.folder = Some(folder.path().to_owned());
         });
-        Self { cluster, _folder: folder }
+        Self { cluster, folder }
     }
+}
+
+/// Returns a temporary folder with the content of a file of `tests/data`.
+fn unpacked(name: &str) -> TempDir {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name);
+    let unpacked = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(folder.path()).status();
+    assert!(unpacked.expect("there is `tar`").success());
+    folder
 }

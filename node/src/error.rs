@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
 use protocol::replica::WAITING_MAX;
-use protocol::state::limits::{
-    MAX_BATCH, MAX_CLAIM_VALUE, MAX_KEY, MAX_KIND, MAX_LABELS, MAX_REPLY_BYTES, MAX_STEPS, MAX_TRANSACTION_READ,
-};
+use protocol::state::limits::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
 use protocol::state::{Refused, Room, Submitted};
+use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
 use crate::diagnostic::{Code, Diagnostic};
@@ -95,7 +94,7 @@ pub enum Error {
     #[error("too many calls or tasks are in progress: {}", limits_of_calls())]
     Busy,
     /// The request or a part of it is larger than allowed. Store large values elsewhere and send a reference.
-    #[error("{len} {} exceed the limit of {limit}", unit(*limit))]
+    #[error("{len} {} exceed the limit of {limit}", unit_of(*limit))]
     TooLarge {
         /// The actual size, in bytes, or the number of tasks, labels or steps.
         len: u64,
@@ -103,16 +102,16 @@ pub enum Error {
         limit: u64,
     },
     /// The values are invalid. A retry would fail, too.
-    #[error("{0}")]
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
     Invalid(String),
     /// A limit of the cluster is reached. The text says which one.
-    #[error("{0}")]
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
     Quota(String),
     /// The task ended without a result.
     #[error("the task {0}")]
     Task(TaskEnd),
     /// A value could not be encoded or decoded.
-    #[error("{0}")]
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
     Codec(String),
     /// Only the first tasks of a long list are recorded. The next task failed with the error `why`, and
     /// [`Error::maybe_applied`] refers to that task.
@@ -124,7 +123,7 @@ pub enum Error {
         why: Box<Error>,
     },
     /// The client may not do this. The text says which role is needed, or which names are allowed.
-    #[error("{0}")]
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
     Denied(String),
 }
 
@@ -290,8 +289,8 @@ impl From<Refused> for Error {
             Refused::NoSession(session) => Self::NoSession(session),
             Refused::Busy => Self::Busy,
             Refused::TooLarge { len, limit } => Self::TooLarge { len, limit },
-            Refused::Invalid(why) => Self::Invalid(why),
-            Refused::Quota(why) => Self::Quota(why),
+            Refused::Invalid(_) => Self::Invalid(refused.to_string()),
+            Refused::Quota(_) => Self::Quota(refused.to_string()),
             Refused::Ended => Self::Ended,
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },
@@ -334,6 +333,9 @@ impl From<Error> for Diagnostic {
                     "the request was not executed; try again when a majority of the voters answers"
                 })
             }
+            Error::TooLarge { limit, .. } if limit == MAX_IMPORTED_PARENTS as u64 => {
+                diagnostic.hint("import fewer keys at a time")
+            }
             Error::TooLarge { limit, .. } if limit >= MAX_CLAIM_VALUE as u64 => {
                 diagnostic.hint("store it elsewhere and pass a reference")
             }
@@ -356,19 +358,6 @@ fn limits_of_calls() -> String {
         "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that find no room; the master takes \
          {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them"
     )
-}
-
-/// Returns the unit of a limit. The cluster reports only numbers, but each limit of another unit has its own.
-fn unit(limit: u64) -> &'static str {
-    match usize::try_from(limit) {
-        Ok(MAX_KEY) => "bytes of a key or name",
-        Ok(MAX_KIND) => "bytes of a kind, name or label",
-        Ok(MAX_TRANSACTION_READ) => "bytes that a transaction reads",
-        Ok(MAX_STEPS) => "conditions or steps of a transaction",
-        Ok(MAX_LABELS) => "labels",
-        Ok(MAX_BATCH) => "tasks in one submission",
-        _ => "bytes",
-    }
 }
 
 /// Returns the report about a submission that found no room, while `waiting` tasks wait. `None` if there is room, so
@@ -421,7 +410,17 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use protocol::state::limits::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
+
     use super::*;
+
+    #[test]
+    fn a_long_quotation_is_cut_and_the_reason_stays() {
+        let text = format!("cannot read `{}`: it is closed", "x".repeat(1 << 20));
+        let Error::Invalid(cut) = Refused::Invalid(text.clone()).into() else { panic!("it is invalid") };
+        assert!(cut.len() <= MAX_REFUSAL && cut.starts_with("cannot read") && cut.ends_with("it is closed"));
+        assert_eq!(Error::Denied(text).to_string(), cut);
+    }
 
     #[test]
     fn what_may_have_been_done_is_not_to_be_repeated_unasked() {
@@ -465,6 +464,8 @@ mod tests {
         let large = |len, limit: usize| Error::TooLarge { len, limit: limit as u64 }.to_string();
         assert_eq!(large(513, MAX_KEY), "513 bytes of a key or name exceed the limit of 512");
         assert_eq!(large(65, MAX_LABELS), "65 labels exceed the limit of 64");
+        assert_eq!(large(17, MAX_TASK_LIMITS), "17 names of limits for one task exceed the limit of 16");
+        assert!(large(1_025, MAX_FORGOTTEN).starts_with("1025 tasks"));
         assert_eq!(large(1_048_577, protocol::wire::MAX_VALUE), "1048577 bytes exceed the limit of 1048576");
     }
 

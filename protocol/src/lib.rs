@@ -25,6 +25,7 @@ pub mod profile;
 pub mod replica;
 pub mod route;
 pub mod state;
+pub mod text;
 pub mod types;
 pub mod version;
 pub mod wire;

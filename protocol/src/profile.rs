@@ -95,7 +95,7 @@ impl Default for Profile {
 /// measures `span`.
 #[must_use]
 pub fn shortened(span: Duration) -> Duration {
-    span * 100 / (100 + u32::try_from(CLOCK_BOUND_PERCENT).expect("a percentage"))
+    span.saturating_mul(100) / (100 + u32::try_from(CLOCK_BOUND_PERCENT).expect("a percentage"))
 }
 
 #[cfg(test)]

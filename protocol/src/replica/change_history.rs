@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 
 use super::dropped_changes::DroppedChanges;
 use crate::mutants::{Bug, is_on};
+use crate::state::limits::MAX_ANSWER;
 use crate::state::{Changes, KeyChange, KeyEvent, Watch};
 use crate::types::Revision;
 
@@ -55,7 +56,8 @@ impl ChangeHistory {
     }
 
     /// Returns the changes for a watch, up to `newest`, the revision of the state. If the history lacks some of
-    /// them, or may lack some, it fails with `floor`.
+    /// them, or may lack some, it fails with `floor`. If the changes of the next revision do not fit into a message, it
+    /// fails with this revision.
     pub(super) fn since(&self, watch: &Watch, newest: Revision) -> Result<Changes, Revision> {
         if watch.after < self.floor && self.dropped.may_concern(&watch.prefix, watch.after) {
             return Err(self.floor);
@@ -78,7 +80,9 @@ impl ChangeHistory {
             }
             told.changes.push(change.clone());
         }
-        Ok(told)
+        // A transaction that opens access lists shows values that it does not contain, so its size is no bound.
+        let is_too_large = bytes > MAX_ANSWER && told.changes.iter().map(encoded_len).sum::<usize>() > MAX_ANSWER;
+        if is_too_large { Err(told.changes[0].revision) } else { Ok(told) }
     }
 
     /// Drops the oldest revision as a whole.
@@ -98,6 +102,14 @@ fn weight(change: &KeyChange) -> usize {
         KeyEvent::Deleted(_) => 0,
     };
     CHANGE_BYTES + change.key.len() + value
+}
+
+/// Returns an upper bound of the size of a change in a message, in bytes.
+fn encoded_len(change: &KeyChange) -> usize {
+    match &change.what {
+        KeyEvent::Put(value) => 64 + change.key.len() + value.value.len(),
+        KeyEvent::Deleted(_) => 16 + change.key.len(),
+    }
 }
 
 /// The maximum number of changes.
@@ -138,6 +150,14 @@ mod tests {
 
     fn told(changes: &Changes) -> Vec<u64> {
         changes.changes.iter().map(|change| change.revision.0).collect()
+    }
+
+    #[test]
+    fn a_revision_that_fits_into_no_message_counts_as_dropped() {
+        let mut history = ChangeHistory::from(Revision(5));
+        [6, 7, 7, 7, 8].into_iter().for_each(|revision| history.note(large(revision, 1 << 20)));
+        let after = |revision| history.since(&watch("", revision), Revision(8)).map(|changes| told(&changes));
+        assert_eq!([after(5), after(6), after(7)], [Ok(vec![6]), Err(Revision(7)), Ok(vec![8])]);
     }
 
     #[test]

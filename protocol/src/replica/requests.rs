@@ -16,7 +16,7 @@ use crate::effects::{Effects, Local, Role};
 use crate::events::EventsAfter;
 use crate::master;
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::{MAX_RENEWED, check_query};
+use crate::state::limits::{MAX_RENEWED, check_parts, check_query};
 use crate::state::{Answer, ClaimState, ClientEnd, Command, NodeView, Operation, Query, Refused};
 use crate::types::{Nanos, NodeId, SessionId};
 
@@ -99,6 +99,10 @@ impl Replica {
                 return self.respond(waiter, Ok(Answer::Ok), effects);
             }
             RequestBody::Write { session, seq, first_incomplete, operation } => {
+                // A client of an earlier release has not made this check.
+                if let Err(why) = check_parts(&operation) {
+                    return self.respond(waiter, Ok(Answer::Refused(why)), effects);
+                }
                 // The log would refuse the operation, too, but only after it has become an entry.
                 if self.state.is_crowded(&operation) && !self.state.has_answered(session, seq) {
                     return self.respond(waiter, Err(Denied::Busy), effects);

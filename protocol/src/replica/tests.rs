@@ -153,6 +153,28 @@ fn a_submission_that_finds_no_room_makes_no_entry() {
 }
 
 #[test]
+fn an_operation_whose_refusal_would_be_long_does_not_reach_the_log() {
+    use crate::state::{AccessList, ImportedKey, ScheduleOperation, Stat, TreeImport, TreeOperation};
+    use crate::types::UnixTime;
+
+    let mut alone = Alone::new();
+    let (session, date) = (alone.open_session(), UnixTime(u64::MAX));
+    let import = |key: String| {
+        let keys = vec![ImportedKey { key, value: None, access: AccessList::OPEN, stat: Stat::default() }];
+        Operation::Tree(TreeOperation::Import(TreeImport { above: Revision(0), date, keys }))
+    };
+    let tick = ScheduleOperation::Tick { name: "a".into(), expected: date, ticks: vec![date; 100_000], next: date };
+    let reasons = ["600000 bytes", "not a valid path", "100000 ticks"];
+    let operations = [import("\u{1}".repeat(600_000)), import("\u{1}".repeat(4_000)), Operation::Schedule(tick)];
+    for (operation, reason) in operations.into_iter().zip(reasons) {
+        let answer = alone.ask(2, RequestBody::Write { session, seq: Seq(1), first_incomplete: Seq(1), operation });
+        let Some(Answer::Refused(why)) = answer else { panic!("{answer:?}") };
+        assert!(why.to_string().contains(reason) && format!("{why:?}").len() < 2_000, "{why}");
+        assert!(!alone.replica.state.has_answered(session, Seq(1)));
+    }
+}
+
+#[test]
 fn a_question_about_what_no_name_can_be_is_not_held() {
     let mut alone = Alone::new();
     let right = RightId { kind: RightKind::Election, name: "x".repeat(1 << 20).into() };

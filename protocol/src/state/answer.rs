@@ -7,13 +7,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Offer;
-use super::limits::Quota;
+use super::limits::{Quota, unit_of};
 use crate::events::EventPage;
 use crate::state::{
     Agenda, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker, KeyPage,
     KindView, LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, Roster, ScheduleView,
     SessionView, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
 };
+use crate::text::{MAX_REFUSAL, abridged};
 use crate::types::{ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 
 /// The answer to an operation or a query.
@@ -248,11 +249,11 @@ pub enum Refused {
     #[error("too many requests are in flight")]
     Busy,
     /// The request or a part of it is too large.
-    #[error("{len} bytes exceed the limit of {limit}")]
+    #[error("{len} {} exceed the limit of {limit}", unit_of(*limit))]
     TooLarge {
-        /// The actual size.
+        /// The actual size or count. [`unit_of`] tells which.
         len: u64,
-        /// The greatest allowed size.
+        /// The greatest allowed size or count.
         limit: u64,
     },
     /// The changes after the requested revision are no longer all stored. The client must read the current state and watch from there.
@@ -262,10 +263,10 @@ pub enum Refused {
         oldest: Revision,
     },
     /// The request is invalid, for this reason.
-    #[error("{0}")]
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
     Invalid(String),
     /// The cluster has no room for this, for the given reason.
-    #[error("{0}")]
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
     Quota(String),
     /// The task has already ended.
     #[error("the task has ended already")]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::clients::Admission;
 use super::effects::Metadata;
 use super::keys::WriteContext;
-use super::limits::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares};
+use super::limits::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares, storable};
 use super::schedules::Submitter;
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, Offer, OpenSession, Operation,
@@ -40,7 +40,7 @@ impl State {
                     Admission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
                     Admission::Execute => {
                         let executed = self.execute(operation, changes);
-                        let answer = executed.unwrap_or_else(|why| Answer::Refused(self.quota.named_in(why)));
+                        let answer = executed.unwrap_or_else(|why| Answer::Refused(storable(self.quota.named_in(why))));
                         self.clients.keep(*session, *seq, answer.clone());
                         Ok(answer)
                     }

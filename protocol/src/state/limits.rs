@@ -4,15 +4,21 @@
 //!
 //! * Everything that passes these checks can be stored. Nothing else bounds the memory of a replica.
 //! * Sizes are computed from the content and not from the allocator, so all replicas refuse the same commands.
+//! * Every record of the state and every answer fits into a message between nodes, and so into a snapshot.
+//! * Replicas of all releases give the same answer to an entry of the log, because the answer is a part of the state.
+//!   So a check that earlier releases lack is made before the log ([`check_operation`]).
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Delivery, Offer, Operation, Query, Refused, TaskSpec};
+use crate::state::{
+    Delivery, MAX_TICKS, Offer, Operation, Query, Refused, ScheduleOperation, TaskSpec, TaskStage, TreeOperation,
+};
+use crate::text::{MAX_REFUSAL, abridged};
 use crate::types::Revision;
 use crate::version::Version;
-use crate::wire::{MAX_COMMAND, MAX_VALUE};
+use crate::wire::{MAX_COMMAND, MAX_MESSAGE, MAX_VALUE};
 
 /// The greatest number of requests in flight per client session.
 pub const WINDOW: u64 = 512;
@@ -87,6 +93,12 @@ pub const MAX_ACCESS_BYTES: usize = 64 * 1024;
 pub const MAX_IDLE: Duration = Duration::from_millis((1 << 40) - 1);
 /// The greatest revision above which an import can continue. JSON numbers are exact up to twice this.
 pub const MAX_IMPORTED_REVISION: Revision = Revision(1 << 52);
+/// The greatest number of steps in a transaction of the tree, and of keys in an import. More never fit into a command.
+pub const MAX_TREE_STEPS: usize = MAX_COMMAND / 112;
+/// The greatest number of rules in an access list. More never fit into [`MAX_ACCESS_BYTES`].
+pub const MAX_ACCESS_RULES: usize = MAX_ACCESS_BYTES / 48;
+/// The greatest total length of the paths above the keys of an import, in bytes. Each new one is reported as a change.
+pub const MAX_IMPORTED_PARENTS: usize = 32 * 1024 * 1024;
 /// The greatest number of conditions in a transaction, and of operations in each of its branches.
 pub const MAX_STEPS: usize = 128;
 /// The greatest total size of the values that one transaction reads, in bytes. They are stored with the reply until the
@@ -105,6 +117,8 @@ pub const MAX_DEATHS: u32 = 3;
 
 /// Size of a command in the log in addition to its content, in bytes.
 pub(crate) const COMMAND_BYTES: usize = 64;
+/// The greatest encoded size of an answer, in bytes. It leaves room for the other fields of a message or of a snapshot.
+pub(crate) const MAX_ANSWER: usize = MAX_MESSAGE - 256;
 /// The greatest number of sessions, and of records of each kind, that one `Expire` ends. The next one ends the rest. A
 /// longer step would delay heartbeats (F28).
 pub(super) const MAX_EXPIRED_AT_ONCE: usize = 2_048;
@@ -280,6 +294,7 @@ impl Share {
 /// The longest life of a session without a renewal.
 pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 const MAX_SPAN: Duration = MAX_KEEP;
+const STAGES: usize = TaskStage::ALL.len();
 
 /// Refuses a task description that is invalid or exceeds a limit.
 pub(super) fn check_spec(spec: &TaskSpec) -> Result<(), Refused> {
@@ -350,20 +365,76 @@ pub fn fitting(tasks: &[TaskSpec], version: Version) -> usize {
     count.max(tasks.len().min(1))
 }
 
-/// Refuses an operation that is too large for the log.
+/// Refuses an operation that must not reach the log: it is too large, or its answer or its changes would be.
 ///
 /// # Errors
 ///
-/// [`Refused::TooLarge`].
+/// [`Refused::TooLarge`], or [`Refused::Invalid`] for a key that cannot be imported.
 pub fn check_operation(operation: &Operation) -> Result<(), Refused> {
-    check_size(operation.size() + COMMAND_BYTES, MAX_COMMAND)
+    check_size(operation.size() + COMMAND_BYTES, MAX_COMMAND)?;
+    check_parts(operation)
+}
+
+/// Refuses an operation with a part that the state would quote in full, or that [`Operation::size`] does not count.
+pub(crate) fn check_parts(operation: &Operation) -> Result<(), Refused> {
+    match operation {
+        Operation::Tree(TreeOperation::Import(import)) => import.check(),
+        Operation::Schedule(ScheduleOperation::Tick { ticks, .. }) => check_size(ticks.len(), MAX_TICKS),
+        Operation::Purge(purge) => check_size(purge.filter.stages.len(), STAGES),
+        _ => Ok(()),
+    }
+}
+
+/// Returns a refusal in a size that a snapshot can hold.
+///
+/// Only a leader of release 0.3.0 lets an operation with so long a refusal into the log. Its replicas store the whole
+/// text, and the digest includes it. So the text is cut only if these replicas cannot write a snapshot with it.
+pub(super) fn storable(refused: Refused) -> Refused {
+    let cut = |text: String| if text.len() > MAX_ANSWER { abridged(&text, MAX_REFUSAL).into_owned() } else { text };
+    match refused {
+        Refused::Invalid(text) => Refused::Invalid(cut(text)),
+        Refused::Quota(text) => Refused::Quota(cut(text)),
+        other => other,
+    }
+}
+
+/// Returns the unit of the numbers in a [`Refused::TooLarge`] with this limit, for example `labels`.
+///
+/// The refusal has only numbers. So no limit on a count may have the same value as a limit on bytes.
+#[must_use]
+pub fn unit_of(limit: u64) -> &'static str {
+    const _: () = assert!(MAX_FORGOTTEN == MAX_KINDS && MAX_RENEWED == MAX_KINDS);
+    match usize::try_from(limit) {
+        Ok(MAX_KEY) => "bytes of a key or name",
+        Ok(MAX_KIND) => "bytes of a kind, name or label",
+        Ok(MAX_PATH) => "bytes of a path",
+        Ok(MAX_TRANSACTION_READ) => "bytes that a transaction reads",
+        Ok(MAX_IMPORTED_PARENTS) => "bytes of the paths above the imported keys",
+        Ok(MAX_STEPS) => "conditions or steps of a transaction",
+        Ok(MAX_LABELS) => "labels",
+        Ok(MAX_BATCH) => "tasks in one submission",
+        Ok(MAX_TASK_LIMITS) => "names of limits for one task",
+        Ok(MAX_PAGE) => "tasks in one query",
+        Ok(MAX_KINDS) => "tasks, sessions or kinds of task in one request",
+        Ok(MAX_TICKS) => "ticks of a schedule",
+        Ok(STAGES) => "states of tasks",
+        _ => "bytes",
+    }
+}
+
+/// Refuses a query about more claims than a session can have. [`MAX_OWNED`] has the same value as a limit on bytes.
+fn check_claims(count: usize) -> Result<(), Refused> {
+    if count > MAX_OWNED {
+        return invalid(&format!("a query names {count} claims, and a session has {MAX_OWNED} at most"));
+    }
+    Ok(())
 }
 
 /// Refuses a query with names or lists that exceed the limits, because a waiting query stays in memory.
 ///
 /// # Errors
 ///
-/// [`Refused::TooLarge`].
+/// [`Refused::TooLarge`], or [`Refused::Invalid`] for too many claims.
 pub fn check_query(query: &Query) -> Result<(), Refused> {
     match query {
         Query::Get(key) => check_size(key.len(), MAX_KEY),
@@ -384,8 +455,10 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::AwaitClaim { right, .. }
         | Query::Claim { right, .. } => check_size(right.name.len(), MAX_KEY),
         Query::Rights { after, .. } => check_size(after.as_ref().map_or(0, |right| right.name.len()), MAX_KEY),
-        Query::AwaitEnd { claims, .. } => check_size(claims.len(), MAX_OWNED),
+        Query::AwaitEnd { claims, .. } => check_claims(claims.len()),
         Query::Describe { tasks, .. } => check_size(tasks.len(), MAX_PAGE),
+        Query::FindTasks { filter, .. } => check_size(filter.stages.len(), STAGES)
+            .and(check_size(filter.kind.as_ref().map_or(0, String::len), MAX_KIND)),
         Query::Task(_)
         | Query::Await(_)
         | Query::Tasks { .. }
@@ -395,7 +468,6 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Sessions { .. }
         | Query::Summary
         | Query::Cancelled
-        | Query::FindTasks { .. }
         | Query::Room
         | Query::Freeze { .. }
         | Query::FrozenChunk { .. }

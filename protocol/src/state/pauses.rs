@@ -185,7 +185,8 @@ impl Pauses {
 
     /// Adds a drained worker from a snapshot image. Returns false if it is a duplicate, or if there are too many.
     pub(super) fn restore_worker(&mut self, node: NodeId) -> bool {
-        self.insert_worker(node) && self.workers.len() <= MAX_NODES
+        // Every node with a session can be drained, and one more.
+        self.insert_worker(node) && self.workers.len() <= MAX_NODES + 1
     }
 
     fn set_kind(&mut self, kind: &str, pause: Option<KindPause>) -> Result<(), Refused> {

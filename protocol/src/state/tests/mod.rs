@@ -1,5 +1,6 @@
 //! Tests of the replicated state. Each one checks a rule that its name states.
 
+mod bounds;
 mod effects;
 mod forms;
 mod image;

@@ -1,5 +1,6 @@
 //! Requests, answers and changes of the tree.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{AccessList, Caller};
 use crate::state::TokenHash;
+use crate::state::limits::{MAX_IMPORTED_PARENTS, MAX_PATH, check_size};
+use crate::state::{Refused, is_path};
+use crate::text::{MAX_QUOTE, abridged};
 use crate::types::{Revision, SessionId, UnixTime};
 
 /// An operation on the tree.
@@ -342,6 +346,26 @@ impl TreeStep {
             Self::SetAccess { key, access, .. } => size(key, None, access),
             Self::Delete { key, .. } | Self::Check { key, .. } => size(key, None, &AccessList::OPEN),
         }
+    }
+}
+
+impl TreeImport {
+    /// Refuses a key that no state can import, and keys that would create too many folders.
+    pub(in crate::state) fn check(&self) -> Result<(), Refused> {
+        let (mut parents, mut bytes) = (BTreeSet::new(), 0);
+        for ImportedKey { key, .. } in &self.keys {
+            let refusal = |why: &str| Refused::Invalid(format!("cannot import {:?}: {why}", abridged(key, MAX_QUOTE)));
+            if key.len() > MAX_PATH {
+                return Err(refusal(&format!("the key has {} bytes, and {MAX_PATH} are allowed", key.len())));
+            }
+            if !is_path(key) {
+                return Err(refusal("the key is not a valid path"));
+            }
+            let above = key.rmatch_indices('/').map(|(end, _)| &key[..end]);
+            bytes += above.take_while(|parent| parents.insert(*parent)).map(str::len).sum::<usize>();
+            check_size(bytes, MAX_IMPORTED_PARENTS)?;
+        }
+        Ok(())
     }
 }
 

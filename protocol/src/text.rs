@@ -1,0 +1,43 @@
+//! Texts of errors, which quote the input of a client and must stay short however long the input is.
+
+use std::borrow::Cow;
+
+/// The greatest length of the text of a refusal as a client sees it, in bytes.
+pub const MAX_REFUSAL: usize = 2 * 1024;
+
+/// The greatest length of an input that a message quotes, in bytes before it is escaped.
+pub const MAX_QUOTE: usize = 200;
+
+/// Returns the text with at most `limit` bytes, but at least the three of the mark `…`.
+///
+/// The mark replaces the middle of a longer text. A message that quotes an input thus keeps the words on both sides.
+#[must_use]
+pub fn abridged(text: &str, limit: usize) -> Cow<'_, str> {
+    if text.len() <= limit {
+        return Cow::Borrowed(text);
+    }
+    let half = limit.saturating_sub(MARK.len()) / 2;
+    let (head, tail) = (text.floor_char_boundary(half), text.ceil_char_boundary(text.len() - half));
+    Cow::Owned([&text[..head], MARK, &text[tail..]].concat())
+}
+
+const MARK: &str = "…";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_text_loses_its_middle() {
+        assert_eq!(abridged("no key `abcdefghijkl` here", 26), "no key `abcdefghijkl` here");
+        assert_eq!(abridged("no key `abcdefghijkl` here", 21), "no key `a…jkl` here");
+    }
+
+    #[test]
+    fn no_character_is_split() {
+        let text = "ü🦀€".repeat(9);
+        for limit in 0..=text.len() {
+            assert!(abridged(&text, limit).len() <= limit.max(MARK.len()), "{limit}");
+        }
+    }
+}
