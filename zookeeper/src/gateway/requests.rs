@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use protocol::state::{Answer, Refused, TreeBatch, TreeOperation, TreeResult, TreeStep};
+use protocol::text::{MAX_QUOTE, abridged};
 use protocol::wire::MAX_COMMAND;
 use protocol::{Revision, SessionId};
 
@@ -165,6 +166,11 @@ impl Gateway {
         }
         let request = connection.pop().and_then(|arrival| Request::decode(&arrival.frame).ok());
         let result = match request {
+            None if op == op::MULTI => {
+                let why = "it is malformed, or does not fit into one entry of the log";
+                self.effects.push(Effect::Note(format!("refused a write of {}: {why}", connection.peer)));
+                Err(Code::MARSHALLING)
+            }
             None => Err(Code::MARSHALLING),
             Some(_) if current.is_none() && (Request::is_write(op) || op == op::SYNC) => Err(Code::NOT_READ_ONLY),
             Some(request) => self.answer_here((id, connection), session, request),
@@ -265,8 +271,8 @@ fn reads_znodes(op: i32) -> bool {
 /// Returns a read in words, for the log.
 fn describe(read: &Request) -> String {
     match read {
-        Request::GetChildren { path, .. } => format!("the children of {path:?}"),
-        Request::GetData { path, .. } => format!("the data of {path:?}"),
+        Request::GetChildren { path, .. } => format!("the children of {:?}", abridged(path, MAX_QUOTE)),
+        Request::GetData { path, .. } => format!("the data of {:?}", abridged(path, MAX_QUOTE)),
         Request::GetEphemerals { .. } => "its ephemeral znodes".to_owned(),
         _ => "several znodes at once".to_owned(),
     }

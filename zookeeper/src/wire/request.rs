@@ -1,6 +1,9 @@
 //! Requests of clients.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
+use protocol::state::limits::{MAX_ACCESS_RULES, MAX_TREE_STEPS};
 
 use super::jute::{Malformed, Reader, Writer};
 
@@ -207,15 +210,15 @@ impl Request {
                 op,
                 path: from.text()?,
                 data: from.buffer()?,
-                acl: from.list(Acl::read)?,
+                acl: Acl::read_list(from)?,
                 flags: from.int()?,
                 ttl_ms: (op == op::CREATE_TTL).then(|| from.long()).transpose()?,
             }),
             op::DELETE => Self::Delete { path: from.text()?, version: from.int()? },
             op::SET_DATA => Self::SetData { path: from.text()?, data: from.buffer()?, version: from.int()? },
-            op::SET_ACL => Self::SetAcl { path: from.text()?, acl: from.list(Acl::read)?, version: from.int()? },
+            op::SET_ACL => Self::SetAcl { path: from.text()?, acl: Acl::read_list(from)?, version: from.int()? },
             op::CHECK => Self::Check { path: from.text()?, version: from.int()? },
-            op::MULTI => Self::Multi(Self::read_parts(from, &IN_MULTI)?),
+            op::MULTI => Self::Multi(Self::read_parts(from, &IN_MULTI, MAX_TREE_STEPS)?),
             op::EXISTS => Self::Exists { path: from.text()?, watch: from.flag()? },
             op::GET_DATA => Self::GetData { path: from.text()?, watch: from.flag()? },
             op::GET_CHILDREN | op::GET_CHILDREN2 => {
@@ -224,7 +227,7 @@ impl Request {
             op::GET_ACL => Self::GetAcl { path: from.text()? },
             op::GET_EPHEMERALS => Self::GetEphemerals { prefix: from.text()? },
             op::GET_ALL_CHILDREN_NUMBER => Self::GetAllChildrenNumber { path: from.text()? },
-            op::MULTI_READ => Self::MultiRead(Self::read_parts(from, &[op::GET_DATA, op::GET_CHILDREN])?),
+            op::MULTI_READ => Self::MultiRead(Self::read_parts(from, &[op::GET_DATA, op::GET_CHILDREN], usize::MAX)?),
             op::SYNC => Self::Sync { path: from.text()? },
             op::SET_WATCHES | op::SET_WATCHES2 => Self::SetWatches(Watches::read(op, from)?),
             op::ADD_WATCH => Self::AddWatch { path: from.text()?, mode: from.int()? },
@@ -242,13 +245,13 @@ impl Request {
         })
     }
 
-    /// Reads the parts of a `multi`. None of the allowed operations has parts itself, so the depth is bounded.
-    fn read_parts(from: &mut Reader<'_>, allowed: &[i32]) -> Result<Vec<Self>, Malformed> {
+    /// Reads up to `most` parts of a `multi`. None of the allowed operations has parts itself, so the depth is bounded.
+    fn read_parts(from: &mut Reader<'_>, allowed: &[i32], most: usize) -> Result<Vec<Self>, Malformed> {
         let mut parts = Vec::new();
         loop {
             match (from.int()?, from.flag()?, from.int()?) {
                 (_, true, _) => return Ok(parts),
-                (op, false, _) if allowed.contains(&op) => parts.push(Self::read(op, from)?),
+                (op, false, _) if allowed.contains(&op) && parts.len() < most => parts.push(Self::read(op, from)?),
                 _ => return Err(Malformed),
             }
         }
@@ -300,6 +303,23 @@ impl Acl {
 
     pub(super) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(Self { permissions: from.int()?, scheme: from.text()?, id: from.text()? })
+    }
+
+    /// Reads an access list. Of a list that is too long, it keeps only enough rules for the tree to refuse it.
+    fn read_list(from: &mut Reader<'_>) -> Result<Vec<Self>, Malformed> {
+        let count = usize::try_from(from.int()?).unwrap_or_default();
+        if count <= MAX_ACCESS_RULES {
+            return (0..count).map(|_| Self::read(from)).collect();
+        }
+        // A repeated rule counts once.
+        let mut rules = BTreeSet::new();
+        for _ in 0..count {
+            let rule = Self::read(from)?;
+            if rules.len() <= MAX_ACCESS_RULES {
+                rules.insert(rule);
+            }
+        }
+        Ok(rules.into_iter().collect())
     }
 
     pub(super) fn write<'w, 'a>(out: &'w mut Writer<'a>, rule: &Self) -> &'w mut Writer<'a> {

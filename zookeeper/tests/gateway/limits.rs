@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use protocol::state::Caller;
-use protocol::state::limits::MAX_ACCESS_BYTES;
+use protocol::state::limits::{MAX_ACCESS_BYTES, MAX_ACCESS_RULES, MAX_TREE_STEPS};
 use zookeeper::wire::{Acl, Code, Create, Reply, Request};
 use zookeeper::{Config, Service, acl};
 
@@ -123,6 +123,25 @@ fn too_large_a_multi_is_an_error_in_its_place_and_changes_nothing() {
     assert!(matches!(seen[..], [Seen::Reply(1, Ok(_)), Seen::Reply(2, Err(Code::MARSHALLING))]));
     assert!(matches!(cluster.ask(client, get("/a")), Ok(Reply::Data(_, stat)) if stat.version == 0));
     assert!(cluster.has_note("does not fit into one entry"));
+}
+
+#[test]
+fn parts_and_rules_beyond_their_limits_are_not_built() {
+    let decoded = |request: &Request| {
+        let mut frame = BytesMut::new();
+        request.encode(1, &mut frame);
+        Request::decode(&frame[4..])
+    };
+    let multi = |count| Request::Multi(vec![set("/", 0); count]);
+    assert!(decoded(&multi(MAX_TREE_STEPS)).is_ok() && decoded(&multi(MAX_TREE_STEPS + 1)).is_err());
+
+    let set_acl = |acl| Request::SetAcl { path: "/".into(), acl, version: -1 };
+    let many = set_acl((0..30_000).map(|permissions| Acl { permissions, ..Acl::open().remove(0) }).collect());
+    assert!(matches!(decoded(&many), Ok(Request::SetAcl { acl, .. }) if acl.len() == MAX_ACCESS_RULES + 1));
+    let mut cluster = Cluster::new();
+    let client = cluster.connect(0);
+    assert_eq!(cluster.ask(client, many), Err(Code::BAD_ARGUMENTS));
+    assert!(cluster.ask(client, set_acl(vec![Acl::open().remove(0); 30_000])).is_ok(), "it is one rule");
 }
 
 #[test]
