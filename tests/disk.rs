@@ -6,8 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
+use nix::fcntl::posix_fallocate;
+use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
-use tenure::http::types::Part;
+use tenure::http::types::{Part, TaskState};
 
 use crate::support::{BINARY, TestCluster, Turn, skipped, tenure};
 
@@ -192,6 +194,45 @@ fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged()
     for key in &acknowledged {
         assert_eq!(cluster.get(key).as_ref(), Some(&value));
     }
+}
+
+#[test]
+fn the_files_of_tasks_give_way_to_the_log() {
+    let Some((_tools, wrapper)) = with_small_disk("n1", 32) else { return };
+    let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (wrapper, 1));
+    let (pid, folder) = (cluster.processes.pid(0).expect("it runs"), cluster.processes.folder().join("n1"));
+    let data = PathBuf::from(format!("/proc/{pid}/root{}", folder.display()));
+    let free = || statvfs(&data).map(|disk| disk.blocks_available() * disk.fragment_size()).expect("it is mounted");
+    let kept = || fs::read_dir(data.join("task-logs")).expect("a task has written").count();
+    let talk = || {
+        let task = cluster.submit_script("yes | head -c 40000000 >&2");
+        assert_eq!(cluster.ended(&task).state, TaskState::Done);
+        assert!(kept() > 0 && free() > 4 << 20, "{} files, {} bytes are free", kept(), free());
+    };
+    let fill = |leaving: u64| {
+        let filler = tempfile::tempfile_in(&data).expect("there is an inode");
+        // The node may take or free space meanwhile.
+        let take = || posix_fallocate(&filler, 0, free().saturating_sub(leaving).max(1).cast_signed());
+        cluster.until("another program has taken the space", || take().is_ok());
+        filler
+    };
+
+    talk();
+    let filler = fill(1 << 20);
+    cluster.until("an idle node frees space", || free() > 6 << 20);
+    drop(filler);
+
+    talk();
+    let filler = fill(0);
+    cluster.put("large", &"x".repeat(900_000)).expect("the write takes the space of the output");
+    drop(filler);
+
+    cluster.submit_script(r#"yes > "$TENURE_PROGRESS"; touch "$TENURE_PROGRESS.full"; exec sleep 600"#);
+    let folders = || fs::read_dir(data.join("effects")).expect("a command has run").flatten();
+    cluster.until("the command has filled the disk", || folders().any(|own| own.path().join("progress.full").exists()));
+    cluster.until("its progress has given way", || free() > 6 << 20);
+    let log = fs::read_to_string(cluster.processes.log(0)).expect("it has a log");
+    assert!(log.contains("short of space") && !log.contains("disk full"), "{log}");
 }
 
 /// Stops a node gracefully, and waits until it has ended.

@@ -44,6 +44,7 @@ use super::journal::{self, Journal};
 use super::journal_file::JournalFile;
 use super::snapshots::Snapshots;
 use super::tables::{self, Extent, Reader, Writer};
+use super::yielding::Yielding;
 use super::{Change, LogStore, StoreError};
 
 /// The store that uses two files of the data folder.
@@ -393,7 +394,19 @@ impl Beginning {
 /// Opens an existing redb file. An empty file is refused: it has lost its content, or it is not ours.
 pub(super) fn reopen(path: &Path) -> Result<Engine, StoreError> {
     read_format(path)?;
-    Engine::new(builder().open(path), "open", path)
+    let file = OpenOptions::new().read(true).write(true).open(path);
+    let opened = file.map_err(DatabaseError::from).and_then(|file| {
+        if file.metadata()?.len() == 0 {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is empty").into());
+        }
+        database(file, path)
+    });
+    Engine::new(opened, "open", path)
+}
+
+/// Opens the database in a file, or creates one if the file is empty.
+fn database(file: File, path: &Path) -> Result<Database, DatabaseError> {
+    builder().create_with_backend(Yielding::new(FileBackend::new(file)?, path))
 }
 
 /// Reads the format of a file without changing it. Returns `None` if only opening the file can tell it. Refuses a newer
@@ -440,7 +453,7 @@ pub(super) fn check_journal(journal: &Path, path: &Path, has_log: bool) -> Resul
 fn reopen_journal(path: &Path) -> Result<Box<dyn StorageBackend>, StoreError> {
     let file = OpenOptions::new().read(true).write(true).open(path);
     match file {
-        Ok(file) => Ok(Box::new(JournalFile(file))),
+        Ok(file) => Ok(Box::new(Yielding::new(JournalFile(file), path))),
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => Err(StoreError::corrupt(path, "missing")),
         Err(cause) => Err(StoreError::io("open", path, cause)),
     }
@@ -471,8 +484,7 @@ fn create(folder: &Folder, path: &Path, fresh: NodeId) -> Result<Engine, StoreEr
     let (journal, draft) = (folder.file(JOURNAL), folder.file(DRAFT));
     Journal::create(&JournalFile(create_file(&journal)?), &journal, fresh)?;
     folder.sync()?;
-    let db = FileBackend::new(create_file(&draft)?).and_then(|backend| builder().create_with_backend(backend));
-    let engine = Engine::new(db, "create", &draft)?;
+    let engine = Engine::new(database(create_file(&draft)?, &draft), "create", &draft)?;
     found(&engine, &draft, fresh)?;
     fs::rename(&draft, path).map_err(|cause| StoreError::io("create", path, cause))?;
     folder.sync()?;

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
-use super::{StoreError, recovery};
+use super::{StoreError, recovery, spare};
 
 /// A data folder that this process has locked.
 #[derive(Debug)]
@@ -27,7 +27,8 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Locks the folder, and creates it if it does not exist. Completes an interrupted recovery.
+    /// Locks the folder, and creates it if it does not exist. Frees the space that the log needs, and completes an
+    /// interrupted recovery.
     pub(super) fn claim(path: &Path) -> Result<Self, StoreError> {
         let path = &std::path::absolute(path).map_err(|cause| StoreError::io("find", path, cause))?;
         create(path)?;
@@ -45,6 +46,8 @@ impl Folder {
             }
             Err(TryLockError::Error(cause)) => return Err(StoreError::io("lock", path, cause)),
         }
+        // On a full disk, even the next line needs their space.
+        spare::clear(path);
         sign(&mut lock).map_err(|cause| StoreError::io("write the lock file in", path, cause))?;
         let folder = Self { path: path.to_path_buf(), watched: Vec::new(), _lock: lock };
         recovery::complete(&folder)?;

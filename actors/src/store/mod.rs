@@ -33,8 +33,10 @@ mod repair;
 mod restoration;
 mod salvage;
 mod snapshots;
+pub mod spare;
 mod tables;
 mod thread;
+mod yielding;
 
 pub use disk::DiskStore;
 pub use error::StoreError;

@@ -10,19 +10,21 @@
 //!   not be stored is replaced by a line with its length.
 //! * Output that waits for the disk is limited to [`WAITING_MAX`] for the whole node.
 //! * When an attempt is reported to have ended, all of its output can be read.
-//! * The data folder is read or changed only after the node has locked it, because only attempts write, and only the HTTP
-//!   server reads.
+//! * Output gives way to the log ([`spare`]), also while no attempt writes.
+//! * Unless the disk is short of space, the data folder is read or changed only after the node has locked it, because only
+//!   attempts write, and only the HTTP server reads.
 
 mod table;
 
 use std::collections::HashMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub(crate) use actors::links::cluster::OutputPart as Part;
+use actors::store::spare::{self, Shortage};
 use bytes::Bytes;
 use protocol::Attempt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -85,9 +87,7 @@ impl TaskLogs {
         let (table, running) = (OnceLock::new(), Mutex::default());
         let store = Arc::new(Store { folder, limits, table, running, room: Arc::new(Semaphore::new(WAITING_MAX)) });
         let writer = Arc::clone(&store);
-        std::thread::Builder::new().name("tenure-logs".into()).spawn(move || {
-            received.into_iter().for_each(|order| writer.write(order));
-        })?;
+        std::thread::Builder::new().name("tenure-logs".into()).spawn(move || writer.serve(&received))?;
         Ok(Self { store, orders })
     }
 
@@ -129,28 +129,60 @@ impl TaskLogs {
 }
 
 impl Store {
+    /// Stores output and watches the disk, until the last sender has ended.
+    fn serve(&self, orders: &mpsc::Receiver<Order>) {
+        let Some(data) = self.folder.as_deref().and_then(Path::parent) else {
+            return orders.iter().for_each(|order| self.write(order));
+        };
+        let mut looked = Instant::now();
+        loop {
+            match orders.recv_timeout(LOOK) {
+                Ok(order) => self.write(order),
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                Err(mpsc::RecvTimeoutError::Disconnected) => return,
+            }
+            if looked.elapsed() >= LOOK {
+                looked = Instant::now();
+                self.give_way(data);
+            }
+        }
+    }
+
+    /// Frees space if the log or another program has taken so much that the disk is short.
+    fn give_way(&self, data: &Path) {
+        if Shortage::of(data, 0).exists() {
+            spare::trim_reports(data);
+            // An error means that no output is left.
+            let _ = self.table().make_room(0);
+        }
+    }
+
     /// Stores output. Called on the thread that writes.
     fn write(&self, Order { source, bytes, _room }: Order) {
         let lost = source.lost.swap(0, Ordering::Relaxed);
-        if lost > 0 {
-            source.position.fetch_add(lost, Ordering::Relaxed);
-            let why = "the disk or the connection was too slow, or the disk is full";
-            self.append(&source, format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n").as_bytes());
+        let why = "the disk or the connection was too slow, or the disk is full";
+        let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
+        let len = bytes.len() as u64;
+        if lost > 0 && !self.append(&source, lost, note().as_bytes()) {
+            source.lost.fetch_add(lost + len, Ordering::Relaxed);
+        } else if !self.append(&source, 0, &bytes) {
+            source.lost.fetch_add(len, Ordering::Relaxed);
         }
-        self.append(&source, &bytes);
         source.state.send_modify(|state| state.waiting -= 1);
         self.forget(&source);
     }
 
-    fn append(&self, source: &Source, bytes: &[u8]) {
-        let (len, at) = (bytes.len() as u64, source.position.load(Ordering::Relaxed));
-        match self.table().append(source.attempt, at, bytes) {
-            Ok(()) => source.position.fetch_add(len, Ordering::Relaxed),
+    /// Stores bytes after a gap of this length. Returns true if that has succeeded.
+    fn append(&self, source: &Source, gap: u64, bytes: &[u8]) -> bool {
+        let at = source.position.load(Ordering::Relaxed) + gap;
+        let stored = self.table().append(source.attempt, at, bytes);
+        match &stored {
+            Ok(()) => source.position.store(at + bytes.len() as u64, Ordering::Relaxed),
             Err(error) => {
-                tracing::debug!(attempt = %source.attempt, %error, "the output of an attempt cannot be stored");
-                source.lost.fetch_add(len, Ordering::Relaxed)
+                tracing::debug!(attempt = %source.attempt, %error, "the output of an attempt cannot be stored")
             }
-        };
+        }
+        stored.is_ok()
     }
 
     /// Removes an attempt from the running ones if it has ended and all of its output is stored.
@@ -270,6 +302,9 @@ const CHUNK_MAX: usize = 64 << 10;
 
 /// Maximum number of bytes that are read at a time.
 const PART_MAX: usize = 256 << 10;
+
+/// Interval between two looks at the free space of the disk.
+const LOOK: Duration = Duration::from_millis(500);
 
 /// Time for which a command waits until the disk takes its output.
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -1,12 +1,13 @@
 //! The stored output of the attempts of a node, within its limits.
 //!
 //! The output of an attempt is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a
-//! limit is exceeded, the oldest piece is removed as a whole.
+//! limit is exceeded, or the disk is short of space, the oldest piece is removed as a whole.
 //!
 //! # Invariants
 //!
 //! * A position counts all bytes that the attempt has written, also those that were removed or could not be stored.
 //! * An attempt without output takes no room.
+//! * No output is written into the space that is reserved for the log ([`Shortage`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
@@ -14,6 +15,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use actors::store::spare::Shortage;
 use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use protocol::Attempt;
@@ -66,6 +68,8 @@ pub(super) struct Table {
     open: Option<(Attempt, File)>,
     /// Number of bytes in that file that may wait in memory.
     unflushed: u64,
+    /// True if the operator was told that the disk is short of space.
+    has_warned: bool,
 }
 
 /// A part of the output of an attempt.
@@ -94,7 +98,8 @@ impl Table {
         let mut found: Vec<_> = folder.as_deref().map(files).unwrap_or_default();
         found.sort();
         let (pieces, ages) = Default::default();
-        let mut table = Self { folder, limits, pieces, ages, next_age: 0, total: 0, open: None, unflushed: 0 };
+        let mut table =
+            Self { folder, limits, pieces, ages, next_age: 0, total: 0, open: None, unflushed: 0, has_warned: false };
         for (_, attempt, start, len) in found {
             table.push(attempt, start, len);
         }
@@ -106,6 +111,7 @@ impl Table {
 
     /// Stores output that begins at position `at`.
     pub(super) fn append(&mut self, attempt: Attempt, at: u64, bytes: &[u8]) -> io::Result<()> {
+        self.make_room(bytes.len() as u64)?;
         let fits = |last: &Piece| last.len < self.limits.piece() && last.start + last.len == at;
         if !self.pieces.get(&attempt).and_then(VecDeque::back).is_some_and(fits) {
             self.begin(attempt, at)?;
@@ -132,6 +138,27 @@ impl Table {
         last.len += bytes.len() as u64;
         self.total += bytes.len() as u64;
         self.shrink(attempt);
+        Ok(())
+    }
+
+    /// Removes the oldest pieces until the disk has room for the log and for `adding` more bytes. Returns an error if
+    /// it has none even without any output.
+    pub(super) fn make_room(&mut self, adding: u64) -> io::Result<()> {
+        let Some(data) = self.folder.as_deref().and_then(Path::parent) else { return Ok(()) };
+        let shortage = Shortage::of(data, adding).for_output(data);
+        if shortage.exists() && !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!("the disk of {} is short of space, so this node keeps less output of tasks", data.display());
+        }
+        self.give_up(shortage)
+    }
+
+    fn give_up(&mut self, mut shortage: Shortage) -> io::Result<()> {
+        while shortage.exists() {
+            let &age = self.ages.keys().next().ok_or(io::ErrorKind::StorageFull)?;
+            if let Some(path) = self.forget(age) {
+                shortage.remove(&path);
+            }
+        }
         Ok(())
     }
 
@@ -209,18 +236,24 @@ impl Table {
     }
 
     fn remove(&mut self, age: u64) {
-        let Some(attempt) = self.ages.remove(&age) else { return };
-        let Some(pieces) = self.pieces.get_mut(&attempt) else { return };
-        let place = pieces.iter().position(|piece| piece.age == age);
-        let Some(piece) = place.and_then(|place| pieces.remove(place)) else { return };
+        if let Some(path) = self.forget(age) {
+            // A file that cannot be removed is found again after a restart.
+            let _ = fs::remove_file(path);
+        }
+    }
+
+    /// Takes a piece out of the table. Returns its file, if it has one.
+    fn forget(&mut self, age: u64) -> Option<PathBuf> {
+        let attempt = self.ages.remove(&age)?;
+        let pieces = self.pieces.get_mut(&attempt)?;
+        let piece = pieces.remove(pieces.iter().position(|piece| piece.age == age)?)?;
         self.total -= piece.len;
         if pieces.is_empty() {
             self.pieces.remove(&attempt);
+            // An open file would keep its space.
+            self.open.take_if(|(owner, _)| *owner == attempt);
         }
-        if let Some(folder) = &self.folder {
-            // A file that cannot be removed is found again after a restart.
-            let _ = fs::remove_file(path(folder, attempt, piece.start));
-        }
+        Some(path(self.folder.as_ref()?, attempt, piece.start))
     }
 }
 
@@ -343,6 +376,19 @@ mod tests {
             let files = place.map_or(12, |folder| fs::read_dir(folder).unwrap().count());
             assert_eq!(files, 12);
         }
+    }
+
+    #[test]
+    fn a_shortage_costs_the_oldest_output_and_at_last_the_new_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
+        (1..=3).for_each(|task| table.append(attempt(task), 0, b"text").unwrap());
+        let mut shortage = Shortage::default();
+        shortage.files = 2;
+        table.give_up(shortage).unwrap();
+        assert_eq!([1, 2, 3].map(|task| all(&table, attempt(task), 0).1.len()), [0, 0, 4]);
+        assert_eq!(table.give_up(shortage).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert!(table.open.is_none() && fs::read_dir(folder.path()).unwrap().count() == 0);
     }
 
     #[test]

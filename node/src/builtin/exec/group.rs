@@ -117,7 +117,7 @@ impl Group {
                     (why, grace) = &mut stop, if cause == Cause::Itself => {
                         cause = why;
                         let _ = killpg(self.leader, Signal::SIGTERM);
-                        kill.as_mut().reset(tokio::time::Instant::now() + grace);
+                        kill.set(tokio::time::sleep(grace));
                     }
                     () = &mut kill, if !kill.is_elapsed() => self.kill(),
                     heard = &mut hear => heard?,

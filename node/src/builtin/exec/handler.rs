@@ -3,20 +3,21 @@
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use actors::store::spare;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::fcntl::OFlag;
 use nix::unistd::{AccessFlags, access};
 use serde::Deserialize;
-use tempfile::{NamedTempFile, TempPath};
+use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
@@ -47,21 +48,20 @@ pub(crate) struct ExecHandler {
     /// The folder for the [`Files`] of commands, and for nothing else. `None` if the node keeps no data; the files are
     /// then in the system's folder for temporary files.
     folder: Option<PathBuf>,
-    /// True if the files of an earlier run were removed from the folder.
-    is_clear: Mutex<bool>,
     /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
     janitor: OnceLock<Option<Arc<Janitor>>>,
 }
 
-/// The files into which a command writes what it reports. They are removed when this is dropped.
+/// The files into which a command writes what it reports.
 pub(super) struct Files {
-    effects: NamedTempFile,
-    progress: TempPath,
+    effects: PathBuf,
+    progress: PathBuf,
+    /// Removed when this is dropped, also with the files that the command has put beside these two.
+    _folder: TempDir,
 }
 
 impl ExecHandler {
-    /// Starts the thread that serves the children. The content of `folder` is removed when the first command runs,
-    /// because by then no other process uses the node's data.
+    /// Starts the thread that serves the children.
     pub(crate) fn new(is_wrapped: bool, http: Option<OsString>, folder: Option<PathBuf>) -> io::Result<Self> {
         let folder = folder.map(std::path::absolute).transpose()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -75,30 +75,23 @@ impl ExecHandler {
         std::thread::Builder::new()
             .name("tenure-exec".into())
             .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        Ok(Self { thread, is_wrapped, http, folder, is_clear: Mutex::new(false), janitor: OnceLock::new() })
+        Ok(Self { thread, is_wrapped, http, folder, janitor: OnceLock::new() })
     }
 
     /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
     /// restart.
     pub(super) fn files(&self) -> io::Result<Files> {
-        Ok(Files { effects: self.file("tenure-effects-")?, progress: self.file("tenure-progress-")?.into_temp_path() })
-    }
-
-    fn file(&self, prefix: &str) -> io::Result<NamedTempFile> {
         let mut builder = tempfile::Builder::new();
-        builder.prefix(prefix);
-        let Some(folder) = &self.folder else { return builder.tempfile() };
-        let mut is_clear = self.is_clear.lock().unwrap_or_else(PoisonError::into_inner);
-        if !*is_clear {
-            match fs::remove_dir_all(folder) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => fs::create_dir(folder)?,
-            }
-            *is_clear = true;
-        }
-        // A cleaner of temporary files may have removed the folder.
-        fs::create_dir_all(folder)?;
-        builder.tempfile_in(folder)
+        builder.prefix(spare::REPORT_PREFIX).permissions(fs::Permissions::from_mode(0o700));
+        let folder = match &self.folder {
+            // A cleaner of temporary files may have removed the folder.
+            Some(folder) => fs::create_dir_all(folder).and_then(|()| builder.tempdir_in(folder))?,
+            None => builder.tempdir()?,
+        };
+        let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| folder.path().join(name));
+        File::create(&effects)?;
+        File::create(&progress)?;
+        Ok(Files { effects, progress, _folder: folder })
     }
 
     fn janitor(&self) -> Option<Arc<Janitor>> {
@@ -142,8 +135,8 @@ impl ExecHandler {
             .envs(order.env.iter().map(|(name, value)| (name, &value.0)))
             .envs(about)
             .envs(described(previous))
-            .env("TENURE_EFFECTS", files.effects.path())
-            .env("TENURE_PROGRESS", &*files.progress)
+            .env("TENURE_EFFECTS", &files.effects)
+            .env("TENURE_PROGRESS", &files.progress)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -218,11 +211,11 @@ impl RawHandler for ExecHandler {
             let command = self.command(&order, about, previous.as_ref(), &files)?;
             let stop = async {
                 cx.cancelled().await;
-                cx.grace() * 4 / 5
+                cx.grace() / 5 * 4
             };
             let work = self.execute(&order, command, stdin, cx.reports().log().clone(), stop);
             let report = reporting(work, &files, cx).await?;
-            gather(files.effects.path(), cx.effects())?;
+            gather(&files.effects, cx.effects())?;
             Ok(report.to_output())
         }
         .boxed()
@@ -241,7 +234,7 @@ fn described(previous: Option<&PreviousAttempt>) -> [(&'static str, String); 2] 
 impl Files {
     /// Reads the effects that the command has written.
     pub(super) fn effects(&self) -> io::Result<String> {
-        written(self.effects.path())
+        written(&self.effects)
     }
 
     /// Reads the last line that the command has written about its progress.
@@ -296,9 +289,6 @@ fn unusable(Word(folder): &Word) -> Option<TaskError> {
 /// `"value_encoding":"base64"`.
 fn gather(path: &Path, effects: &Effects) -> Result<(), TaskError> {
     let text = written(path).map_err(|error| TaskError::fatal(format!("TENURE_EFFECTS is not readable: {error}")))?;
-    if text.len() > EFFECTS_MAX {
-        return Err(TaskError::fatal(format!("TENURE_EFFECTS has more than {EFFECTS_MAX} bytes")));
-    }
     for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS:{}: {why}", number + 1));
         let line: EffectLine = serde_json::from_str(line).map_err(|error| wrong(error.to_string()))?;
@@ -307,12 +297,15 @@ fn gather(path: &Path, effects: &Effects) -> Result<(), TaskError> {
     Ok(())
 }
 
-/// Reads the file that is at this path now. Reads at most one byte more than the limit.
+/// Reads the file that is at this path now. Refuses one that is too long, of which a part would be no result.
 fn written(path: &Path) -> io::Result<String> {
     let file = open(path)?;
-    let mut text = String::new();
-    file.take(EFFECTS_MAX as u64 + 1).read_to_string(&mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    file.take(EFFECTS_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > EFFECTS_MAX {
+        return Err(io::Error::other(format!("it has more than {EFFECTS_MAX} bytes")));
+    }
+    String::from_utf8(bytes).map_err(io::Error::other)
 }
 
 /// Opens the file that is at this path now. It need not be the original one, because commands replace files by renaming.
@@ -358,7 +351,7 @@ impl EffectLine {
 }
 
 /// Maximum size of the file with the effects, in bytes. JSON needs more room than the effects in it.
-const EFFECTS_MAX: usize = 2 * 1024 * 1024;
+const EFFECTS_MAX: u64 = spare::REPORT_MAX;
 
 /// Number of bytes at the end of the file with the progress that are read.
 const PROGRESS_MAX: u64 = 4 * 1024;
@@ -376,22 +369,21 @@ mod tests {
     use crate::builtin::exec::{Exec, Report};
 
     #[tokio::test]
-    async fn what_a_killed_node_left_of_its_commands_is_removed() {
+    async fn the_files_of_a_command_go_with_it_also_those_that_it_has_added() {
         let data = tempfile::tempdir().unwrap();
-        let folder = data.path().join("effects");
-        let files = || fs::read_dir(&folder).unwrap().count();
-        for _ in 0..2 {
-            let handler = ExecHandler::new(false, None, Some(folder.clone())).unwrap();
-            let script = "echo '{\"put\":\"a\",\"value\":\"b\"}' > \"$TENURE_EFFECTS\"; echo \"$TENURE_EFFECTS\"";
-            for _ in 0..2 {
-                let cx = cx(CancellationToken::new());
-                let report = handler.run(&cx, shell(script).payload()).await.unwrap();
-                assert!(String::from_utf8_lossy(&report).contains(folder.to_str().unwrap()));
-                assert_eq!(files(), 0, "each goes with its command");
-            }
-            // A killed node leaves such a file.
-            fs::write(folder.join("tenure-effects-x"), "").unwrap();
-        }
+        let folder = data.path().join(spare::REPORTS);
+        let handler = ExecHandler::new(false, None, Some(folder.clone())).unwrap();
+        let script = r#"echo draft > "$TENURE_EFFECTS.new" && echo "$TENURE_EFFECTS""#;
+        let report = handler.run(&cx(CancellationToken::new()), shell(script).payload()).await.unwrap();
+        assert!(String::from_utf8_lossy(&report).contains(folder.to_str().unwrap()));
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn effects_that_are_too_long_are_not_read_in_part() {
+        let files = ExecHandler::new(false, None, None).unwrap().files().unwrap();
+        fs::write(&files.effects, "\n".repeat(EFFECTS_MAX as usize + 1) + r#"{"add":"n"}"#).unwrap();
+        assert!(files.effects().unwrap_err().to_string().contains("more than 2097152 bytes"));
     }
 
     #[tokio::test]
@@ -420,9 +412,9 @@ mod tests {
     async fn the_last_line_about_the_progress_counts() {
         let files = ExecHandler::new(false, None, None).unwrap().files().unwrap();
         assert_eq!(files.progress(), None);
-        fs::write(&*files.progress, format!("{}0.1 begins\n42% frame 42\n\n", "x\n".repeat(5_000))).unwrap();
+        fs::write(&files.progress, format!("{}0.1 begins\n42% frame 42\n\n", "x\n".repeat(5_000))).unwrap();
         assert_eq!(files.progress(), Some(TaskProgress::new(Some(0.42), "frame 42")));
-        fs::remove_file(&*files.progress).unwrap();
+        fs::remove_file(&files.progress).unwrap();
         assert_eq!(files.progress(), None);
     }
 

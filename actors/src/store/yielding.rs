@@ -1,0 +1,73 @@
+//! File access for the log that takes the space of [spare files](super::spare) when the disk is full.
+
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+
+use redb::{BackendError, StorageBackend};
+
+use super::spare::with_room;
+
+/// A file of the data folder to which the spare files yield.
+#[derive(Debug)]
+pub(super) struct Yielding<F> {
+    file: F,
+    data: PathBuf,
+}
+
+impl<F> Yielding<F> {
+    /// Wraps the open file that has this path.
+    pub(super) fn new(file: F, path: &Path) -> Self {
+        Self { file, data: path.parent().unwrap_or(path).to_path_buf() }
+    }
+}
+
+impl<F: StorageBackend> StorageBackend for Yielding<F> {
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        with_room(&self.data, || self.file.write(offset, data))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        with_room(&self.data, || self.file.set_len(len))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read(offset, out)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.file.close()
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.try_lock_range(start, end)
+    }
+
+    fn try_lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.try_lock_shared_range(start, end)
+    }
+
+    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.lock_range(start, end)
+    }
+
+    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.lock_shared_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.unlock_range(start, end)
+    }
+
+    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.query_lock_range(start, end)
+    }
+}
