@@ -2,12 +2,18 @@
 
 use std::fs::File;
 use std::process::Stdio;
+use std::sync::{Arc, Mutex};
 
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{delete, post};
+use axum::{Json, Router};
+use serde_json::{Value, json};
 use tenure::http::types::NewTask;
 
-use crate::command_line::{ask, err};
+use crate::command_line::{ask, err, out};
 use crate::schedules::start;
-use crate::support::{Running, command};
+use crate::support::{PATIENCE, Running, TestCluster, command, runtime, tenure};
 
 #[test]
 fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them() {
@@ -39,4 +45,82 @@ fn an_empty_or_large_file_does_not_replace_a_checkpoint() {
     let task = cluster.submit(NewTask { queue: true, backoff_ms: Some(1), ..NewTask::new("steps", &()) });
     assert_eq!(cluster.ended(&task).output.as_deref(), Some("good\n"));
     assert!(std::fs::read_to_string(notes).expect("it is text").contains("a checkpoint is not stored"));
+}
+
+/// The reports that a node has got, each with its verb.
+type Reports = Arc<Mutex<Vec<(String, Value)>>>;
+
+/// Answers like a node of release 0.3.0 behind a proxy that refuses all reports: a poll gets the attempt unless it names
+/// it.
+async fn refuse_reports(
+    State(reports): State<Reports>,
+    Path(verb): Path<String>,
+    Json(body): Json<Value>,
+) -> (StatusCode, Json<Value>) {
+    if verb == "complete" || verb == "fail" {
+        reports.lock().expect("no thread has panicked").push((verb, body));
+        return (StatusCode::PAYLOAD_TOO_LARGE, Json(json!({ "code": "too-large", "detail": "it is too large" })));
+    }
+    if verb == "poll" && body["held"] == json!([]) {
+        return (StatusCode::OK, Json(json!({ "tasks": [{ "id": "t1", "attempt": "t1#1", "fence": 7 }] })));
+    }
+    tokio::time::sleep(std::time::Duration::from_millis(body["wait_ms"].as_u64().unwrap_or_default())).await;
+    (StatusCode::OK, Json(json!({})))
+}
+
+#[test]
+fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_attempt_again() {
+    let (folder, reports) = (tempfile::tempdir().expect("a temporary folder"), Reports::default());
+    let (leaves, mut left) = tokio::sync::mpsc::unbounded_channel();
+    // The answer never comes, so the worker does not register again during the test.
+    let leave = move || {
+        leaves.send(()).expect("the test waits");
+        std::future::pending::<()>()
+    };
+    let node = Router::new()
+        .route("/v1/workers", post(async || Json(json!({ "worker": "w", "ttl_ms": 60_000 }))))
+        .route("/v1/workers/w", delete(leave))
+        .route("/v1/workers/w/{verb}", post(refuse_reports))
+        .with_state(reports.clone());
+    runtime().block_on(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound").to_string();
+        tokio::spawn(axum::serve(listener, node).into_future());
+        let args = ["--node", &address, "worker", "exec", "pay", "--", "sh", "-c", "echo paid >> runs"];
+        let mut worker = command(&args, folder.path());
+        let _worker = Running(worker.current_dir(&folder).stderr(Stdio::null()).spawn().expect("the binary is there"));
+        tokio::time::timeout(PATIENCE, left.recv()).await.expect("the worker hands the attempt back by leaving");
+    });
+    assert_eq!(std::fs::read_to_string(folder.path().join("runs")).expect("it has run"), "paid\n");
+    let reports = reports.lock().expect("no thread has panicked");
+    assert_eq!(reports.iter().map(|(verb, _)| verb).collect::<Vec<_>>(), ["complete", "fail"]);
+    assert_eq!(reports[1].1["message"], "the result was refused: it is too large");
+    assert_eq!(reports[1].1["retry"], false);
+}
+
+#[test]
+fn both_recipes_keep_the_token_of_a_worker_out_of_the_variables_of_its_program() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let (node, file) = (cluster.processes.http(0).to_string(), folder.path().join("worker.token"));
+    let mut token = String::new();
+    cluster.until("the token is created", || {
+        token = out(&tenure(&["--node", &node, "token", "new", "worker", "--role=submitter"], folder.path()));
+        !token.is_empty()
+    });
+    std::fs::write(&file, &token).expect("the folder is there");
+    let file = file.to_str().expect("a plain path");
+    for (kind, variable, words, is_inherited) in [
+        ("plain", &*token, &["--", "env"][..], true),
+        ("unset", &token, &["--", "env", "-u", "TENURE_TOKEN", "env"], false),
+        ("file", "", &["--token-file", file, "--", "env"], false),
+    ] {
+        let mut worker = command(&[&["--node", &node, "worker", "exec", kind], words].concat(), folder.path());
+        worker.env("TENURE_TOKEN", variable).stderr(Stdio::null());
+        let _worker = Running(worker.spawn().expect("the binary is there"));
+        let task = cluster.submit(NewTask { queue: true, ..NewTask::new(kind, &()) });
+        let variables = cluster.ended(&task).output.expect("the program has run");
+        assert!(variables.contains("TENURE_FENCE="), "{kind}");
+        assert_eq!(variables.contains(&token), is_inherited, "{kind}");
+    }
 }

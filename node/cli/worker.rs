@@ -6,9 +6,11 @@
 //! # Invariants
 //!
 //! * An attempt stops when the node says so, or when no node has heard of this process for as long as it may be silent.
+//! * The program starts once for a fence, even if a node of an older release sends the attempt again.
+//! * If a report does not get through, a short failure with the reason takes its place.
 //! * SIGTERM and Ctrl-C end the process after its attempts. A second signal stops the attempts, which then run elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -18,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
-use futures_util::future::FusedFuture as _;
+use futures_util::future::{Fuse, FusedFuture as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::NamedTempFile;
@@ -26,8 +28,9 @@ use tenure::builtin::exec::{Program, ProgramReports};
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{Cluster, Request};
 use tenure::http::types::{
-    AttemptProgress, ChangedWorker, FailAttempt, NewCheckpoint, NewOutput, NewWorker, PollTasks, PolledTask,
-    PolledTasks, RecordedAttempt, RegisteredWorker, TaskProgress, WorkerHeartbeat, WorkerOrders, decoded, encoded,
+    AttemptProgress, ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewWorker, PollTasks,
+    PolledTask, PolledTasks, RecordedAttempt, RegisteredWorker, TaskProgress, WorkerHeartbeat, WorkerOrders, decoded,
+    encoded,
 };
 use tenure::parse;
 use tokio::task::JoinSet;
@@ -50,6 +53,8 @@ pub(super) enum Verb {
     /// and TENURE_FENCE name the attempt. What the program writes to the file TENURE_CHECKPOINT is there again when
     /// another attempt continues the task. The last line of the file TENURE_PROGRESS, such as `42% frame 42`, is shown
     /// with the task. An exit code other than 0 means that the attempt has failed.
+    ///
+    /// The program inherits all other variables, also TENURE_TOKEN. To keep the token from it, use --token-file instead.
     ///
     /// SIGTERM ends this command when its running tasks have ended.
     Exec(ExecArgs),
@@ -88,7 +93,7 @@ pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn exec(ExecArgs { kind, slots, ttl, command }: ExecArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
     let program = Program::new(command)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
-    let (program, cluster) = (Arc::new(program), frame.cluster()?);
+    let (program, cluster) = (Arc::new(program.trusting(frame.authority_file()?)), frame.cluster()?);
     let new = NewWorker { kinds: vec![kind], slots: Some(slots), ttl_ms: u64::try_from(ttl.as_millis()).ok() };
     let mut is_known = false;
     loop {
@@ -137,19 +142,65 @@ impl Link {
         body: &impl Serialize,
         wait: Duration,
     ) -> Result<T, Diagnostic> {
-        let request = Request::post(format!("{}/{verb}", self.path)).json(body).repeatable().waits(wait);
-        self.cluster.waiting(wait).send_to(&self.node, request).await?.json()
+        self.send(self.request(verb, body), wait).await
     }
 
-    /// Sends a request again until it has an answer, at most for as long as this process may be silent.
-    async fn deliver<T: DeserializeOwned>(&self, verb: &str, body: &impl Serialize) -> Result<T, Diagnostic> {
-        retrying(self.ttl, || self.ask(verb, body, Duration::ZERO)).await
+    fn request(&self, verb: &str, body: &impl Serialize) -> Request {
+        Request::post(format!("{}/{verb}", self.path)).json(body).repeatable()
+    }
+
+    async fn send<T: DeserializeOwned>(&self, request: Request, wait: Duration) -> Result<T, Diagnostic> {
+        self.cluster.waiting(wait).send_to(&self.node, request.waits(wait)).await?.json()
+    }
+
+    /// Sends a report again until it has an answer, at most for as long as this process may be silent.
+    async fn deliver(&self, verb: &str, report: &impl Serialize) -> Result<(), Diagnostic> {
+        let send = || retrying(self.ttl, || self.ask::<RecordedAttempt>(verb, report, Duration::ZERO));
+        // An answer of a proxy has this code. It may pass, as 502 does.
+        for doubled in 0..PROXY_RETRIES {
+            match send().await {
+                Err(error) if error.code == Code::Internal => tokio::time::sleep(PAUSE * (1 << doubled)).await,
+                sent => return sent.map(drop),
+            }
+        }
+        send().await.map(drop)
+    }
+
+    /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason.
+    async fn report(&self, ended: Result<CompleteAttempt, FailAttempt>) -> Result<(), Diagnostic> {
+        let sent = match &ended {
+            Ok(result) => self.deliver("complete", result).await,
+            Err(failure) => self.deliver("fail", failure).await,
+        };
+        let error = match sent {
+            Err(error) if error.code != Code::Fenced => error,
+            judged => return judged,
+        };
+        let failure = match ended {
+            Ok(CompleteAttempt { attempt, fence, .. }) => {
+                let message = format!("the result was refused: {}", error.message);
+                FailAttempt {
+                    attempt,
+                    fence,
+                    message,
+                    retry: Some(error.code.is_retryable()),
+                    ..FailAttempt::default()
+                }
+            }
+            Err(failure) => FailAttempt { output: String::new(), output_encoding: None, ..failure },
+        };
+        let message = failure.message.chars().take(MESSAGE_MAX).collect();
+        self.deliver("fail", &FailAttempt { message, ..failure }).await.and(Err(error))
     }
 }
 
 /// The attempts that run, by fence.
 #[derive(Clone, Default)]
-struct Running(Arc<Mutex<BTreeMap<u64, Attempt>>>);
+struct Running {
+    attempts: Arc<Mutex<BTreeMap<u64, Attempt>>>,
+    /// The fences of the last [`ENDED_MAX`] attempts that have ended.
+    ended: Arc<Mutex<VecDeque<u64>>>,
+}
 
 #[derive(Default)]
 struct Attempt {
@@ -160,7 +211,18 @@ struct Attempt {
 
 impl Running {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Attempt>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end(&self, fence: u64) {
+        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        ended.push_front(fence);
+        ended.truncate(ENDED_MAX);
+        self.lock().remove(&fence);
+    }
+
+    fn has_ended(&self, fence: u64) -> bool {
+        self.ended.lock().unwrap_or_else(PoisonError::into_inner).contains(&fence)
     }
 
     fn progress(&self) -> Vec<AttemptProgress> {
@@ -191,12 +253,14 @@ struct Worker {
     output: Output,
     running: Running,
     attempts: JoinSet<()>,
+    /// The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
+    answers: u64,
 }
 
 impl Worker {
     fn new(link: Link, program: Arc<Program>, slots: usize, output: Output) -> Self {
         let (running, attempts) = (Running::default(), JoinSet::new());
-        Self { link: Arc::new(link), program, slots, output, running, attempts }
+        Self { link: Arc::new(link), program, slots, output, running, attempts, answers: 0 }
     }
 
     /// Runs attempts until a signal ends this process, and returns its exit code. Returns `None` if the process should
@@ -205,6 +269,8 @@ impl Worker {
         let lost = CancellationToken::new();
         let mut pulse = pin!(keep(self.link.clone(), self.running.clone()));
         let mut signal = pin!(interrupted());
+        // A poll is never given up for another event, because its answer may be in flight with attempts.
+        let mut polling = pin!(Fuse::terminated());
         let (mut is_ending, mut is_moving) = (false, false);
         let mut heard = Instant::now();
         loop {
@@ -212,6 +278,9 @@ impl Worker {
                 break;
             }
             let may_poll = !is_ending && !is_moving && !lost.is_cancelled() && self.attempts.len() < self.slots;
+            if may_poll && polling.is_terminated() {
+                polling.set(poll(self.link.clone(), self.running.fences(), self.slots, self.answers).fuse());
+            }
             tokio::select! {
                 exit = &mut signal => {
                     signal.set(interrupted());
@@ -223,9 +292,7 @@ impl Worker {
                     }
                     is_ending = true;
                     self.output.note("ends when its running tasks have ended; a second signal stops them");
-                    // No heartbeat is sent meanwhile, so this must not take long.
-                    let drain = self.link.ask::<ChangedWorker>("drain", &(), Duration::ZERO);
-                    let _ = tokio::time::timeout(self.link.ttl / 4, drain).await;
+                    self.drain().await;
                 }
                 () = &mut pulse, if !lost.is_cancelled() => {
                     self.output.note(format!("the node at {} is lost; its tasks run again", self.link.node));
@@ -233,11 +300,10 @@ impl Worker {
                     lost.cancel();
                 }
                 Some(_) = self.attempts.join_next(), if !self.attempts.is_empty() => {}
-                polled = poll(&self.link, &self.running, self.slots), if may_poll => match polled {
+                polled = &mut polling, if !lost.is_cancelled() => match polled {
                     Ok(polled) => {
                         heard = Instant::now();
-                        is_moving = polled.is_leaving;
-                        polled.tasks.into_iter().for_each(|task| self.start(task));
+                        is_moving |= self.accept(polled).await;
                     }
                     Err(error) if error.code == Code::NotFound => is_moving = true,
                     // Its process has probably ended, and with it its right to run these attempts.
@@ -255,20 +321,47 @@ impl Worker {
         is_ending.then_some(Exit::OK)
     }
 
-    fn start(&mut self, task: PolledTask) {
-        let stop = CancellationToken::new();
-        let attempt = Attempt { stop: stop.clone(), progress: None };
-        if self.running.lock().insert(task.fence, attempt).is_some() {
-            return; // It was sent twice.
+    /// Starts the attempts of an answer. Returns true if this process should register again.
+    async fn accept(&mut self, polled: PolledTasks) -> bool {
+        self.answers += 1;
+        let mut is_stuck = false;
+        for task in polled.tasks {
+            is_stuck |= !self.start(task);
         }
+        if is_stuck {
+            // No report gets through. The node takes the attempt back when this registration ends.
+            self.drain().await;
+        }
+        is_stuck || polled.is_leaving
+    }
+
+    /// Tells the node to send no more attempts. No heartbeat is sent meanwhile, so this must not take long.
+    async fn drain(&self) {
+        let drain = self.link.ask::<ChangedWorker>("drain", &(), Duration::ZERO);
+        let _ = tokio::time::timeout(self.link.ttl / 4, drain).await;
+    }
+
+    /// Starts an attempt, unless it runs already. Returns false if it has ended already.
+    fn start(&mut self, task: PolledTask) -> bool {
+        // An attempt is among the ended ones before it leaves the running ones, so this order misses none.
+        if self.running.lock().contains_key(&task.fence) {
+            return true;
+        }
+        if self.running.has_ended(task.fence) {
+            self.output.note(format!("{}: the node has sent it again, but it does not run twice", task.attempt));
+            return false;
+        }
+        let stop = CancellationToken::new();
+        self.running.lock().insert(task.fence, Attempt { stop: stop.clone(), progress: None });
         let (link, program, running) = (self.link.clone(), self.program.clone(), self.running.clone());
         let output = self.output.clone();
         self.attempts.spawn(async move {
             if let Err(error) = run_attempt(&link, &program, &task, &running, &stop).await {
                 output.note(format!("{}: {}", task.attempt, error.message));
             }
-            running.lock().remove(&task.fence);
+            running.end(task.fence);
         });
+        true
     }
 
     /// Tells the node that this worker is gone. Otherwise, the node notices it later.
@@ -279,11 +372,11 @@ impl Worker {
 }
 
 /// Asks for attempts.
-async fn poll(link: &Link, running: &Running, slots: usize) -> Result<PolledTasks, Diagnostic> {
-    let held = running.fences();
+async fn poll(link: Arc<Link>, held: Vec<u64>, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
     let (wait, max) = (link.ttl / 2, u32::try_from(slots - held.len().min(slots)).ok());
     let wait_ms = u64::try_from(wait.as_millis()).ok();
-    link.ask("poll", &PollTasks { max, wait_ms, held: Some(held) }, wait).await
+    let request = link.request("poll", &PollTasks { max, wait_ms, held: Some(held) });
+    link.send(request.header("idempotency-key", &key.to_string()), wait).await
 }
 
 /// Tells the node that this process lives, and stops the attempts that must stop. Returns when the node is lost.
@@ -302,7 +395,7 @@ async fn keep(link: Arc<Link>, running: Running) {
                 let running = running.lock();
                 orders.stop.iter().filter_map(|fence| running.get(fence)).for_each(|attempt| attempt.stop.cancel());
             }
-            Ok(Err(error)) if error.code == Code::NotFound => return,
+            Ok(Err(error)) if matches!(error.code, Code::NotFound | Code::Unauthorized) => return,
             Ok(Err(_)) if heard.elapsed() < link.ttl => tokio::time::sleep(PAUSE).await,
             Ok(Err(_)) | Err(_) => return,
         }
@@ -321,14 +414,13 @@ async fn run_attempt(
     let (file, reports) = match checkpoint_file(&known).and_then(|file| Ok((file, program.reports(task)?))) {
         Ok(files) => files,
         Err(error) => {
-            // Without a report, the node would give this attempt to this process again and again.
             let failure = FailAttempt {
                 attempt: task.attempt.clone(),
                 fence: task.fence,
                 message: format!("the worker cannot create files in its temporary folder: {error}"),
                 ..FailAttempt::default()
             };
-            return link.deliver::<RecordedAttempt>("fail", &failure).await.map(drop);
+            return link.report(Err(failure)).await;
         }
     };
     let stopped = async {
@@ -352,15 +444,14 @@ async fn run_attempt(
         // The result is more important than the rest of the log.
         let _ = tokio::time::timeout(OUTPUT_PATIENCE, output).await;
     }
-    match ended {
-        Ok(result) => link.deliver::<RecordedAttempt>("complete", &result).await.map(drop),
-        // The node knows that this attempt was stopped, or that this process is leaving.
-        Err(_) if stop.is_cancelled() => Ok(()),
-        Err(failure) => {
-            save(link, task.fence, file.path(), &mut known).await;
-            link.deliver::<RecordedAttempt>("fail", &failure).await.map(drop)
+    if ended.is_err() {
+        if stop.is_cancelled() {
+            // The node knows that this attempt was stopped, or that this process is leaving.
+            return Ok(());
         }
+        save(link, task.fence, file.path(), &mut known).await;
     }
+    link.report(ended).await
 }
 
 /// Sends the output of a program to the node, for the log of the attempt, until the program has ended.
@@ -419,6 +510,15 @@ async fn save(link: &Link, fence: u64, path: &Path, known: &mut Vec<u8>) {
         *known = written;
     }
 }
+
+/// Number of ended attempts that are remembered. A node has no more slots for HTTP workers.
+const ENDED_MAX: usize = 4096;
+
+/// Number of times that a report is repeated whose answer does not come from a node.
+const PROXY_RETRIES: u32 = 3;
+
+/// Maximum length of the failure that replaces a report, in characters.
+const MESSAGE_MAX: usize = 256;
 
 /// Time that a program has to end after it was told to. The node waits a little longer.
 const LAST_WORDS: Duration = Duration::from_millis(1_500);

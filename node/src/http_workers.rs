@@ -7,12 +7,17 @@
 //! 3. If the program leaves or is silent for too long, the node hands its attempts back. This does not count as a failure
 //!    of the task, which then runs again under a new fence. But from attempt [`FREE_LOSSES`] on it does, because the task
 //!    may be the cause.
+//! 4. If a [`Poll`] shows that the program does not have an attempt that it has fetched, the attempt ends. Its report may
+//!    have been refused on the way, so the node cannot assume that it has not begun.
 //!
 //! # Invariants
 //!
 //! * An attempt belongs to one worker at a time. After the worker has lost it, its result is refused.
+//! * An attempt is handed out once. Only a repetition of the same poll, by its key, gets it again.
 //! * The numbers of workers, slots and kinds are limited. The worker's session limits the number of attempts.
 //! * Nothing here waits while it holds the lock.
+
+mod overlap;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -25,7 +30,7 @@ use futures_util::future::{BoxFuture, select_all};
 use protocol::Fence;
 use protocol::master::Grant;
 use protocol::state::limits::MAX_LABELS;
-use protocol::state::{Offer, TokenHash};
+use protocol::state::{Delivery, Offer, TokenHash};
 use protocol::worker::{Input, Share};
 use tokio::sync::{Notify, oneshot};
 
@@ -33,6 +38,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::task::RawHandler;
 use crate::task_cx::TaskCx;
 use crate::task_error::TaskError;
+use overlap::Overlap;
 
 /// The HTTP workers of a node, and the attempts that they run or will fetch.
 pub(crate) struct HttpWorkers {
@@ -65,6 +71,9 @@ struct Worker {
     seen: Instant,
     /// The token with which it has registered.
     token: Option<TokenHash>,
+    /// The number of its polls that named its attempts. The worker has given up all but the last one.
+    polls: u64,
+    overlap: Overlap,
 }
 
 /// An attempt for an HTTP worker.
@@ -72,6 +81,12 @@ struct Relayed {
     attempt: Outside,
     /// The worker that has fetched it.
     holder: Option<String>,
+    /// The key of the poll that has fetched it.
+    key: Option<String>,
+    /// True if the worker has named it in a request. So the answer to that poll has arrived.
+    has_begun: bool,
+    /// The reason for which the node has refused its last report.
+    refusal: Option<String>,
     /// Takes the result. `None` after it has come.
     reply: Option<oneshot::Sender<Result<Bytes, TaskError>>>,
 }
@@ -82,6 +97,7 @@ pub(crate) struct Outside {
     pub(crate) cx: TaskCx,
     pub(crate) kind: String,
     pub(crate) payload: Bytes,
+    pub(crate) delivery: Delivery,
     /// Time limit of the attempt. Zero means no limit.
     pub(crate) timeout: Duration,
     /// The number of bytes of output that the worker has sent.
@@ -94,6 +110,26 @@ pub(crate) struct Registration {
     pub(crate) slots: u32,
     pub(crate) ttl: Duration,
     pub(crate) token: Option<TokenHash>,
+    /// Resolves when the token was revoked.
+    pub(crate) revocation: BoxFuture<'static, ()>,
+}
+
+/// A worker's request for attempts.
+#[derive(Clone, Copy)]
+pub(crate) struct Poll<'a> {
+    /// All attempts that the worker has, if it names them.
+    pub(crate) held: Option<&'a [Fence]>,
+    /// A text that the worker changes whenever it has read an answer.
+    pub(crate) key: Option<&'a str>,
+    /// The maximum number of attempts.
+    pub(crate) max: usize,
+}
+
+impl<'a> Poll<'a> {
+    /// Returns the attempts at whose end the worker may give up this poll, and lose its answer for good.
+    fn exposed(self) -> &'a [Fence] {
+        self.held.filter(|_| self.key.is_none()).unwrap_or_default()
+    }
 }
 
 impl HttpWorkers {
@@ -117,12 +153,13 @@ impl HttpWorkers {
 
     /// Returns the handler of an attempt whose kind the node does not run itself.
     pub(crate) fn handler(self: &Arc<Self>, grant: &Grant) -> Arc<dyn RawHandler> {
-        Arc::new(Relay { workers: Arc::clone(self), kind: grant.kind.clone(), timeout: grant.timeout })
+        let (kind, delivery, timeout) = (grant.kind.clone(), grant.delivery, grant.timeout);
+        Arc::new(Relay { workers: Arc::clone(self), kind, delivery, timeout })
     }
 
     /// Registers a worker and returns its id.
     pub(crate) fn register(self: &Arc<Self>, new: Registration) -> Result<String, Diagnostic> {
-        let Registration { kinds, slots, ttl, token } = new;
+        let Registration { kinds, slots, ttl, token, revocation } = new;
         let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));
         if kinds.is_empty() || slots == 0 || slots > SLOTS_MAX {
             return wrong(format!("a worker has at least one kind of task and 1 to {SLOTS_MAX} slots"));
@@ -146,10 +183,11 @@ impl HttpWorkers {
         }
         let id = format!("{:032x}", rand::random::<u128>());
         let ttl = ttl.clamp(TTL_MIN, TTL_MAX);
-        table.workers.insert(id.clone(), Worker { kinds, slots, ttl, seen: Instant::now(), token });
+        let worker = Worker { kinds, slots, ttl, seen: Instant::now(), token, polls: 0, overlap: Overlap::default() };
+        table.workers.insert(id.clone(), worker);
         self.update(&mut table);
         drop(table);
-        tokio::spawn(Arc::clone(self).watch(id.clone()));
+        tokio::spawn(Arc::clone(self).watch(id.clone(), revocation));
         Ok(id)
     }
 
@@ -161,56 +199,117 @@ impl HttpWorkers {
         Ok(worker.ttl)
     }
 
-    /// Returns attempts for a worker, at most `max`, as soon as there are any or the wait has expired.
+    /// Returns attempts for a worker as soon as there are any, or the wait has expired.
     ///
-    /// `held` names the attempts that the worker has. Others that it has fetched before are returned again, because the
-    /// answer to that request was lost.
-    pub(crate) async fn fetch(
+    /// After a wait, `confirm` must succeed before an attempt is taken, because the worker may have lost its token.
+    pub(crate) async fn fetch<F: Future<Output = Result<(), Diagnostic>>>(
         &self,
         id: &str,
-        held: Option<&[Fence]>,
-        max: usize,
+        poll: Poll<'_>,
         wait: Duration,
+        confirm: impl Fn() -> F,
     ) -> Result<Vec<Outside>, Diagnostic> {
+        let turn = self.begin_poll(id, poll)?;
         let mut end = pin!(tokio::time::sleep(wait));
+        let mut has_waited = false;
         loop {
             let mut news = pin!(self.news.notified());
             // Nothing that happens after the look at the table may be missed.
             news.as_mut().enable();
-            let fetched = self.take(id, held, max)?;
-            if !fetched.is_empty() {
-                return Ok(fetched);
+            if self.has_offer(id, poll)? {
+                if has_waited {
+                    confirm().await?;
+                }
+                if let Some(fetched) = self.take(id, poll, turn)? {
+                    if fetched.is_empty() {
+                        tokio::time::sleep(OUTDATED_PAUSE).await;
+                    }
+                    return Ok(fetched);
+                }
             }
             tokio::select! {
-                () = &mut news => {}
+                () = &mut news => has_waited = true,
                 () = &mut end => return Ok(Vec::new()),
             }
         }
     }
 
-    fn take(&self, id: &str, held: Option<&[Fence]>, max: usize) -> Result<Vec<Outside>, Diagnostic> {
+    /// Ends the attempts that the worker has dropped, and returns the number of this poll.
+    ///
+    /// This happens only when the poll arrives, because `held` says nothing about attempts that are fetched later.
+    fn begin_poll(&self, id: &str, poll: Poll<'_>) -> Result<u64, Diagnostic> {
         let mut table = self.lock();
         let Table { workers, attempts } = &mut *table;
-        let worker = workers.get(id).ok_or_else(|| unknown(id))?;
-        let is_own = |relayed: &Relayed| relayed.holder.as_deref() == Some(id);
-        let is_lost = |fence: &Fence| held.is_some_and(|held| !held.contains(fence));
-        let runs = |relayed: &Relayed| is_own(relayed) && relayed.reply.is_some();
-        let running = attempts.iter().filter(|(fence, relayed)| runs(relayed) && !is_lost(fence)).count();
-        let room = max.min((worker.slots as usize).saturating_sub(running));
-        let (mut taken, mut bytes) = (Vec::new(), 0);
-        for (fence, relayed) in attempts.iter_mut().filter(|(_, relayed)| relayed.reply.is_some()) {
-            let is_free = relayed.holder.is_none() && worker.kinds.contains(&relayed.attempt.kind);
-            if !(is_free || is_own(relayed) && is_lost(fence)) || relayed.attempt.cx.is_cancelled() {
-                continue;
+        let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
+        if worker.overlap.is_outdated(Instant::now(), poll.exposed()) {
+            return Ok(worker.polls);
+        }
+        worker.polls += u64::from(poll.held.is_some());
+        let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
+        // An attempt that must stop ends without a report.
+        for (fence, relayed) in attempts.iter_mut().filter(|(_, one)| one.runs_at(id) && !one.attempt.cx.is_cancelled())
+        {
+            match held.as_ref().map(|held| held.contains(fence)) {
+                Some(true) => relayed.has_begun = true,
+                Some(false) if !relayed.is_unanswered(id, poll) => self.end_dropped(relayed),
+                None if relayed.refusal.is_some() => self.end_dropped(relayed),
+                _ => {}
             }
+        }
+        Ok(worker.polls)
+    }
+
+    /// Ends an attempt that its worker has dropped. It has failed if it had begun. Otherwise it is handed back.
+    fn end_dropped(&self, relayed: &mut Relayed) {
+        let cx = &relayed.attempt.cx;
+        let error = match &relayed.refusal {
+            Some(why) => TaskError::fatal(format!("the report of the worker was refused: {why}")),
+            None => TaskError::retry("the worker has dropped the attempt, and no report has reached the node"),
+        };
+        if !relayed.has_begun && cx.attempt().number < FREE_LOSSES {
+            self.tell(Input::Lost { fence: cx.fence(), may_have_started: true });
+        }
+        if let Some(reply) = relayed.reply.take() {
+            // The handler may have been stopped meanwhile.
+            let _ = reply.send(Err(error));
+        }
+    }
+
+    /// Returns true if an attempt waits that this poll could get.
+    fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
+        let table = self.lock();
+        let worker = table.workers.get(id).ok_or_else(|| unknown(id))?;
+        Ok(table.attempts.values().any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
+    }
+
+    /// Returns the answer to the poll with the number `turn`, or `None` if the poll should wait. An outdated poll
+    /// gets no attempts, because the worker may not read its answer.
+    fn take(&self, id: &str, poll: Poll<'_>, turn: u64) -> Result<Option<Vec<Outside>>, Diagnostic> {
+        let mut table = self.lock();
+        let Table { workers, attempts } = &mut *table;
+        let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
+        let exposed = poll.exposed();
+        if worker.polls != turn || worker.overlap.is_outdated(Instant::now(), exposed) {
+            return Ok(Some(Vec::new()));
+        }
+        let runs = |relayed: &&Relayed| relayed.runs_at(id) && !relayed.is_unanswered(id, poll);
+        let room = poll.max.min((worker.slots as usize).saturating_sub(attempts.values().filter(runs).count()));
+        // Repeated attempts come first. One that found no room would count as dropped at the next poll.
+        let (repeated, others): (Vec<_>, Vec<_>) = attempts.values_mut().partition(|one| one.is_unanswered(id, poll));
+        let free = others.into_iter().filter(|one| one.is_free_for(worker));
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        for relayed in repeated.into_iter().chain(free).filter(|one| !one.attempt.cx.is_cancelled()) {
             bytes += relayed.attempt.payload.len();
             if taken.len() == room || !taken.is_empty() && bytes > FETCHED_MAX {
                 break;
             }
-            relayed.holder = Some(id.to_owned());
+            (relayed.holder, relayed.key) = (Some(id.to_owned()), poll.key.map(str::to_owned));
             taken.push(relayed.attempt.clone());
         }
-        Ok(taken)
+        if !exposed.is_empty() && taken.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
+            worker.overlap.note_answer(Instant::now());
+        }
+        Ok(Some(taken).filter(|taken| !taken.is_empty()))
     }
 
     /// Returns those of a worker's attempts that must stop, as soon as there are any or the wait has expired.
@@ -234,18 +333,38 @@ impl HttpWorkers {
         self.lock().attempts.get(&fence).is_some_and(|relayed| relayed.reply.is_some())
     }
 
-    /// Returns an attempt if this worker has it.
+    /// Returns an attempt that a worker has named, if the worker has it.
     pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<Outside> {
-        let table = self.lock();
-        let relayed = table.attempts.get(&fence).filter(|relayed| relayed.reply.is_some())?;
-        (relayed.holder.as_deref() == Some(id)).then(|| relayed.attempt.clone())
+        let mut table = self.lock();
+        let relayed = table.attempts.get_mut(&fence).filter(|relayed| relayed.runs_at(id))?;
+        relayed.has_begun = true;
+        Some(relayed.attempt.clone())
+    }
+
+    /// Notes that the node has refused a report. The attempt fails with this reason if the worker drops it.
+    pub(crate) fn refuse(&self, id: &str, fence: Fence, why: &str) {
+        if let Some(relayed) = self.lock().attempts.get_mut(&fence).filter(|relayed| relayed.runs_at(id)) {
+            (relayed.has_begun, relayed.refusal) = (true, Some(why.chars().take(REFUSAL_MAX).collect()));
+        }
     }
 
     /// Takes the result of an attempt. Returns false if the worker does not have the attempt any more.
     pub(crate) fn finish(&self, id: &str, fence: Fence, result: Result<Bytes, TaskError>) -> bool {
         let mut table = self.lock();
-        let own = table.attempts.get_mut(&fence).filter(|relayed| relayed.holder.as_deref() == Some(id));
-        own.and_then(|relayed| relayed.reply.take()).is_some_and(|reply| reply.send(result).is_ok())
+        let own = table.attempts.get_mut(&fence).filter(|relayed| relayed.runs_at(id));
+        let Some(reply) = own.and_then(|relayed| relayed.reply.take()) else { return false };
+        if let Some(worker) = table.workers.get_mut(id) {
+            worker.overlap.note_report(Instant::now(), fence);
+        }
+        reply.send(result).is_ok()
+    }
+
+    /// Waits until a report of this worker may be answered.
+    pub(crate) async fn before_answer(&self, id: &str) {
+        let delay = self.lock().workers.get(id).map(|worker| worker.overlap.delay(Instant::now()));
+        if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+            tokio::time::sleep(delay).await;
+        }
     }
 
     /// Gives a worker no more attempts. It keeps those that it has.
@@ -264,8 +383,9 @@ impl HttpWorkers {
         self.update(&mut table);
     }
 
-    /// Removes a worker when it was silent for too long.
-    async fn watch(self: Arc<Self>, id: String) {
+    /// Removes a worker when it was silent for too long. Drains it when its token was revoked.
+    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>) {
+        let mut revocation = revocation.fuse();
         let left = || {
             let table = self.lock();
             table.workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()))
@@ -275,7 +395,9 @@ impl HttpWorkers {
                 tracing::info!(worker = id, "an HTTP worker is silent and was removed");
                 return self.remove(&id);
             }
-            tokio::time::sleep(left).await;
+            if tokio::time::timeout(left, &mut revocation).await.is_ok() {
+                self.drain(&id);
+            }
         }
     }
 
@@ -283,7 +405,8 @@ impl HttpWorkers {
     fn add(&self, attempt: Outside, reply: oneshot::Sender<Result<Bytes, TaskError>>) -> Entry<'_> {
         let fence = attempt.cx.fence();
         let mut table = self.lock();
-        table.attempts.insert(fence, Relayed { attempt, holder: None, reply: Some(reply) });
+        let relayed = Relayed { attempt, holder: None, key: None, has_begun: false, refusal: None, reply: Some(reply) };
+        table.attempts.insert(fence, relayed);
         // The last worker for this kind may have left since the attempt was granted.
         self.call_off(&mut table);
         drop(table);
@@ -326,6 +449,22 @@ impl HttpWorkers {
     }
 }
 
+impl Relayed {
+    fn is_free_for(&self, worker: &Worker) -> bool {
+        self.holder.is_none() && worker.kinds.contains(&self.attempt.kind)
+    }
+
+    /// Returns true if this worker has fetched the attempt, and its result has not come.
+    fn runs_at(&self, id: &str) -> bool {
+        self.holder.as_deref() == Some(id) && self.reply.is_some()
+    }
+
+    /// Returns true if the poll repeats the one that has fetched the attempt. So the worker has not read that answer.
+    fn is_unanswered(&self, id: &str, poll: Poll<'_>) -> bool {
+        self.runs_at(id) && !self.has_begun && poll.key.is_some() && self.key.as_deref() == poll.key
+    }
+}
+
 /// Removes an attempt from the table when it is dropped.
 struct Entry<'a> {
     workers: &'a HttpWorkers,
@@ -359,6 +498,7 @@ impl Outside {
 struct Relay {
     workers: Arc<HttpWorkers>,
     kind: String,
+    delivery: Delivery,
     timeout: Duration,
 }
 
@@ -367,8 +507,8 @@ impl RawHandler for Relay {
         async move {
             cx.need_time();
             let (reply, result) = oneshot::channel();
-            let (kind, timeout) = (self.kind.clone(), self.timeout);
-            let attempt = Outside { cx: cx.clone(), kind, payload, timeout, output: Arc::default() };
+            let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
+            let attempt = Outside { cx: cx.clone(), kind, payload, delivery, timeout, output: Arc::default() };
             let _entry = self.workers.add(attempt, reply);
             result.await.unwrap_or_else(|_| Err(TaskError::retry("the HTTP worker was lost")))
         }
@@ -402,6 +542,12 @@ fn unknown(id: &str) -> Diagnostic {
 /// The number of the attempt from which on the loss of its worker counts as a failure.
 const FREE_LOSSES: u32 = 10;
 
+/// Pause before an outdated poll is answered. The next one may be outdated, too.
+const OUTDATED_PAUSE: Duration = Duration::from_millis(5);
+
+/// Maximum length of the reason for a refused report, in characters.
+const REFUSAL_MAX: usize = 256;
+
 /// Maximum number of HTTP workers of a node.
 const WORKERS_MAX: usize = 1024;
 
@@ -423,7 +569,6 @@ const TTL_MAX: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
 mod tests {
-    use protocol::state::Delivery;
     use protocol::worker::Run;
     use protocol::{Attempt, Epoch, SessionId, TaskId};
     use tokio::task::JoinHandle;
@@ -435,6 +580,7 @@ mod tests {
     struct Fixture {
         workers: Arc<HttpWorkers>,
         told: Arc<Mutex<Vec<Input>>>,
+        revoked: CancellationToken,
     }
 
     impl Fixture {
@@ -443,12 +589,13 @@ mod tests {
             let (workers, told) = (Arc::new(HttpWorkers::new(&own)), Arc::new(Mutex::new(Vec::new())));
             let heard = told.clone();
             workers.connect(move |input| heard.lock().unwrap().push(input));
-            Self { workers, told }
+            Self { workers, told, revoked: CancellationToken::new() }
         }
 
         fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
             let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
-            self.workers.register(Registration { kinds, slots, ttl, token: None })
+            let revocation = self.revoked.clone().cancelled_owned().boxed();
+            self.workers.register(Registration { kinds, slots, ttl, token: None, revocation })
         }
 
         /// Starts an attempt of this kind.
@@ -479,7 +626,11 @@ mod tests {
         }
 
         async fn fetch(&self, id: &str, held: &[Fence]) -> Vec<Fence> {
-            let fetched = self.workers.fetch(id, Some(held), 9, LONG).await.unwrap();
+            self.poll(id, Some(held), None, LONG).await
+        }
+
+        async fn poll(&self, id: &str, held: Option<&[Fence]>, key: Option<&str>, wait: Duration) -> Vec<Fence> {
+            let fetched = self.workers.fetch(id, Poll { held, key, max: 9 }, wait, allow).await.unwrap();
             fetched.iter().map(|attempt| attempt.cx.fence()).collect()
         }
 
@@ -491,6 +642,23 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
+    async fn allow() -> Result<(), Diagnostic> {
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_waiting_worker_whose_token_is_revoked_takes_nothing() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 1, LONG).unwrap();
+        let refuse = || async { Err(Diagnostic::new(Code::Unauthorized, "the token was revoked")) };
+        let attempt = fixture.start(1, CancellationToken::new());
+        let refused = fixture.workers.fetch(&id, Poll { held: None, key: None, max: 1 }, LONG, refuse).await;
+        assert_eq!(refused.err().map(|error| error.code), Some(Code::Unauthorized));
+        fixture.revoked.cancel();
+        assert!(attempt.await.unwrap().is_err());
+        assert_eq!(fixture.lost(), [Input::Lost { fence: Fence(1), may_have_started: false }]);
+    }
+
     #[tokio::test]
     async fn a_worker_fetches_an_attempt_and_its_result_counts_once() {
         let fixture = Fixture::new();
@@ -499,11 +667,67 @@ mod tests {
         assert_eq!(*fixture.told.lock().unwrap(), [Input::Shares(vec![share])]);
         let attempt = fixture.start(1, CancellationToken::new());
         assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
-        assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)], "the first answer was lost");
         assert!(!fixture.workers.finish("another", Fence(1), Ok(Bytes::new())));
         assert!(fixture.workers.finish(&id, Fence(1), Ok("out".into())));
         assert!(!fixture.workers.finish(&id, Fence(1), Ok("again".into())));
         assert_eq!(attempt.await.unwrap(), Ok("out".into()));
+    }
+
+    #[tokio::test]
+    async fn an_attempt_that_the_next_poll_does_not_name_is_handed_back_and_not_out() {
+        for (first, second) in [(None, None), (Some("a"), Some("b")), (Some("a"), None)] {
+            let fixture = Fixture::new();
+            let id = fixture.register(&["resize"], 2, LONG).unwrap();
+            let attempt = fixture.start(1, CancellationToken::new());
+            assert_eq!(fixture.poll(&id, Some(&[]), first, LONG).await, [Fence(1)]);
+            assert_eq!(fixture.poll(&id, Some(&[]), second, Duration::ZERO).await, []);
+            assert_eq!(fixture.lost(), [Input::Lost { fence: Fence(1), may_have_started: true }]);
+            assert!(attempt.await.unwrap().is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_repeated_poll_gets_its_attempt_again_until_that_has_begun() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 1, LONG).unwrap();
+        let attempt = fixture.start(1, CancellationToken::new());
+        for _ in 0..2 {
+            assert_eq!(fixture.poll(&id, Some(&[]), Some("a"), LONG).await, [Fence(1)]);
+        }
+        assert_eq!(fixture.workers.stopped(&id, &[Fence(1)], Duration::ZERO).await, []);
+        assert_eq!(fixture.poll(&id, Some(&[]), Some("a"), Duration::ZERO).await, []);
+        assert!(attempt.await.unwrap().unwrap_err().message().contains("has dropped the attempt"));
+        assert_eq!(fixture.lost(), [], "it counts as a failure");
+    }
+
+    #[tokio::test]
+    async fn a_poll_that_the_worker_has_given_up_takes_and_ends_nothing() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 2, LONG).unwrap();
+        let mut old = pin!(fixture.fetch(&id, &[]));
+        assert!(old.as_mut().now_or_never().is_none());
+        let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
+        let poll = Poll { held: Some(&[]), key: None, max: 1 };
+        assert_eq!(fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap().len(), 1);
+        assert_eq!(old.await, []);
+        assert_eq!(fixture.fetch(&id, &[Fence(1)]).await, [Fence(2)]);
+        assert_eq!(fixture.lost(), []);
+        attempts.iter().for_each(JoinHandle::abort);
+    }
+
+    #[tokio::test]
+    async fn a_poll_without_a_key_gets_and_ends_nothing_while_it_names_a_reported_attempt() {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 2, LONG).unwrap();
+        let _first = fixture.start(1, CancellationToken::new());
+        let held = fixture.fetch(&id, &[]).await;
+        assert!(fixture.workers.finish(&id, Fence(1), Ok(Bytes::new())));
+        let second = fixture.start(2, CancellationToken::new());
+        assert_eq!(fixture.fetch(&id, &held).await, []);
+        assert_eq!(fixture.poll(&id, Some(&held), Some("a"), LONG).await, [Fence(2)]);
+        assert_eq!(fixture.poll(&id, Some(&held), None, Duration::ZERO).await, []);
+        assert_eq!(fixture.lost(), [], "it may have been overtaken");
+        second.abort();
     }
 
     #[tokio::test]
@@ -513,7 +737,7 @@ mod tests {
         let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
         let first = fixture.fetch(&id, &[]).await;
         assert_eq!(first.len(), 1);
-        assert!(fixture.workers.fetch(&id, Some(&first), 9, Duration::ZERO).await.unwrap().is_empty());
+        assert!(fixture.poll(&id, Some(&first), None, Duration::ZERO).await.is_empty());
         assert!(fixture.workers.finish(&id, first[0], Ok(Bytes::new())));
         let second = fixture.fetch(&id, &[]).await;
         assert!(second.len() == 1 && second != first);

@@ -3,7 +3,10 @@
 //! A result is answered when the log has judged it. If it came too late, the answer is 409 with the reason. A repeated
 //! result gets the same answer as the first one, from any node.
 //!
-//! A worker needs a token that may submit tasks of its kinds.
+//! A report that the node cannot read changes nothing, so the worker may send another one. If it polls instead, the
+//! attempt fails with the reason.
+//!
+//! A worker needs a token that may submit tasks of its kinds, and that may make the changes of its effects.
 
 use std::time::{Duration, Instant};
 
@@ -11,28 +14,33 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use protocol::state::{HistoryEvent, TaskSpec, TaskState, TaskView};
 use protocol::version::Version;
 use protocol::{Attempt, Fence};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
-use super::body::{self, Body};
+use super::body::{self, Body, Completion, shapes};
 use super::problem::Answer;
 use super::types::{
-    ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewUndo, NewWorker, PollTasks, PolledTask,
-    PolledTasks, RecordedAttempt, RegisteredWorker, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders,
-    encoded, given, millis,
+    ChangedWorker, FailAttempt, NewCheckpoint, NewOutput, NewUndo, NewWorker, PollTasks, PolledTask, PolledTasks,
+    RecordedAttempt, RegisteredWorker, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders, encoded,
+    given, millis,
 };
 use super::{HttpState, access, task_answer};
 use crate::builtin::exec::EffectLine;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::http_workers::{Outside, Registration};
+use crate::effects::Effects;
+use crate::http_workers::{Outside, Poll, Registration};
 use crate::parse;
 use crate::reports::CHECKPOINT_MAX;
 use crate::task_error::TaskError;
 
 pub(super) async fn register(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::WORKER)?;
     let NewWorker { kinds, slots, ttl_ms } = read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
     for kind in &kinds {
         access::allow_running(kind)?;
@@ -46,21 +54,33 @@ pub(super) async fn register(State(state): State<HttpState>, headers: HeaderMap,
     let workers = state.node.http_workers();
     let ttl = ttl_ms.map_or(TTL, Duration::from_millis);
     let (kinds, token) = (kinds.into_iter().collect(), access::token());
-    let worker = workers.register(Registration { kinds, slots: slots.unwrap_or(1), ttl, token })?;
+    let (slots, revocation) = (slots.unwrap_or(1), access::revocation().boxed());
+    let worker = workers.register(Registration { kinds, slots, ttl, token, revocation })?;
     let ttl_ms = millis(workers.touch(&worker, token)?);
     let node = state.node.identity().node.to_string();
     Ok((StatusCode::CREATED, Json(RegisteredWorker { schema: Schema, worker, ttl_ms, node })).into_response())
 }
 
-pub(super) async fn poll(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+pub(super) async fn poll(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
+    let body = body::counted(body, &shapes::HELD)?;
     let PollTasks { max, wait_ms, held } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
     let workers = state.node.http_workers();
     let ttl = workers.touch(&id, access::token())?;
     let is_leaving = state.node.is_leaving();
     let wait = if is_leaving { Duration::ZERO } else { wait_of(wait_ms, ttl) };
     let held: Option<Vec<Fence>> = held.map(fences);
+    let key = body::idempotency_key(&headers);
+    if key.as_ref().is_some_and(|key| key.len() > KEY_MAX) {
+        return Err(invalid(format!("the Idempotency-Key of a poll has at most {KEY_MAX} bytes")));
+    }
+    let poll = Poll { held: held.as_deref(), key: key.as_deref(), max: max.unwrap_or(1) as usize };
     let fetched = tokio::select! {
-        fetched = workers.fetch(&id, held.as_deref(), max.unwrap_or(1) as usize, wait) => fetched?,
+        fetched = workers.fetch(&id, poll, wait, || state.answer(access::confirm())) => fetched?,
         () = state.stopping.cancelled() => Vec::new(),
     };
     workers.touch(&id, access::token())?;
@@ -70,6 +90,7 @@ pub(super) async fn poll(State(state): State<HttpState>, Path(id): Path<String>,
 }
 
 pub(super) async fn heartbeat(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::HELD)?;
     let WorkerHeartbeat { held, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
     let workers = state.node.http_workers();
     let ttl = workers.touch(&id, access::token())?;
@@ -93,15 +114,17 @@ pub(super) async fn complete(
     headers: HeaderMap,
     body: Body,
 ) -> Answer {
-    let CompleteAttempt { attempt, fence, output, output_encoding, effects } =
-        read(body, r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#)?;
-    let (attempt, fence) = (attempt_of(&attempt)?, Fence(fence));
-    let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
+    let refuse = state.refusing(&id, &body);
+    let Completion { attempt, fence, output, output_encoding, effects } =
+        read(body, r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
+    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
+    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
     let is_new = state.held(&id, attempt, fence).is_some_and(|held| {
-        let result = add_effects(&held, effects).map(|()| output);
+        let result = add_effects(&held, &effects).map(|()| output);
         state.node.http_workers().finish(&id, fence, result)
     });
     let view = state.judged(&headers, attempt, fence, is_new.then_some(UNTIL_DONE)).await?;
+    state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, |event| *event == HistoryEvent::Done)
 }
 
@@ -111,14 +134,17 @@ pub(super) async fn fail(
     headers: HeaderMap,
     body: Body,
 ) -> Answer {
+    let refuse = state.refusing(&id, &body);
+    let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
     let FailAttempt { attempt, fence, message, retry, output, output_encoding } =
-        read(body, r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#)?;
-    let (attempt, fence) = (attempt_of(&attempt)?, Fence(fence));
-    let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
+        read(body, example).inspect_err(&refuse)?;
+    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
+    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
     let error = if retry.unwrap_or(true) { TaskError::retry(message) } else { TaskError::fatal(message) };
     let is_new = state.held(&id, attempt, fence).is_some()
         && state.node.http_workers().finish(&id, fence, Err(error.with_output(output)));
     let view = state.judged(&headers, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
+    state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, |event| matches!(event, HistoryEvent::Failed(_)))
 }
 
@@ -163,6 +189,9 @@ pub(super) async fn log(State(state): State<HttpState>, Path(id): Path<String>, 
     let workers = state.node.http_workers();
     workers.touch(&id, access::token())?;
     let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
+    if offset.is_some_and(|offset| offset > OFFSET_MAX) {
+        return Err(invalid(format!("`offset` is at most {OFFSET_MAX}")));
+    }
     workers.held(&id, Fence(fence)).ok_or_else(|| not_held("output", fence))?.log(offset, &output);
     Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
 }
@@ -181,7 +210,26 @@ pub(super) async fn leave(State(state): State<HttpState>, Path(id): Path<String>
     Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
 }
 
+/// The only field that the node needs of a report that it refuses.
+#[derive(Deserialize)]
+struct Refused {
+    fence: u64,
+}
+
 impl HttpState {
+    /// Returns a function that notes the refusal of this report at its attempt, if the report names one.
+    fn refusing<'a>(&'a self, id: &'a str, body: &Body) -> impl Fn(&Diagnostic) + use<'a> {
+        let report = body.as_ref().ok().cloned().unwrap_or_default();
+        move |why| {
+            let workers = self.node.http_workers();
+            if let Ok(Refused { fence }) = body::from_json(&report)
+                && workers.touch(id, access::token()).is_ok()
+            {
+                workers.refuse(id, Fence(fence), &why.message);
+            }
+        }
+    }
+
     /// Returns an attempt if the worker has it and the request may speak for the worker.
     fn held(&self, id: &str, attempt: Attempt, fence: Fence) -> Option<Outside> {
         let workers = self.node.http_workers();
@@ -272,12 +320,19 @@ async fn polled(attempt: Outside) -> PolledTask {
     polled
 }
 
-/// Adds the effects of a worker to its attempt.
-fn add_effects(held: &Outside, effects: Vec<serde_json::Value>) -> Result<(), TaskError> {
-    for (place, effect) in effects.into_iter().enumerate() {
+/// Adds the effects of a worker to its attempt, if its token allows all of them.
+fn add_effects(held: &Outside, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
+    let asked = Effects::default();
+    gather(effects, &asked)?;
+    access::allow_effects(&asked.take()).map_err(|why| TaskError::fatal(format!("an effect was refused: {why}")))?;
+    gather(effects, held.cx.effects())
+}
+
+fn gather(effects: &[Box<RawValue>], into: &Effects) -> Result<(), TaskError> {
+    for (place, effect) in effects.iter().enumerate() {
         let wrong = |why: String| TaskError::fatal(format!("effect {place}: {why}"));
-        let line: EffectLine = serde_json::from_value(effect).map_err(|error| wrong(error.to_string()))?;
-        line.add_to(held.cx.effects()).map_err(wrong)?;
+        let line: EffectLine = serde_json::from_str(effect.get()).map_err(|error| wrong(error.to_string()))?;
+        line.add_to(into).map_err(wrong)?;
     }
     Ok(())
 }
@@ -315,6 +370,12 @@ fn wait_of(asked_ms: Option<u64>, ttl: Duration) -> Duration {
 
 /// Time for which a worker may be silent by default.
 const TTL: Duration = Duration::from_secs(10);
+
+/// The highest position of output. Every reader of JSON keeps such a number exact.
+const OFFSET_MAX: u64 = 1 << 53;
+
+/// Maximum length of the key of a poll, in bytes.
+const KEY_MAX: usize = 256;
 
 /// Time of one request for the end of a task whose result was sent.
 const UNTIL_DONE: Duration = Duration::from_secs(1);

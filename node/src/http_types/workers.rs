@@ -46,8 +46,8 @@ pub struct PollTasks {
     /// Time to wait for the first one. It is at most half of the worker's `ttl_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
-    /// The fences of all attempts that the worker has. Others that it has got before are sent again, because the answer
-    /// to that request was lost.
+    /// The fences of all attempts that the worker has. Others that it has got before end, unless this request repeats the
+    /// one that has got them, with the same `Idempotency-Key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Vec<u64>>,
 }

@@ -3,10 +3,9 @@
 //! It runs like the command of an `exec` task. But its input is the payload of the task, and its output is what it writes
 //! to stdout.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +27,8 @@ pub struct Program {
     handler: ExecHandler,
     /// The output that the node does not have yet.
     logs: TaskLogs,
+    /// The file with the authority of the nodes.
+    authority: Option<PathBuf>,
 }
 
 /// The reports of one attempt while its program runs.
@@ -66,7 +67,14 @@ impl Program {
     #[doc(hidden)]
     pub fn new(command: Vec<OsString>) -> io::Result<Self> {
         let logs = TaskLogs::start(None, Limits::default())?;
-        Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs })
+        Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs, authority: None })
+    }
+
+    /// Gives the program the file with the authority of the nodes, so that it can reach its node over HTTPS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusting(self, authority: Option<PathBuf>) -> Self {
+        Self { authority, ..self }
     }
 
     /// Prepares the reports of an attempt.
@@ -117,12 +125,13 @@ impl Program {
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<CompleteAttempt, TaskError> {
         let env: [(&str, OsString); 2] = [("TENURE_NODES", node.into()), ("TENURE_CHECKPOINT", checkpoint.into())];
+        let env = env.into_iter().chain(self.authority.clone().map(|file| ("TENURE_CA", file.into())));
         let order = Order {
             command: self.command.iter().cloned().map(Word).collect(),
             stdin: None,
             stdin_base64: None,
             folder: None,
-            env: BTreeMap::from(env.map(|(name, value)| (name.to_owned(), Word(value)))),
+            env: env.map(|(name, value)| (name.to_owned(), Word(value))).collect(),
             timeout_ms: 0,
         };
         let about = [

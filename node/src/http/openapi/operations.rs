@@ -89,6 +89,10 @@ fn workers(api: &mut Document) {
         .body::<NewWorker>()
         .answer::<RegisteredWorker>(201, "The worker must send a request to this node at least every `ttl_ms`.");
     api.add("POST /v1/workers/{id}/poll", "pollTasks", "Get attempts, as soon as there are any")
+        .header(
+            "Idempotency-Key",
+            "A repeated poll with the same key gets the same attempts. Change it after each answer.",
+        )
         .body::<PollTasks>()
         .returns::<PolledTasks>();
     api.add("POST /v1/workers/{id}/heartbeat", "sendHeartbeat", "Report progress, and learn which attempts must stop")

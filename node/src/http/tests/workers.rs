@@ -96,6 +96,37 @@ async fn a_worker_gets_a_task_and_its_result_is_recorded_with_its_effects() {
 }
 
 #[tokio::test]
+async fn an_attempt_whose_report_was_refused_fails_with_the_reason_at_the_next_poll() {
+    for (verb, field, value, poll, words) in [
+        ("complete", "effects", json!(1), json!({ "held": [] }), "invalid type"),
+        ("complete", "result", json!(1), json!({}), "unknown field"),
+        ("fail", "message", json!(1), json!({}), "expected a string"),
+    ] {
+        let fixture = fixture();
+        let worker = fixture.register().await;
+        let (task, fence) = fixture.start().await;
+        fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+        let report = json!({ "attempt": format!("{task}#1"), "fence": fence.0, field: value });
+        assert_eq!(fixture.post(&format!("{worker}/{verb}"), report).await.unwrap_err().code, Code::Invalid);
+        assert_eq!(fixture.post(&format!("{worker}/poll"), poll).await.unwrap()["tasks"], json!([]));
+        let ended = fixture.get(&format!("/v1/tasks/{task}?wait=20s")).await;
+        assert!(ended["state"] == "failed" && ended["message"].as_str().unwrap().contains(words), "{ended}");
+    }
+}
+
+#[tokio::test]
+async fn a_poll_with_the_same_key_gets_the_same_attempt() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (_, fence) = fixture.start().await;
+    let poll = Request::post(format!("{worker}/poll")).json(&json!({ "wait_ms": 20_000, "held": [] }));
+    for _ in 0..2 {
+        let polled = fixture.cluster.send(poll.clone().header("idempotency-key", "1")).await.unwrap();
+        assert_eq!(polled.json::<Value>().unwrap()["tasks"][0]["fence"], fence.0);
+    }
+}
+
+#[tokio::test]
 async fn a_late_result_gets_409_and_the_reason() {
     let fixture = fixture();
     let worker = fixture.register().await;
@@ -178,6 +209,8 @@ async fn the_output_of_a_worker_is_stored_once() {
         text.push_str(std::str::from_utf8(&part.bytes).unwrap());
     }
     assert_eq!(text, "one two three");
+    let far = json!({ "fence": fence.0, "offset": u64::MAX, "output": "a" });
+    assert_eq!(fixture.post(&format!("{worker}/log"), far).await.unwrap_err().code, Code::Invalid);
     let refused = fixture.post(&format!("{worker}/log"), json!({ "fence": 99, "output": "a" })).await.unwrap_err();
     assert_eq!(refused.code, Code::Fenced);
 }

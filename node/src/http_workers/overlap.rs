@@ -1,0 +1,71 @@
+//! Keeps the answers to a worker's poll and to its reports apart.
+//!
+//! A worker may give up its poll when one of its attempts has ended, and send a new one. `tenure worker exec` of release
+//! 0.3.0 does so. If the poll has no key, attempts in the unread answer would count as dropped, and an at-most-once task
+//! would be lost without any fault. So for polls without a key:
+//!
+//! * A poll that names an attempt which was just reported gets no attempts. It ends none either, because the next poll
+//!   may have overtaken it.
+//! * After a poll has got an at-most-once attempt, the answer to a report waits for a moment.
+//!
+//! Both only avoid losses. No attempt runs twice without them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use protocol::Fence;
+
+/// The recent reports and answers of one worker.
+#[derive(Default)]
+pub(super) struct Overlap {
+    reported: BTreeMap<Fence, Instant>,
+    /// The time until which no report is answered.
+    quiet_until: Option<Instant>,
+}
+
+impl Overlap {
+    /// Notes that the report of an attempt has come.
+    pub(super) fn note_report(&mut self, now: Instant, fence: Fence) {
+        self.reported.retain(|_, at| now < *at + RECENT);
+        self.reported.insert(fence, now);
+    }
+
+    /// Returns true if the worker may give up a poll that names these attempts at any moment.
+    pub(super) fn is_outdated(&self, now: Instant, held: &[Fence]) -> bool {
+        held.iter().filter_map(|fence| self.reported.get(fence)).any(|&at| now < at + RECENT)
+    }
+
+    /// Notes that an answer is in flight which the worker must read before the answer to a report.
+    pub(super) fn note_answer(&mut self, now: Instant) {
+        self.quiet_until = Some(now + HEAD_START);
+    }
+
+    /// Returns the time for which the answer to a report must wait.
+    pub(super) fn delay(&self, now: Instant) -> Duration {
+        self.quiet_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
+    }
+}
+
+/// Time for which a report counts as recent. A worker that goes on naming the attempt gets new ones after it.
+const RECENT: Duration = Duration::from_secs(5);
+
+/// Time that a worker has for reading the answer to its poll.
+const HEAD_START: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_poll_nor_a_report_is_held_up_for_long() {
+        let (mut overlap, now) = (Overlap::default(), Instant::now());
+        overlap.note_report(now, Fence(1));
+        assert!(overlap.is_outdated(now, &[Fence(2), Fence(1)]));
+        assert!(!overlap.is_outdated(now, &[Fence(2)]) && !overlap.is_outdated(now + RECENT, &[Fence(1)]));
+        overlap.note_report(now + RECENT, Fence(2));
+        assert_eq!(overlap.reported.len(), 1);
+        assert_eq!(overlap.delay(now), Duration::ZERO);
+        overlap.note_answer(now);
+        assert_eq!([now, now + RECENT].map(|at| overlap.delay(at)), [HEAD_START, Duration::ZERO]);
+    }
+}
