@@ -90,6 +90,11 @@ pub(crate) trait Backend: Send + Sync + 'static {
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         Box::pin(std::future::ready(None))
     }
+
+    /// Returns the beginning of all names that the calls may use. It is empty unless a token limits them.
+    fn name_prefix(&self) -> &str {
+        ""
+    }
 }
 
 impl Client {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use protocol::state::limits::MAX_KIND;
-use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskView};
+use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskStage, TaskView};
 use protocol::version::Version;
 use protocol::{ClusterTime, TaskId};
 
@@ -140,7 +140,8 @@ pub(crate) async fn find(
         // The cluster accepts no task of such a kind.
         return Ok(Found::default());
     }
-    if client.has_reached(Version::LARGE_BACKLOG).await {
+    // A cluster with tokens has this version, even if this process cannot see that.
+    if has_prefix(client) || client.has_reached(Version::LARGE_BACKLOG).await {
         return find_in_replica(client, filter, range, limit, patience).await;
     }
     // Without a condition, every task matches, so pages of the requested size are enough.
@@ -227,14 +228,58 @@ pub(crate) async fn purge(client: &Client, purge: &Purge, patience: Duration) ->
     let begin = Instant::now();
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
+    if has_prefix(client) {
+        return purge_found(client, purge, filter, patience.saturating_sub(begin.elapsed())).await;
+    }
     // Without an end, clients that go on submitting could keep this busy for ever.
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
     let before = purge.before.map_or(newest.next(), |before| before.min(newest.next()));
-    let mut after = purge.after.unwrap_or_default();
-    let mut purged = Purged::default();
-    while before.0 > after.0.saturating_add(1) {
-        let part = state::Purge { filter: filter.clone(), after, before: Some(before), reason: purge.reason.clone() };
-        match client.write(Operation::Purge(part)).await {
+    let after = purge.after.unwrap_or_default();
+    let range = state::Purge { filter, after, before: Some(before), reason: purge.reason.clone() };
+    purge_range(client, range, patience.saturating_sub(begin.elapsed())).await
+}
+
+/// Removes the waiting tasks of a client with a prefix. A command removes one kind or all, so this searches for the
+/// client's tasks, and removes those of each page kind by kind.
+async fn purge_found(client: &Client, purge: &Purge, filter: TaskFilter, patience: Duration) -> Result<Purged, Error> {
+    let (begin, filter) = (Instant::now(), TaskFilter { stages: vec![TaskStage::Pending], ..filter });
+    let is_early = |task: TaskId| purge.before.is_none_or(|before| task < before);
+    let mut purged = Purged { count: 0, next: purge.after };
+    loop {
+        let range = TaskRange::After(purged.next.unwrap_or_default());
+        let page = find(client, filter.clone(), range, PAGE, Duration::ZERO).await?;
+        for (kind, (first, last)) in spans(page.tasks.iter().filter(|task| is_early(task.id))) {
+            let filter = TaskFilter { kind: Some(kind.to_owned()), ..filter.clone() };
+            let (after, before) = (TaskId(first.0.saturating_sub(1)), Some(last.next()));
+            let range = state::Purge { filter, after, before, reason: purge.reason.clone() };
+            let part = purge_range(client, range, Duration::MAX).await?;
+            purged.count += part.count;
+            if part.next.is_some() {
+                // A write has failed. The caller learns how many tasks are removed, and continues with this page.
+                return Ok(Purged { next: Some(purged.next.unwrap_or_default()), ..purged });
+            }
+        }
+        purged.next = page.next.filter(|next| is_early(*next));
+        if purged.next.is_none() || begin.elapsed() >= patience {
+            return Ok(purged);
+        }
+    }
+}
+
+/// Returns the first and the last task of each kind. The tasks are in the order of their ids.
+fn spans<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str, (TaskId, TaskId)> {
+    let mut spans = BTreeMap::new();
+    for task in tasks {
+        spans.entry(task.kind.as_str()).or_insert((task.id, task.id)).1 = task.id;
+    }
+    spans
+}
+
+/// Repeats a command until it has reached the end of its range. Stops early when `patience` has expired.
+async fn purge_range(client: &Client, mut range: state::Purge, patience: Duration) -> Result<Purged, Error> {
+    let (begin, mut purged) = (Instant::now(), Purged::default());
+    while range.before.is_none_or(|before| before.0 > range.after.0.saturating_add(1)) {
+        match client.write(Operation::Purge(range.clone())).await {
             Ok(Answer::Purged { count, next }) => {
                 purged.count += count;
                 purged.next = next;
@@ -245,7 +290,7 @@ pub(crate) async fn purge(client: &Client, purge: &Purge, patience: Duration) ->
             Err(error) => return Err(error),
         }
         match purged.next {
-            Some(next) if begin.elapsed() < patience => after = next,
+            Some(next) if begin.elapsed() < patience => range.after = next,
             _ => return Ok(purged),
         }
     }
@@ -257,6 +302,11 @@ pub(crate) async fn begin_of(client: &Client, span: Option<Duration>) -> Result<
     let Some(span) = span else { return Ok(None) };
     let now = client.status().await?.time.0;
     Ok(Some(ClusterTime(now.saturating_sub(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))))
+}
+
+/// Returns true if a token limits the client to the names with a prefix.
+fn has_prefix(client: &Client) -> bool {
+    !client.backend().name_prefix().is_empty()
 }
 
 /// Returns the rest of a range after this task was checked.

@@ -1,43 +1,32 @@
 //! Access of HTTP clients: their tokens, and the decision about each request that they make.
 //!
 //! 1. [`admit`] looks the token of an HTTP request up, and remembers it while a handler answers the request.
-//! 2. [`limited`] returns the client of the handler. It passes only those requests to the cluster that [`judge`] allows.
+//! 2. [`limited`] returns the client of the handler. It passes only those requests to the cluster that the token allows.
 //!
 //! # Invariants
 //!
 //! * A handler has no client of the cluster without limits, except for parts of the node's own status, and for the progress
-//!   of tasks that the request may read.
-//! * A node with a quorum refuses a revoked token at once, also if the request has begun to wait before.
-//! * A node without a quorum accepts the tokens that it has looked up within the last [`REMEMBERED`].
-//! * A token is in no message and in no log. Nodes compare only hashes.
-//! * Invalid tokens cost the cluster little: see `refusals`.
+//!   of tasks that the request may read. It passes such parts through [`visible`] or [`covers`].
+//! * A request and its answer end with their token: see `revocation`.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
-use actors::KeptSession;
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
-use protocol::SessionId;
-use protocol::access::{self, Access, Forbidden, NodeRequest, Unnamed, judge};
-use protocol::client::Work;
-use protocol::state::limits::MAX_TOKENS;
-use protocol::state::{Answer, OpenSession, Operation, TaskSpec, TokenHash, TokenView};
-use protocol::version::Version;
-use security::{Keyring, Token, audit};
+use protocol::access::{self, Access, NodeRequest, judge_effects};
+use protocol::state::{Answer, Operation, Purge, TaskEffect, TaskFilter, TaskSpec, TokenHash};
+use protocol::{SessionId, TaskId};
+use security::audit;
 
-use super::refusals::{Known, Refusals};
-use super::{HttpState, newcomers, openapi, page};
-use crate::client::{Backend, Client};
+pub(super) use super::holder::KnownTokens;
+use super::holder::{Holder, unauthorized};
+use super::limited::{Limited, denied, no_token};
+use super::{HttpState, newcomers, openapi, page, revocation};
+use crate::client::Client;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
-use crate::node_access::NodeAccess;
 
 /// The clients that a server admits.
 #[derive(Clone)]
@@ -47,24 +36,6 @@ pub(super) enum Admission {
     /// Each request needs a token, or a proof that the client has the secret. The [`PUBLIC`] routes and the files of the
     /// page need none.
     Tokens(Arc<KnownTokens>),
-}
-
-/// The tokens, as this node knows them.
-pub(super) struct KnownTokens {
-    node: Arc<dyn NodeAccess>,
-    keyring: Option<Arc<Keyring>>,
-    /// True after the cluster has reached the version that has tokens. The version never falls.
-    is_supported: AtomicBool,
-    /// The valid tokens that this node has looked up, each with the end of [`REMEMBERED`].
-    found: Mutex<HashMap<TokenHash, (ValidToken, Instant)>>,
-    refusals: Refusals,
-}
-
-/// The name and the permissions of a valid token.
-#[derive(Clone)]
-struct ValidToken {
-    name: String,
-    access: Access,
 }
 
 tokio::task_local! {
@@ -80,15 +51,6 @@ enum Permission {
     Token(Arc<Holder>),
 }
 
-/// A client with a valid token.
-struct Holder {
-    hash: TokenHash,
-    token: ValidToken,
-    tokens: Arc<KnownTokens>,
-    /// The time at which the token was looked up last.
-    confirmed: Mutex<Instant>,
-}
-
 /// Passes a request on, or refuses it.
 pub(super) async fn admit(state: HttpState, admission: Admission, request: Request, next: Next) -> Response {
     let permission = match admission {
@@ -96,7 +58,7 @@ pub(super) async fn admit(state: HttpState, admission: Admission, request: Reque
         Admission::Tokens(_) if PUBLIC.contains(&request.uri().path()) || page::is_asked(&request) => {
             return newcomers::closing(next.run(request).await);
         }
-        Admission::Tokens(tokens) => match tokens.permission(&state, request.headers()).await {
+        Admission::Tokens(tokens) => match permission(&tokens, &state, request.headers()).await {
             Ok(permission) => permission,
             Err(refusal) => {
                 record(&refusal);
@@ -105,7 +67,28 @@ pub(super) async fn admit(state: HttpState, admission: Admission, request: Reque
         },
     };
     newcomers::on_admission();
-    PERMISSION.scope(permission, next.run(request)).await
+    match permission.clone() {
+        Permission::All => PERMISSION.scope(permission, next.run(request)).await,
+        Permission::Token(holder) => {
+            let is_read = request.method().is_safe();
+            revocation::while_valid(holder, is_read, PERMISSION.scope(permission, next.run(request))).await
+        }
+    }
+}
+
+/// Returns the permission of a request with these headers.
+async fn permission(
+    tokens: &Arc<KnownTokens>,
+    state: &HttpState,
+    headers: &HeaderMap,
+) -> Result<Permission, Diagnostic> {
+    let sent = bearer(headers).ok_or_else(|| unauthorized("the request has no token"))?;
+    if tokens.is_proof_of_secret(sent) {
+        return Ok(Permission::All);
+    }
+    let holder = state.answer(tokens.holder(sent)).await??;
+    access::judge(&holder.access, access::Request::Node(NodeRequest::Status)).map_err(denied)?;
+    Ok(Permission::Token(holder))
 }
 
 /// Records in the audit log that a client has no valid token. Other errors say nothing about the client.
@@ -124,7 +107,7 @@ pub(super) fn limited(client: Client) -> Client {
         Err(_) => None,
     };
     let profile = client.profile();
-    Client::new(Arc::new(Limited { client, holder }), profile)
+    Client::new(Arc::new(Limited::new(client, holder)), profile)
 }
 
 /// Returns an error if the current request may not do this at the node.
@@ -135,38 +118,91 @@ pub(super) fn allow(request: NodeRequest) -> Result<(), Error> {
 /// Returns an error if the current request may not run tasks of this kind. A client may run the tasks that it may
 /// submit.
 pub(super) fn allow_running(kind: &str) -> Result<(), Error> {
-    judged(access::Request::Write(&Operation::Submit(vec![TaskSpec::new(kind, "")])))
+    allow_write(&Operation::Submit(vec![TaskSpec::new(kind, "")]))
+}
+
+/// Returns an error if the role of the current request, or a name in this operation, does not allow it.
+pub(super) fn allow_write(operation: &Operation) -> Result<(), Error> {
+    judged(access::Request::Write(operation))
+}
+
+/// Returns an error if the current request may not remove the waiting tasks of this kind, or of all its kinds.
+pub(super) fn allow_purging(kind: Option<&str>) -> Result<(), Error> {
+    let filter = TaskFilter { kind: Some(kind.map_or_else(name_prefix, str::to_owned)), ..TaskFilter::default() };
+    let purge = Purge { filter, after: TaskId(0), before: None, reason: String::new() };
+    allow_write(&Operation::Purge(purge))
+}
+
+/// Returns an error if the current request may not send a result with these effects.
+pub(super) fn allow_effects(effects: &[TaskEffect]) -> Result<(), Error> {
+    judge_effects(&own()?, effects).map_err(denied)
+}
+
+/// Returns an error if this session is not one of the current request. `client` is a client without limits.
+pub(super) async fn allow_session(client: Client, session: SessionId) -> Result<(), Error> {
+    match holder() {
+        Some(holder) if !holder.access.prefix.is_empty() => {
+            let timeout = client.patience();
+            Limited::new(client, Some(holder)).check(access::Unnamed::Session(session), timeout).await
+        }
+        _ => Ok(()),
+    }
 }
 
 fn judged(request: access::Request<'_>) -> Result<(), Error> {
-    match PERMISSION.try_with(Permission::clone) {
-        Ok(Permission::All) => Ok(()),
-        Ok(Permission::Token(holder)) => holder.judge(request).map(drop),
-        Err(_) => Err(no_token()),
+    access::judge(&own()?, request).map(drop).map_err(denied)
+}
+
+/// Returns an error if the token of the current request has ended by now. A handler calls this after a wait, before it
+/// does something that cannot be taken back.
+pub(super) async fn confirm() -> Result<(), Error> {
+    match holder() {
+        Some(holder) => holder.confirm_now().await,
+        None => Ok(()),
     }
+}
+
+/// Returns a future that resolves when the token of the current request has ended. It may outlive the request.
+pub(super) fn revocation() -> impl Future<Output = ()> + Send + 'static {
+    let holder = holder();
+    async move {
+        match holder {
+            Some(holder) => drop(holder.ended().await),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Returns an answer of a client without limits, as the current request may see it.
+pub(super) fn visible(answer: Answer) -> Result<Answer, Error> {
+    Ok(own()?.visible(answer))
+}
+
+/// Returns true if the current request may use and see this name.
+pub(super) fn covers(name: &str) -> bool {
+    own().is_ok_and(|access| access.covers(name))
 }
 
 /// Returns the token of the current request, if it needs one.
 pub(super) fn token() -> Option<TokenHash> {
-    PERMISSION.try_with(|permission| permission.holder().map(|holder| holder.hash)).ok().flatten()
+    holder().map(|holder| holder.hash)
 }
 
 /// Returns the name of the token of the current request, if it needs one.
 pub(super) fn client_name() -> Option<String> {
-    PERMISSION.try_with(|permission| permission.holder().map(|holder| holder.token.name.clone())).ok().flatten()
+    holder().map(|holder| holder.name.clone())
 }
 
 /// Returns the prefix of the names that the current request may use. It is empty if the request may use all.
 pub(super) fn name_prefix() -> String {
-    let prefix = |permission: &Permission| permission.holder().map(|holder| holder.token.access.prefix.clone());
-    PERMISSION.try_with(prefix).ok().flatten().unwrap_or_default()
+    holder().map(|holder| holder.access.prefix.clone()).unwrap_or_default()
 }
 
 /// Returns the permissions of the current request.
 pub(super) fn own() -> Result<Access, Error> {
     match PERMISSION.try_with(Permission::clone) {
         Ok(Permission::All) => Ok(Access::all()),
-        Ok(Permission::Token(holder)) => Ok(holder.token.access.clone()),
+        Ok(Permission::Token(holder)) => Ok(holder.access.clone()),
         Err(_) => Err(no_token()),
     }
 }
@@ -174,209 +210,14 @@ pub(super) fn own() -> Result<Access, Error> {
 /// Returns the label for a new session. It begins with the prefix of the token, because other sessions are not the
 /// client's own.
 pub(super) fn session_label(label: String) -> String {
-    let prefix = PERMISSION.try_with(|permission| permission.holder().map(|holder| holder.token.access.prefix.clone()));
-    match prefix {
-        Ok(Some(prefix)) if !label.starts_with(&prefix) => prefix + &label,
-        _ => label,
-    }
+    let prefix = name_prefix();
+    if label.starts_with(&prefix) { label } else { prefix + &label }
 }
 
-impl Permission {
-    fn holder(&self) -> Option<&Holder> {
-        match self {
-            Self::All => None,
-            Self::Token(holder) => Some(holder),
-        }
-    }
-}
-
-impl KnownTokens {
-    pub(super) fn new(node: Arc<dyn NodeAccess>, keyring: Option<Arc<Keyring>>) -> Self {
-        let (is_supported, found) = (AtomicBool::new(false), Mutex::default());
-        Self { node, keyring, is_supported, found, refusals: Refusals::default() }
-    }
-
-    /// Returns the permission of a request with these headers.
-    async fn permission(self: &Arc<Self>, state: &HttpState, headers: &HeaderMap) -> Result<Permission, Diagnostic> {
-        let sent = bearer(headers).ok_or_else(|| unauthorized("the request has no token"))?;
-        if self.keyring.as_ref().is_some_and(|keyring| keyring.accepts(sent)) {
-            return Ok(Permission::All);
-        }
-        let (hash, begun) = (TokenHash(Token::hash(sent)), Instant::now());
-        let from = newcomers::address().map(|address| newcomers::network(address.ip()));
-        match self.refusals.look_up(&hash, from, begun) {
-            Known::Invalid => return Err(unauthorized(INVALID)),
-            // The limit does not concern clients that this node knows.
-            Known::TooMany if !self.found().contains_key(&hash) => return Err(too_many()),
-            Known::TooMany | Known::Nothing => {}
-        }
-        let Some(token) = state.answer(self.look_up(hash)).await? else {
-            self.refusals.add(hash, from, Instant::now());
-            return Err(unauthorized(INVALID));
-        };
-        let holder = Holder { hash, token, tokens: self.clone(), confirmed: Mutex::new(begun) };
-        holder.judge(access::Request::Node(NodeRequest::Status))?;
-        Ok(Permission::Token(Arc::new(holder)))
-    }
-
-    /// Returns the token with this hash, or `None` if it is not valid.
-    async fn look_up(&self, hash: TokenHash) -> Result<Option<ValidToken>, Error> {
-        let begun = Instant::now();
-        let asked = self.ask(hash).await;
-        let mut found = self.found();
-        match asked {
-            Ok(Some((token, left))) => {
-                if found.len() >= MAX_TOKENS {
-                    found.clear();
-                }
-                found.insert(hash, (token.clone(), begun + left.min(REMEMBERED)));
-                Ok(Some(token))
-            }
-            Ok(None) => {
-                found.remove(&hash);
-                Ok(None)
-            }
-            Err(error) => match found.get(&hash) {
-                Some((token, until)) if *until > Instant::now() => Ok(Some(token.clone())),
-                _ => Err(error),
-            },
-        }
-    }
-
-    fn found(&self) -> MutexGuard<'_, HashMap<TokenHash, (ValidToken, Instant)>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Asks the cluster for a valid token. Also returns the time for which it is still valid.
-    async fn ask(&self, hash: TokenHash) -> Result<Option<(ValidToken, Duration)>, Error> {
-        let client = self.node.client().timeout(PATIENCE);
-        if !self.is_supported.load(Ordering::Relaxed) {
-            client.require(Version::LARGE_BACKLOG).await?;
-            self.is_supported.store(true, Ordering::Relaxed);
-        }
-        // A read-only node has the newest tokens, but the time of its cluster stands still.
-        let (client, passed) = match self.node.read_only_since() {
-            Some(since) => (client.stale(), since.elapsed()),
-            None => (client, Duration::ZERO),
-        };
-        let token = client.tokens_with(Some(hash)).await?.pop();
-        Ok(token.and_then(|TokenView { name, access, left }| {
-            Some((ValidToken { name, access }, left.unwrap_or(Duration::MAX).checked_sub(passed)?))
-        }))
-    }
-}
-
-impl Holder {
-    /// Returns an error if the token does not allow the request. Otherwise, returns the objects whose names are still to
-    /// be checked.
-    fn judge(&self, request: access::Request<'_>) -> Result<Vec<Unnamed>, Error> {
-        judge(&self.token.access, request).map_err(denied)
-    }
-
-    /// Returns an error if the token is no longer valid. The cluster is asked at most once in [`FRESH`].
-    async fn confirm(&self) -> Result<(), Error> {
-        let begun = Instant::now();
-        if begun.saturating_duration_since(*self.confirmed()) < FRESH {
-            return Ok(());
-        }
-        if self.tokens.look_up(self.hash).await?.is_none() {
-            return Err(Error::Denied(INVALID.to_owned()));
-        }
-        *self.confirmed() = begun;
-        Ok(())
-    }
-
-    fn confirmed(&self) -> MutexGuard<'_, Instant> {
-        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A backend that passes only allowed requests to the cluster.
-struct Limited {
-    /// The client without limits.
-    client: Client,
-    /// `None` if the request needed no token. It may then do nothing.
-    holder: Option<Arc<Holder>>,
-}
-
-impl Limited {
-    fn holder(&self) -> Result<&Holder, Error> {
-        self.holder.as_deref().ok_or_else(no_token)
-    }
-
-    /// Returns an error unless the names of all these objects begin with the prefix of the token.
-    async fn check(&self, unnamed: Vec<Unnamed>, timeout: Duration) -> Result<(), Error> {
-        let access = &self.holder()?.token.access;
-        for object in unnamed {
-            let client = self.client.clone().timeout(timeout);
-            // The name of an object never changes, so the one in an old state is correct.
-            let name = match name_of(&client.clone().stale(), object).await {
-                Err(Error::NotFound | Error::NoSession(_)) => name_of(&client, object).await?,
-                found => found?,
-            };
-            if !access.covers(&name) {
-                return Err(denied(Forbidden::Name { name, prefix: access.prefix.clone() }));
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Backend for Limited {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-        async move {
-            let (holder, begun) = (self.holder()?, Instant::now());
-            holder.confirm().await?;
-            let unnamed = holder.judge(access::Request::from(&work))?;
-            self.check(unnamed, timeout).await?;
-            let is_read = matches!(work, Work::Read(..));
-            let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
-            if is_read {
-                // The token may have been revoked during a long wait.
-                holder.confirm().await?;
-            }
-            Ok(answer)
-        }
-        .boxed()
-    }
-
-    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
-        async move {
-            let holder = self.holder()?;
-            holder.confirm().await?;
-            let unnamed = holder.judge(access::Request::Open(&opening))?;
-            self.check(unnamed, timeout).await?;
-            self.client.backend().keep(opening, timeout).await
-        }
-        .boxed()
-    }
-
-    fn end(&self, session: SessionId) {
-        self.client.backend().end(session);
-    }
-
-    fn host(&self) -> Option<protocol::state::Host> {
-        self.client.backend().host()
-    }
-
-    fn calls(&self) -> usize {
-        self.client.backend().calls()
-    }
-
-    fn version(&self) -> BoxFuture<'_, Option<Version>> {
-        self.client.backend().version()
-    }
-}
-
-/// Returns the name that decides about the access to this object.
-async fn name_of(client: &Client, object: Unnamed) -> Result<String, Error> {
-    match object {
-        Unnamed::Task(task) => Ok(client.wait(task, Duration::ZERO).await?.kind),
-        Unnamed::Session(session) => {
-            let found = client.sessions(SessionId(session.0.saturating_sub(1)), 1).await?;
-            let view = found.into_iter().find(|view| view.id == session).ok_or(Error::NoSession(session))?;
-            Ok(view.about.label)
-        }
+fn holder() -> Option<Arc<Holder>> {
+    match PERMISSION.try_with(Permission::clone) {
+        Ok(Permission::Token(holder)) => Some(holder),
+        Ok(Permission::All) | Err(_) => None,
     }
 }
 
@@ -386,35 +227,5 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-fn denied(why: Forbidden) -> Error {
-    Error::Denied(why.to_string())
-}
-
-fn no_token() -> Error {
-    Error::Denied("this needs a token".to_owned())
-}
-
-fn unauthorized(why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Unauthorized, why).hint(
-        "`tenure token new` creates a token; send it as `Authorization: Bearer TOKEN`, or give `tenure` a `--token-file`",
-    )
-}
-
-fn too_many() -> Diagnostic {
-    Diagnostic::new(Code::Busy, "this node has got too many invalid tokens in this second")
-        .hint("try again in a second")
-}
-
 /// The routes that need no token, beside the files of the page.
 pub(super) const PUBLIC: [&str; 3] = ["/livez", "/readyz", openapi::PATH];
-
-const INVALID: &str = "the token is not valid: it is unknown, revoked or expired";
-
-/// Time limit for the look-up of a token.
-const PATIENCE: Duration = Duration::from_secs(1);
-
-/// Time for which the result of a look-up is used for the same request.
-const FRESH: Duration = Duration::from_secs(1);
-
-/// Time for which a node without a quorum accepts a token after the last look-up.
-const REMEMBERED: Duration = Duration::from_secs(5 * 60);

@@ -17,7 +17,7 @@ use protocol::{ClusterId, ClusterTime, NodeId, replica};
 use super::problem::Answer;
 use super::streams::named;
 use super::types::{self, Counts, Failing, Fetching, Master, Members, Schema, Status, Unready, WaitsFor};
-use super::{HttpState, page, query};
+use super::{HttpState, access, page, query};
 use crate::client::Client;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::node_access::{Identity, Member, Presence, name_of, short};
@@ -186,7 +186,7 @@ pub(super) async fn members(State(state): State<HttpState>, RawQuery(asked): Raw
     // The sessions are optional here. Without a quorum they are missing, but the members from gossip are still
     // returned.
     let client = state.node.client().timeout(PATIENCE);
-    let sessions = match client.read_stale(Query::Nodes).await {
+    let sessions = match client.read_stale(Query::Nodes).await.and_then(access::visible) {
         Ok(StateAnswer::Nodes(nodes)) => nodes,
         _ => Vec::new(),
     };

@@ -9,7 +9,7 @@ use axum::response::IntoResponse as _;
 use protocol::TaskId;
 
 use super::HttpState;
-use super::body::Body;
+use super::body::{self, Body, shapes};
 use super::problem::Answer;
 use super::tasks::{parsed, task_id};
 use super::types::{DroppedTasks, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
@@ -45,6 +45,7 @@ struct Chosen {
 
 /// Returns the tasks that the body names, or the first ones that meet its conditions.
 async fn chosen(state: &HttpState, client: &Client, body: Body) -> Result<Chosen, Diagnostic> {
+    let body = body::counted(body, &shapes::DEAD_TASKS)?;
     let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all } =
         parsed(body).map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}, or {"all": true}"#))?;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
@@ -53,10 +54,6 @@ async fn chosen(state: &HttpState, client: &Client, body: Body) -> Result<Chosen
     if !tasks.is_empty() {
         if has_conditions || lost || all {
             return Err(Diagnostic::new(Code::Usage, "`tasks` cannot be combined with conditions"));
-        }
-        if tasks.len() > TASKS_MAX {
-            let why = format!("a request can name at most {TASKS_MAX} tasks, not {}", tasks.len());
-            return Err(Diagnostic::new(Code::Usage, why));
         }
         let tasks = tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?;
         return Ok(Chosen { tasks, next: None });
@@ -72,9 +69,6 @@ async fn chosen(state: &HttpState, client: &Client, body: Body) -> Result<Chosen
     let tasks = found.tasks.iter().map(|task| task.id).collect();
     Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()) })
 }
-
-/// Maximum number of tasks that a request can name.
-const TASKS_MAX: usize = 1_000;
 
 /// Maximum number of tasks that one request finds by conditions. Their inputs are read and written again.
 const FOUND_MAX: u32 = 100;

@@ -8,12 +8,12 @@ use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use protocol::state::PauseView;
 
-use super::HttpState;
 use super::problem::Answer;
 use super::query::Query;
 use super::roster::{Aim, Found};
 use super::tasks::WAIT_MAX;
 use super::types::{DrainedNode, Schema};
+use super::{HttpState, access};
 use crate::node_access::name_of;
 
 /// Drains the worker of a node. With `?wait=30s`, answers when its attempts have ended or the wait has expired.
@@ -45,9 +45,12 @@ pub(super) async fn undrain(State(state): State<HttpState>, Path(node): Path<Str
 }
 
 impl HttpState {
-    /// Returns the orders to start no attempts, as this node knows them. There are none if it cannot know them.
+    /// Returns the orders to start no attempts, as this node knows them and the request may see them. There are none if
+    /// the node cannot know them.
     pub(super) async fn pauses(&self) -> PauseView {
-        self.node.client().timeout(PATIENCE).stale().pauses().await.unwrap_or_default()
+        let mut pauses = self.node.client().timeout(PATIENCE).stale().pauses().await.unwrap_or_default();
+        pauses.kinds.retain(|kind, _| access::covers(kind));
+        pauses
     }
 }
 

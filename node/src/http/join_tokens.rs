@@ -32,6 +32,9 @@ pub(super) async fn create(
         return Err(Diagnostic::new(Code::Invalid, format!("there is no role `{}`", role.escape_debug()))
             .hint("use the role `worker`"));
     }
+    let ttl = Duration::from_millis(ttl_ms);
+    // The hash makes no difference, and a client that may not have a token must not make this node issue one.
+    access::allow_write(&Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([0; 32]), ttl }))?;
     state.may_answer_with_a("join token")?;
     let foreigners = state.node.foreigners();
     let members = state.node.members().into_iter().filter(|member| {
@@ -45,7 +48,7 @@ pub(super) async fn create(
     let client = state.client(&headers);
     state.answer(client.require(Version::LARGE_BACKLOG)).await?;
     let hash = TokenHash(security::token_hash(&token.secret()));
-    let wanted = NewJoinToken { hash, ttl: Duration::from_millis(ttl_ms) };
+    let wanted = NewJoinToken { hash, ttl };
     match state.answer(client.write(Operation::CreateJoinToken(wanted))).await? {
         StateAnswer::Ok => {}
         other => return Err(unexpected(&other).into()),

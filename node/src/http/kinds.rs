@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use protocol::state::{Answer, Query};
 
+use super::access;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
 use crate::node_access::NodeAccess;
@@ -25,7 +26,8 @@ pub(super) struct Known(Mutex<BTreeSet<String>>);
 impl Known {
     /// Returns an error if no live node runs this kind.
     pub(super) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
-        if node.identity().kinds.contains(kind) || self.lock().contains(kind) {
+        // The submission of another team's kind is refused later, with the same answer whether a node runs it or not.
+        if !access::covers(kind) || node.identity().kinds.contains(kind) || self.lock().contains(kind) {
             return Ok(());
         }
         // The state of this node is nearly always sufficient, and is read at once. The master is asked only if the kind
@@ -40,7 +42,9 @@ impl Known {
         }
         live.extend(node.identity().kinds.iter().cloned());
         let is_known = live.contains(kind);
-        let list = live.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
+        let shown: Vec<&str> =
+            live.iter().map(String::as_str).filter(|kind| access::covers(kind)).take(SHOWN).collect();
+        let list = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
         let mut known = self.lock();
         *known = live;
         if is_known {

@@ -4,7 +4,7 @@
 //! needs a recorder. The binary installs one. An application may install its own and publish these metrics itself.
 //!
 //! The numbers of tasks, kinds and limits are counters of the replicated state, so no answer visits all tasks. The
-//! number of samples is bounded.
+//! number of samples is bounded. A client whose token has a prefix gets the kinds and limits with this prefix.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use protocol::effects::Part;
 use protocol::replica::{Figures, Status, TaskTimes};
 use protocol::state::{LimitView, Room, StateFigures};
 
-use super::HttpState;
 use super::exposition::Page;
+use super::{HttpState, access};
 use crate::node_access::{Member, Presence};
 
 /// Installs the recorder of this process. Only for binaries. Must be called within a Tokio runtime, which then runs the
@@ -47,13 +47,25 @@ pub(super) async fn show(State(state): State<HttpState>) -> Response {
         add_status(&mut page, &status);
     }
     add_members(&mut page, &state.node.members());
-    if let Some(Figures { state, tasks }) = figures {
-        add_tasks(&mut page, &state);
+    if let Some(Figures { state: figures, tasks }) = figures {
+        let figures = with_own_names(&state, figures).await;
+        add_tasks(&mut page, &figures);
         add_times(&mut page, &tasks);
-        add_room(&mut page, &state.room);
-        add_limits(&mut page, &state.limits);
+        add_room(&mut page, &figures.room);
+        add_limits(&mut page, &figures.limits);
     }
     ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response()
+}
+
+/// Returns the figures with the first kinds and limits that the request may see.
+async fn with_own_names(state: &HttpState, figures: StateFigures) -> StateFigures {
+    if access::name_prefix().is_empty() {
+        return figures;
+    }
+    let client = access::limited(state.node.client()).timeout(PATIENCE).stale();
+    let (kinds, limits) =
+        tokio::join!(client.kinds(None, StateFigures::KINDS_MAX), client.limits(None, StateFigures::LIMITS_MAX));
+    StateFigures { kinds: kinds.unwrap_or_default(), limits: limits.unwrap_or_default(), ..figures }
 }
 
 fn add_status(page: &mut Page, status: &Status) {
@@ -190,6 +202,9 @@ const OTHER: &str = "other";
 
 /// The number of nodes whose round-trip time is shown.
 const PEERS_MAX: usize = 32;
+
+/// Time limit for the kinds and limits of a client with a prefix. The other metrics are useful without them.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 

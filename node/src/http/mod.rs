@@ -9,8 +9,8 @@
 //! answers. It forwards the requests that need the master.
 //!
 //! Where a client needs a token, it sends `Authorization: Bearer TOKEN`. Without a valid one, the answer is 401. If the
-//! token does not allow a request, the answer is 403 and names the role that does. `/livez`, `/readyz`, `/openapi.json`
-//! and the files of the page need no token.
+//! token does not allow a request, the answer is 403 and names the role that does. Streams and waits end with their
+//! token. `/livez`, `/readyz`, `/openapi.json` and the files of the page need no token.
 //!
 //! `router` names the handler of each route. The types of its requests and answers are in the file of the same name in
 //! `http_types`.
@@ -23,8 +23,8 @@
 //! * Every body, every wait and the number of streams are limited. One stream more gets the error `busy`.
 //! * The connections of a node are also limited, and so is the time for the head of a request: see `listening` and
 //!   `newcomers`.
-//! * An error says if the request may have been executed. After 503, 409 and 412 it was certainly not. After 504 with
-//!   `maybe_applied: true` it may have been.
+//! * An error says if the request may have been executed. After 503, 409 and 412 it was certainly not. With
+//!   `maybe_applied: true` it may have been. The status is then 504, or 401 if the token has ended meanwhile.
 //! * Bytes from clients are stored and returned unchanged. In JSON, a second field such as `value_encoding` gives the
 //!   encoding: `utf-8`, or `base64` for bytes that are not text.
 
@@ -65,9 +65,11 @@ mod exposition;
 mod guard;
 mod handshakes;
 mod health;
+mod holder;
 mod join_tokens;
 mod kinds;
 mod kv;
+mod limited;
 mod limits;
 mod listening;
 mod masters;
@@ -84,6 +86,7 @@ mod query;
 mod quota;
 mod refusals;
 mod revision_times;
+mod revocation;
 mod right_watch;
 mod rights;
 mod roster;

@@ -12,7 +12,7 @@ use protocol::UnixTime;
 use protocol::state::{self, ScheduleView, TaskPlan, Timing};
 
 use super::HttpState;
-use super::body::{self, Body};
+use super::body::{self, Body, shapes};
 use super::problem::{Answer, naming};
 use super::query::Query;
 use super::tasks::plan;
@@ -26,6 +26,7 @@ pub(super) async fn set(
     headers: HeaderMap,
     body: Body,
 ) -> Answer {
+    let body = body::counted(body, &shapes::SCHEDULE)?;
     let new: NewSchedule = body::from_json(&body::whole(body)?).map_err(|error| {
         Diagnostic::new(Code::Invalid, format!("invalid schedule: {error}"))
             .hint(r#"send for example {"cron": "0 2 * * *", "zone": "Europe/Berlin", "task": {"kind": "report"}}"#)

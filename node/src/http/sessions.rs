@@ -92,8 +92,10 @@ pub(super) async fn end(
 }
 
 async fn look(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
-    let before = SessionId(id.0.saturating_sub(1));
-    let found = state.answer(state.client(headers).sessions(before, 1)).await?;
+    let (client, before) = (state.client(headers), SessionId(id.0.saturating_sub(1)));
+    // A list leaves out the session of another team, which would look as if it had ended.
+    state.answer(access::allow_session(state.node.client().timeout(client.patience()), id)).await?;
+    let found = state.answer(client.sessions(before, 1)).await?;
     found.into_iter().find(|view| view.id == id).ok_or_else(|| Error::NoSession(id).into())
 }
 

@@ -154,7 +154,7 @@ async fn a_prefix_limits_keys_tasks_and_sessions() {
     let photos = fixture.holder("photos", ClientRole::Submitter, "photos/").await;
     photos.send(put("photos%2Fa")).await.unwrap();
     photos.get::<Value>("/v1/kv?prefix=photos/").await.unwrap();
-    for request in [put("videos%2Fa"), Request::get("/v1/kv"), Request::get("/v1/tasks"), submit("videos/cut")] {
+    for request in [put("videos%2Fa"), Request::get("/v1/kv?prefix=videos/"), submit("videos/cut")] {
         refused(&photos, request).await;
     }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod bounds;
 mod cluster;
 mod dead_tasks;
 mod events;
@@ -10,13 +11,16 @@ mod limits;
 mod openapi;
 mod page;
 mod pauses;
+mod revocation;
 mod rights;
 mod schedules;
 mod sessions;
 mod standards;
 mod task_logs;
 mod tasks;
+mod teams;
 mod tree;
+mod two_teams;
 mod workers;
 
 use std::collections::BTreeSet;
