@@ -1,7 +1,8 @@
 //! The certificate authority that follows from a secret.
 //!
 //! Every node derives the same key, so each one can issue its own certificate, and all nodes accept it. The authority
-//! is known only by its key and name. Its own certificate is never sent.
+//! is known only by its key and name. It signs with Ed25519; see
+//! [`browser_authority`](crate::browser_authority) for clients that do not accept that.
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use rcgen::{
@@ -12,7 +13,10 @@ use time::OffsetDateTime;
 use tokio_rustls::rustls::pki_types::{CertificateDer, DnsName, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 /// An authority that can issue certificates.
-pub(crate) struct Authority(CertifiedIssuer<'static, Key>);
+pub(crate) struct Authority {
+    issuer: CertifiedIssuer<'static, Key>,
+    params: CertificateParams,
+}
 
 /// A certificate with its private key.
 pub(crate) struct Certified {
@@ -30,16 +34,18 @@ impl Authority {
     /// Creates the authority with this private key. `id` is a part of its name.
     pub(crate) fn new(seed: &[u8; 32], id: &str) -> Self {
         let key = Key(Ed25519KeyPair::from_seed_unchecked(seed).expect("every seed of 32 bytes is a key"));
-        let mut params = CertificateParams::default();
-        params.distinguished_name = name(id);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        Self(CertifiedIssuer::self_signed(params, key).expect("the parameters are valid"))
+        let params = authority_params(id, 0);
+        Self { issuer: CertifiedIssuer::self_signed(params.clone(), key).expect("the parameters are valid"), params }
+    }
+
+    /// Returns the content of the authority's certificate, and its public key.
+    pub(crate) fn subject(&self) -> (CertificateParams, &impl PublicKeyData) {
+        (self.params.clone(), self.issuer.key())
     }
 
     /// Returns the certificate that tells rustls the name and the public key of the authority.
     pub(crate) fn certificate(&self) -> CertificateDer<'static> {
-        self.0.der().clone()
+        self.issuer.der().clone()
     }
 
     /// Issues a certificate for a process with this URI, with a new key. The times are in seconds since 1970.
@@ -47,17 +53,9 @@ impl Authority {
         self.issue_for(vec![SanType::URI(uri.try_into()?)], from, until)
     }
 
-    /// Issues a certificate for an HTTPS server with these host names and addresses, with a new key. Invalid names are
-    /// left out, because clients would refuse the certificate.
+    /// Issues a certificate for an HTTPS server with these host names and addresses, with a new key.
     pub(crate) fn issue_server(&self, names: &[String], from: u64, until: u64) -> Result<Certified, rcgen::Error> {
-        let name = |name: &String| {
-            if let Ok(address) = name.parse() {
-                return Some(SanType::IpAddress(address));
-            }
-            DnsName::try_from(name.as_str()).ok()?;
-            Some(SanType::DnsName(name.as_str().try_into().ok()?))
-        };
-        self.issue_for(names.iter().filter_map(name).collect(), from, until)
+        self.issue_for(server_names(names), from, until)
     }
 
     fn issue_for(&self, names: Vec<SanType>, from: u64, until: u64) -> Result<Certified, rcgen::Error> {
@@ -86,17 +84,43 @@ impl Authority {
         from: u64,
         until: u64,
     ) -> Result<CertificateDer<'static>, rcgen::Error> {
-        let mut params = CertificateParams::default();
-        params.not_before = date(from);
-        params.not_after = date(until);
-        params.distinguished_name = name("node");
-        params.subject_alt_names = names;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        // Strict HTTPS clients, such as Python 3.13, refuse certificates without it (RFC 5280, section 4.2.1.1).
-        params.use_authority_key_identifier_extension = true;
-        Ok(params.signed_by(key, &self.0)?.into())
+        Ok(end_params(names, from, until).signed_by(key, &self.issuer)?.into())
     }
+}
+
+/// Returns the content of the certificate of an authority. At most `below` other authorities may stand below it.
+pub(crate) fn authority_params(id: &str, below: u8) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = name(id);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(below));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params
+}
+
+/// Returns the content of the certificate of a process. The times are in seconds since 1970.
+pub(crate) fn end_params(names: Vec<SanType>, from: u64, until: u64) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.not_before = date(from);
+    params.not_after = date(until);
+    params.distinguished_name = name("node");
+    params.subject_alt_names = names;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    // Strict HTTPS clients, such as Python 3.13, refuse certificates without it (RFC 5280, section 4.2.1.1).
+    params.use_authority_key_identifier_extension = true;
+    params
+}
+
+/// Converts host names and addresses. Invalid names are left out, because clients would refuse the certificate.
+pub(crate) fn server_names(names: &[String]) -> Vec<SanType> {
+    let name = |name: &String| {
+        if let Ok(address) = name.parse() {
+            return Some(SanType::IpAddress(address));
+        }
+        DnsName::try_from(name.as_str()).ok()?;
+        Some(SanType::DnsName(name.as_str().try_into().ok()?))
+    };
+    names.iter().filter_map(name).collect()
 }
 
 /// Returns a certificate that a key pair has signed for itself. It proves only that its sender has the private key.
@@ -139,7 +163,7 @@ fn name(common: &str) -> DistinguishedName {
 }
 
 /// Returns a time that a certificate can contain. A clock that is wrong by thousands of years gives 1970.
-fn date(seconds: u64) -> OffsetDateTime {
+pub(crate) fn date(seconds: u64) -> OffsetDateTime {
     let date = i64::try_from(seconds).ok().and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
     date.unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }

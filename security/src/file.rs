@@ -95,7 +95,8 @@ impl FileError {
             Self::Line { .. } => Some("copy the file again from another node".into()),
             Self::Count { path, found: 0 } => Some(format!("run `tenure secret new > {}`", path.display())),
             Self::Count { .. } => Some("remove the oldest secrets".into()),
-            Self::Io { .. } | Self::NoText { .. } | Self::Certificate { .. } => None,
+            Self::Certificate { .. } => Some("replace the file; `tenure doctor` checks it with the same flags".into()),
+            Self::Io { .. } | Self::NoText { .. } => None,
         }
     }
 }

@@ -3,6 +3,15 @@
 //! A node issues its certificate itself, with the authority that follows from the secret, or uses that of an
 //! organisation. The certificate has the host names and addresses of the node, so that every HTTP client can check it.
 //!
+//! A secret gives two authorities, and a node has a certificate of each. The hello of a client decides which it gets:
+//!
+//! | client | certificate | the client may trust |
+//! |---|---|---|
+//! | offers Ed25519, like `tenure`, curl and Python | of the [`Authority`], endorsed by the other one | either authority |
+//! | does not, like browsers | of the [`BrowserAuthority`] | that authority |
+//!
+//! So a client that knows only the first authority, as those of release 0.3.0 do, is served, too.
+//!
 //! # Invariants
 //!
 //! * A certificate is replaced like those of the links (see [`tls`](crate::tls)).
@@ -18,13 +27,18 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
+use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig, SignatureScheme};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::authority::Certified;
-use crate::keyring::{Keyring, Keys};
+use crate::authority::{Authority, Certified};
+use crate::browser_authority::BrowserAuthority;
+use crate::clock::utc;
+use crate::given::flaw;
+use crate::keyring::{Key, Keyring, Keys};
 use crate::tls::{CLOCK_ERROR, RENEW_AFTER, VALID, unix_time};
 
 /// An encrypted stream, after the handshake.
@@ -45,6 +59,32 @@ struct Issued {
     acceptor: TlsAcceptor,
 }
 
+/// The certificates of a server.
+#[derive(Debug)]
+struct Certificates {
+    usual: Arc<CertifiedKey>,
+    /// The certificate for clients that do not offer Ed25519.
+    for_browsers: Arc<CertifiedKey>,
+}
+
+/// The reason why a client did not accept the certificate of a node. It is the content of an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The client does not know the authority.
+    #[error("its certificate comes from an authority that this client does not know")]
+    Authority,
+    /// The certificate is not valid by the clock of the client. The text gives both times.
+    #[error("its certificate {0}")]
+    Dates(String),
+    /// The certificate is for these names, and not for the one that the client has dialled.
+    #[error("its certificate is for other names: {0}")]
+    Names(String),
+    /// The certificate is invalid for this reason.
+    #[error("its certificate cannot be used: {0}")]
+    Invalid(String),
+}
+
 /// Opens encrypted HTTP connections to nodes.
 #[derive(Clone)]
 pub struct HttpsClient(TlsConnector);
@@ -53,6 +93,7 @@ impl HttpsServer {
     /// Creates the settings of a node that clients reach at these host names and addresses.
     #[must_use]
     pub fn new(keyring: Arc<Keyring>, names: Vec<String>) -> Self {
+        keyring.names().hosts.clone_from(&names);
         Self { keyring, names, issued: Mutex::default() }
     }
 
@@ -75,17 +116,40 @@ impl HttpsServer {
         {
             return Ok(issued.acceptor.clone());
         }
-        let config = match (&keys.given, &keys.first().authority) {
-            (Some(given), _) => server(&given.own),
-            (None, Some(authority)) => {
-                let own = authority.issue_server(&self.names, now.saturating_sub(CLOCK_ERROR), now + VALID);
-                server(&own.map_err(io::Error::other)?)
+        let certificates = match (&keys.given, keys.first()) {
+            (Some(given), _) => Certificates::only(&given.own)?,
+            (None, Key { authority: Some(authority), browsers: Some(browsers), .. }) => {
+                Certificates::issue(authority, browsers, &self.names, now)?
             }
-            (None, None) => return Err(io::Error::other("this process has no certificate")),
+            (None, _) => return Err(io::Error::other("this process has no certificate")),
         };
-        let acceptor = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?));
+        let acceptor = TlsAcceptor::from(Arc::new(server(certificates).map_err(io::Error::other)?));
         *issued = Some(Issued { keys, at: now, acceptor: acceptor.clone() });
         Ok(acceptor)
+    }
+}
+
+impl Certificates {
+    /// Shows one certificate to all clients.
+    fn only(own: &Certified) -> io::Result<Self> {
+        let usual = signing(own)?;
+        Ok(Self { for_browsers: usual.clone(), usual })
+    }
+
+    /// Issues a certificate of each authority, at this time in seconds since 1970.
+    fn issue(authority: &Authority, browsers: &BrowserAuthority, names: &[String], now: u64) -> io::Result<Self> {
+        let (from, until) = (now.saturating_sub(CLOCK_ERROR), now + VALID);
+        let mut usual = authority.issue_server(names, from, until).map_err(io::Error::other)?;
+        usual.chain.push(browsers.endorse(authority).map_err(io::Error::other)?);
+        let for_browsers = browsers.issue_server(names, from, until).map_err(io::Error::other)?;
+        Ok(Self { usual: signing(&usual)?, for_browsers: signing(&for_browsers)? })
+    }
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let knows_ed25519 = hello.signature_schemes().contains(&SignatureScheme::ED25519);
+        Some(if knows_ed25519 { &self.usual } else { &self.for_browsers }.clone())
     }
 }
 
@@ -126,14 +190,18 @@ impl HttpsClient {
 }
 
 impl Keyring {
-    /// Returns the authorities that issue the certificates for HTTPS, as PEM text. Clients need them.
+    /// Returns the authorities that issue the certificates for HTTPS, as PEM text. Clients need them. Those for
+    /// browsers come first, because some programs import only the first certificate of a file.
     #[must_use]
     pub fn authorities(&self) -> String {
         let keys = self.keys();
-        match &keys.given {
-            Some(given) => given.authorities.iter().map(pem).collect(),
-            None => keys.all.iter().filter_map(|key| Some(pem(&key.authority.as_ref()?.certificate()))).collect(),
+        let pem = |certificate: &CertificateDer<'_>| pem_block("CERTIFICATE", certificate);
+        if let Some(given) = &keys.given {
+            return given.authorities.iter().map(pem).collect();
         }
+        let for_browsers = keys.all.iter().filter_map(|key| key.browsers.as_ref()).map(BrowserAuthority::certificate);
+        let usual = keys.all.iter().filter_map(|key| key.authority.as_ref()).map(Authority::certificate);
+        for_browsers.chain(usual).map(|certificate| pem(&certificate)).collect()
     }
 }
 
@@ -149,11 +217,15 @@ impl fmt::Debug for HttpsClient {
     }
 }
 
-fn server(own: &Certified) -> Result<ServerConfig, Error> {
+fn signing(own: &Certified) -> io::Result<Arc<CertifiedKey>> {
+    CertifiedKey::from_der(own.chain.clone(), own.key.clone_key(), &provider()).map(Arc::new).map_err(io::Error::other)
+}
+
+fn server(certificates: Certificates) -> Result<ServerConfig, Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_single_cert(own.chain.clone(), own.key.clone_key())?;
+        .with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     config.send_tls13_tickets = 0;
     Ok(config)
@@ -168,29 +240,39 @@ fn provider() -> Arc<CryptoProvider> {
 /// Puts the error of a handshake into words.
 fn explained(error: io::Error) -> io::Error {
     let Some(why) = error.get_ref().and_then(|inside| inside.downcast_ref::<Error>()) else { return error };
-    let why = match why {
-        Error::InvalidMessage(_) => "it does not speak HTTPS".to_owned(),
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "its certificate comes from an authority that this client does not know".to_owned()
-        }
-        Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }) => {
-            format!("its certificate is for other names: {}", presented.join(", "))
-        }
-        Error::InvalidCertificate(error) => format!("its certificate is not valid: {error}; check the clocks"),
-        error => format!("the TLS handshake failed: {error}"),
-    };
-    io::Error::other(why)
+    match why {
+        Error::InvalidMessage(_) => io::Error::other("it does not speak HTTPS"),
+        Error::InvalidCertificate(why) => io::Error::other(Rejection::of(why)),
+        error => io::Error::other(format!("the TLS handshake failed: {error}")),
+    }
 }
 
-/// Returns a certificate as PEM text.
-fn pem(certificate: &CertificateDer<'static>) -> String {
-    let encoded = STANDARD.encode(certificate);
-    let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
+impl Rejection {
+    fn of(error: &CertificateError) -> Self {
+        let dates = |fact: &str, limit: &UnixTime, now: &UnixTime| {
+            let (limit, now) = (utc(limit.as_secs()), utc(now.as_secs()));
+            Self::Dates(format!("{fact} {limit}, and the clock of this machine shows {now}"))
+        };
+        match error {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::Authority,
+            CertificateError::ExpiredContext { time, not_after } => dates("expired at", not_after, time),
+            CertificateError::NotValidYetContext { time, not_before } => dates("is not valid before", not_before, time),
+            CertificateError::NotValidForNameContext { presented, .. } => Self::Names(presented.join(", ")),
+            CertificateError::InvalidPurposeContext { .. } => Self::Invalid("it is not made for servers".into()),
+            other => Self::Invalid(flaw(&other.clone().into())),
+        }
+    }
+}
+
+/// Returns a certificate or a key as PEM text.
+pub(crate) fn pem_block(kind: &str, der: &[u8]) -> String {
+    let encoded = STANDARD.encode(der);
+    let mut text = format!("-----BEGIN {kind}-----\n");
     for line in encoded.as_bytes().chunks(PEM_LINE) {
         text.extend(line.iter().copied().map(char::from));
         text.push('\n');
     }
-    text + "-----END CERTIFICATE-----\n"
+    text + &format!("-----END {kind}-----\n")
 }
 
 /// Length of a line in a PEM text (RFC 7468).
@@ -199,11 +281,13 @@ const PEM_LINE: usize = 64;
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 
     use super::*;
     use crate::keyring::Files;
     use crate::keyring::tests::{FIXED, file, given, keyring};
     use crate::secret::Secret;
+    use crate::tls::{Clock, roots};
 
     /// Connects a client to a server, and sends a byte back. Returns the reason why the client refused.
     async fn meet(server: &HttpsServer, client: &HttpsClient, host: &str) -> Result<(), String> {
@@ -272,5 +356,40 @@ mod tests {
         assert!(HttpsClient::new("").unwrap_err().contains("no certificate"));
         assert!(HttpsClient::new("-----BEGIN CERTIFICATE-----\n?\n").is_err());
         assert!(HttpsClient::new("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").is_err());
+    }
+
+    /// Returns a client with these algorithms and this clock that trusts only the first authority of a keyring.
+    fn client_with(keyring: &Keyring, algorithms: WebPkiSupportedAlgorithms, clock: fn() -> u64) -> HttpsClient {
+        let first = CertificateDer::from_pem_slice(keyring.authorities().as_bytes()).unwrap();
+        let provider = CryptoProvider { signature_verification_algorithms: algorithms, ..default_provider() };
+        let config = ClientConfig::builder_with_details(Arc::new(provider), Arc::new(Clock(clock)));
+        let config = config.with_protocol_versions(&[&TLS13]).unwrap().with_root_certificates(roots(&[first]).unwrap());
+        HttpsClient(Arc::new(config.with_no_client_auth()).into())
+    }
+
+    #[tokio::test]
+    async fn the_first_authority_is_enough_for_clients_with_and_without_ed25519() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let server = HttpsServer::new(photos.clone(), vec!["n1".into()]);
+        let usual = provider().signature_verification_algorithms;
+        let p256 = usual.mapping.iter().find(|(scheme, _)| *scheme == SignatureScheme::ECDSA_NISTP256_SHA256).unwrap();
+        let of_browsers = WebPkiSupportedAlgorithms { all: p256.1, mapping: std::slice::from_ref(p256) };
+        for algorithms in [of_browsers, usual] {
+            assert_eq!(meet(&server, &client_with(&photos, algorithms, unix_time), "n1").await, Ok(()));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_with_a_wrong_clock_is_told_what_its_clock_shows() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let server = HttpsServer::new(photos.clone(), vec!["n1".into()]);
+        let clocks = [(Clock(|| 1_000_000_000), "not valid before"), (Clock(|| 5_000_000_000), "expired")];
+        for (Clock(clock), fact) in clocks {
+            let client = client_with(&photos, provider().signature_verification_algorithms, clock);
+            let why = meet(&server, &client, "n1").await.unwrap_err();
+            assert!(why.contains(fact) && why.ends_with(&format!("this machine shows {}", utc(clock()))), "{why}");
+        }
     }
 }

@@ -8,22 +8,23 @@
 //! * The derivation never changes, because nodes of all releases must get the same keys.
 //! * [`Keyring::reload`] replaces all keys at once, or none.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use aws_lc_rs::hmac;
 use tokio::sync::watch;
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
-use crate::authority::{Authority, Certified};
+use crate::authority::Authority;
+use crate::browser_authority::BrowserAuthority;
+use crate::clock::DateFailures;
 use crate::file::{self, FileError};
+use crate::given::{Given, Names, unusable};
 use crate::join_token::JoinToken;
 use crate::secret::Secret;
-use crate::tls::{self, CLOCK_ERROR, Name, VALID};
+use crate::stamp::FileStamp;
+use crate::tls::{self, CLOCK_ERROR, Name, VALID, unix_time};
 use crate::worker::{BadCredentials, Grant, KeyPair, fingerprint};
 
 /// The keys of this process for one cluster, with their source.
@@ -31,12 +32,17 @@ pub struct Keyring {
     cluster: String,
     source: Source,
     keys: watch::Sender<Arc<Keys>>,
+    /// The names for which a new certificate must be valid.
+    names: Mutex<Names>,
+    pub(crate) date_failures: DateFailures,
 }
 
 /// The source of the keys.
 enum Source {
     /// The process has the secret.
     Files(Files),
+    /// The process is a client with the secret. It reads the file again when that has changed.
+    Client(FileStamp),
     /// The process is a worker, and a member has given it the keys.
     Worker(KeyPair),
 }
@@ -64,7 +70,7 @@ pub struct TlsFiles {
 /// The keys at one moment.
 pub struct Keys {
     /// The keys of each secret. The first one is for sending, all are accepted.
-    pub(crate) all: Vec<Key>,
+    pub(crate) all: Vec<Arc<Key>>,
     /// The certificates that replace the derived ones, if there are some.
     pub(crate) given: Option<Given>,
 }
@@ -79,16 +85,10 @@ pub(crate) struct Key {
     shared: Zeroizing<[u8; 32]>,
     /// The authority for the certificates of nodes. A worker has none.
     pub(crate) authority: Option<Authority>,
+    /// The authority for the certificates that browsers get. A worker has none.
+    pub(crate) browsers: Option<BrowserAuthority>,
     /// The key with which HTTP clients prove that they have the secret. A worker has none.
     pub(crate) proof: Option<hmac::Key>,
-}
-
-/// Certificates that this process did not issue: the content of [`TlsFiles`], or those of a worker.
-pub(crate) struct Given {
-    pub(crate) own: Certified,
-    pub(crate) authorities: Vec<CertificateDer<'static>>,
-    /// True if the authority belongs to an organisation. Its certificates need not name a process.
-    pub(crate) is_foreign: bool,
 }
 
 impl Keyring {
@@ -98,8 +98,19 @@ impl Keyring {
     ///
     /// [`FileError`] if a file cannot be used.
     pub fn open(cluster: &str, files: Files) -> Result<Arc<Self>, FileError> {
-        let keys = watch::Sender::new(Arc::new(Keys::read(cluster, &files)?));
-        Ok(Arc::new(Self { cluster: cluster.to_owned(), source: Source::Files(files), keys }))
+        let keys = Keys::read(cluster, &files.secret, files.tls.as_ref())?;
+        Ok(Self::new(cluster, Source::Files(files), keys))
+    }
+
+    /// Creates the keyring of a client that has the secret. A client gets no signal when the secret is replaced, so its
+    /// keyring follows the file by itself. While the file cannot be used, the last keys stay in use.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`] if the file cannot be used.
+    pub fn of_client(cluster: &str, secret: &Path) -> Result<Arc<Self>, FileError> {
+        let source = Source::Client(FileStamp::new(secret));
+        Ok(Self::new(cluster, source, Keys::read(cluster, secret, None)?))
     }
 
     /// Creates the keyring of a worker, which has its credentials from a member of the cluster.
@@ -108,8 +119,13 @@ impl Keyring {
     ///
     /// [`BadCredentials`] if the certificate does not belong to the key pair.
     pub fn of_worker(cluster: &str, pair: KeyPair, grant: &Grant) -> Result<Arc<Self>, BadCredentials> {
-        let keys = watch::Sender::new(Arc::new(Keys::of_worker(&pair, grant)?));
-        Ok(Arc::new(Self { cluster: cluster.to_owned(), source: Source::Worker(pair), keys }))
+        let keys = Keys::of_worker(&pair, grant)?;
+        Ok(Self::new(cluster, Source::Worker(pair), keys))
+    }
+
+    fn new(cluster: &str, source: Source, keys: Keys) -> Arc<Self> {
+        let (cluster, keys) = (cluster.to_owned(), watch::Sender::new(Arc::new(keys)));
+        Arc::new(Self { cluster, source, keys, names: Mutex::default(), date_failures: DateFailures::default() })
     }
 
     /// Reads the files again. New connections and datagrams use the new keys, and links stay open. A worker has no
@@ -117,12 +133,32 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// [`FileError`] if a file cannot be used. Then the old keys stay in use.
+    /// [`FileError`] if a file cannot be used, or if others would refuse the new certificate. Then the old keys stay in
+    /// use.
     pub fn reload(&self) -> Result<(), FileError> {
-        if let Source::Files(files) = &self.source {
-            self.keys.send_replace(Arc::new(Keys::read(&self.cluster, files)?));
+        let Source::Files(files) = &self.source else { return Ok(()) };
+        let keys = Keys::read(&self.cluster, &files.secret, files.tls.as_ref())?;
+        if let (Some(new), Some(old), Some(tls)) = (&keys.given, &self.keys().given, &files.tls) {
+            new.may_replace(old, &self.names(), unix_time()).map_err(|fault| unusable(&tls.certificate, fault))?;
         }
+        self.keys.send_replace(Arc::new(keys));
         Ok(())
+    }
+
+    /// Lets a client go on with the next secret of its file, after a node has refused the first one of `refused`. While
+    /// the secret is replaced, the file of a client may be a step ahead of the nodes, or behind them. A node always
+    /// keeps the order of its file.
+    pub fn try_next_secret(&self, refused: &Arc<Keys>) {
+        self.keys.send_if_modified(|keys| {
+            // Another request may have chosen the next secret already.
+            let is_due = matches!(self.source, Source::Client(_)) && keys.all.len() > 1 && Arc::ptr_eq(keys, refused);
+            if is_due {
+                let mut all = keys.all.clone();
+                all.rotate_left(1);
+                *keys = Arc::new(Keys { all, given: None });
+            }
+            is_due
+        });
     }
 
     /// Uses the new credentials of a worker.
@@ -141,7 +177,7 @@ impl Keyring {
     #[must_use]
     pub fn worker(&self) -> Option<u64> {
         match &self.source {
-            Source::Files(_) => None,
+            Source::Files(_) | Source::Client(_) => None,
             Source::Worker(pair) => Some(pair.node()),
         }
     }
@@ -171,13 +207,30 @@ impl Keyring {
     /// `None` if they accept it, or if this process issues its own certificates.
     #[must_use]
     pub fn refusal(&self, at: u64) -> Option<String> {
-        self.keys().given.as_ref().and_then(|given| tls::refusal(given, at))
+        self.keys().given.as_ref().and_then(|given| given.fault(at)).map(|fault| fault.to_string())
+    }
+
+    /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time. Then the
+    /// clock of one side is wrong, or the certificate of an organisation has expired.
+    #[must_use]
+    pub fn doubts_clocks(&self) -> bool {
+        self.date_failures.are_recent()
     }
 
     /// Returns the present keys.
     #[must_use]
     pub fn keys(&self) -> Arc<Keys> {
+        if let Source::Client(stamp) = &self.source {
+            stamp.if_changed(|secret| match Keys::read(&self.cluster, secret, None) {
+                Ok(keys) => drop(self.keys.send_replace(Arc::new(keys))),
+                Err(error) => tracing::warn!("the old secret stays in use: {error}"),
+            });
+        }
         self.keys.borrow().clone()
+    }
+
+    pub(crate) fn names(&self) -> MutexGuard<'_, Names> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a watch of the keys.
@@ -198,6 +251,7 @@ impl std::fmt::Debug for Keyring {
         let mut shown = f.debug_struct("Keyring");
         match &self.source {
             Source::Files(files) => shown.field("files", files),
+            Source::Client(stamp) => shown.field("file", stamp),
             Source::Worker(pair) => shown.field("worker", pair),
         };
         shown.field("ids", &self.keys().ids()).finish_non_exhaustive()
@@ -227,9 +281,9 @@ impl Keys {
         self.given.as_ref().is_some_and(|given| given.is_foreign)
     }
 
-    fn read(cluster: &str, files: &Files) -> Result<Self, FileError> {
-        let all = file::read(&files.secret)?.iter().map(|secret| Key::derive(secret, cluster)).collect();
-        let given = files.tls.as_ref().map(Given::read).transpose()?;
+    fn read(cluster: &str, secret: &Path, tls: Option<&TlsFiles>) -> Result<Self, FileError> {
+        let all = file::read(secret)?.iter().map(|secret| Arc::new(Key::derive(secret, cluster))).collect();
+        let given = tls.map(Given::read).transpose()?;
         Ok(Self { all, given })
     }
 
@@ -237,14 +291,15 @@ impl Keys {
         let (own, authorities) = (pair.with(grant.certificate.clone()), grant.authorities.clone());
         let given = Given { own, authorities, is_foreign: false };
         tls::check(&given).map_err(|_| BadCredentials("certificate"))?;
-        let key = |(id, key): &([u8; 4], Zeroizing<[u8; 32]>)| Key::new(*id, key.clone(), None);
+        let key = |(id, key): &([u8; 4], Zeroizing<[u8; 32]>)| Arc::new(Key::new(*id, key.clone()));
         Ok(Self { all: grant.gossip.iter().map(key).collect(), given: Some(given) })
     }
 }
 
 impl Key {
-    fn new(id: [u8; 4], shared: Zeroizing<[u8; 32]>, authority: Option<Authority>) -> Self {
-        Self { id, gossip: Prk::new_less_safe(HKDF_SHA256, shared.as_slice()), shared, authority, proof: None }
+    fn new(id: [u8; 4], shared: Zeroizing<[u8; 32]>) -> Self {
+        let gossip = Prk::new_less_safe(HKDF_SHA256, shared.as_slice());
+        Self { id, gossip, shared, authority: None, browsers: None, proof: None }
     }
 
     fn derive(secret: &Secret, cluster: &str) -> Self {
@@ -258,46 +313,10 @@ impl Key {
         };
         let [a, b, c, d, ..] = *derive("id");
         let id = [a, b, c, d];
-        let authority = Authority::new(&derive("authority"), &name(id));
-        let proof = hmac::Key::new(hmac::HMAC_SHA256, derive("proof").as_slice());
-        Self { proof: Some(proof), ..Self::new(id, derive("gossip"), Some(authority)) }
-    }
-}
-
-impl Given {
-    fn read(files: &TlsFiles) -> Result<Self, FileError> {
-        let file = File::open(&files.key).map_err(|error| FileError::Io { path: files.key.clone(), error })?;
-        file::check_private(&files.key, &file)?;
-        let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unusable(&files.key, error))?;
-        let given = Self {
-            own: Certified { chain: chain(&files.certificate)?, key },
-            authorities: chain(&files.authority)?,
-            is_foreign: true,
-        };
-        // A certificate that does not belong to the key must be noticed here, and not at the next connection.
-        tls::check(&given)
-            .map_err(|why| FileError::Certificate { path: files.certificate.clone(), why: why.to_string() })?;
-        Ok(given)
-    }
-}
-
-/// Reads all certificates of a PEM file.
-fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    match all {
-        Ok(all) if all.is_empty() => Err(unusable(path, pem::Error::NoItemsFound)),
-        Ok(all) => Ok(all),
-        Err(error) => Err(unusable(path, error)),
-    }
-}
-
-/// Converts an error of the PEM reader. Its own text could show a part of a private key.
-fn unusable(path: &Path, error: pem::Error) -> FileError {
-    let path = path.to_owned();
-    match error {
-        pem::Error::Io(error) => FileError::Io { path, error },
-        pem::Error::NoItemsFound => FileError::Certificate { path, why: "it has no PEM block of this kind".into() },
-        _ => FileError::Certificate { path, why: "it is not a valid PEM file".into() },
+        let authority = Some(Authority::new(&derive("authority"), &name(id)));
+        let browsers = Some(BrowserAuthority::new(&derive("browser authority"), &name(id)));
+        let proof = Some(hmac::Key::new(hmac::HMAC_SHA256, derive("proof").as_slice()));
+        Self { authority, browsers, proof, ..Self::new(id, derive("gossip")) }
     }
 }
 
@@ -314,10 +333,8 @@ pub(crate) mod tests {
     use std::fs::{Permissions, set_permissions, write};
     use std::os::unix::fs::PermissionsExt as _;
 
-    use base64::Engine as _;
-    use base64::engine::general_purpose::STANDARD;
-
     use super::*;
+    use crate::https::pem_block as pem;
 
     /// The secret with the bytes 0 to 31.
     pub(crate) const FIXED: &str = "tenure-secret-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh9jDc0p";
@@ -336,9 +353,6 @@ pub(crate) mod tests {
 
     /// Writes the certificates of an organisation for a process with this URI.
     pub(crate) fn given(folder: &Path, uri: &str) -> TlsFiles {
-        let pem = |kind: &str, der: &[u8]| {
-            [format!("-----BEGIN {kind}-----"), STANDARD.encode(der), format!("-----END {kind}-----\n")].join("\n")
-        };
         let authority = Authority::new(&[7; 32], "organisation");
         let own = authority.issue(uri, 0, 4_000_000_000).unwrap();
         TlsFiles {
@@ -360,6 +374,36 @@ pub(crate) mod tests {
         assert_ne!(authority("videos"), certificate);
     }
 
+    /// The expected key was computed by another program. Browsers keep the authority, so it must never change.
+    #[test]
+    fn the_authority_for_browsers_is_the_same_on_every_node() {
+        let certificate = Key::derive(&FIXED.parse().unwrap(), "photos").browsers.unwrap().certificate();
+        let hex: String = certificate.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert!(hex.contains("17e86bbbd249d30147b665d4e31fca61a3c5a68184f76c118e14981caa9fbc85"), "{hex}");
+    }
+
+    #[test]
+    fn a_client_follows_its_file_and_keeps_its_keys_while_the_file_is_half_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let new = Secret::generate().to_text();
+        let path = file(folder.path(), "secret", &[FIXED]);
+        let (client, node) = (Keyring::of_client("photos", &path).unwrap(), keyring("photos", path));
+        let old = client.keys().ids();
+        file(folder.path(), "secret", &[FIXED, &new[..30]]);
+        assert_eq!(client.keys().ids(), old);
+        file(folder.path(), "secret", &[FIXED, &new]);
+        let both = client.keys();
+        assert_eq!((both.ids().len(), node.keys().ids()), (2, old));
+
+        node.reload().unwrap();
+        node.try_next_secret(&node.keys());
+        assert_eq!(node.keys().ids(), both.ids());
+        for _ in 0..2 {
+            client.try_next_secret(&both);
+            assert_eq!(client.keys().ids()[0], both.ids()[1], "two refusals of one secret count once");
+        }
+    }
+
     #[test]
     fn certificates_that_do_not_fit_are_refused_with_the_name_of_the_file() {
         let folder = tempfile::tempdir().unwrap();
@@ -367,7 +411,7 @@ pub(crate) mod tests {
         let tls = given(folder.path(), "tenure://photos/1?role=member");
         let open = |tls: TlsFiles| Keyring::open("photos", Files { secret: secret.clone(), tls: Some(tls) });
         let keyring = open(tls.clone()).unwrap();
-        assert_eq!([1_000, 5_000_000_000].map(|at| keyring.refusal(at).is_some()), [false, true]);
+        assert_eq!([1_000_000_000, 5_000_000_000].map(|at| keyring.refusal(at).is_some()), [false, true]);
         for (wrong, named) in [
             (TlsFiles { certificate: tls.authority.clone(), ..tls.clone() }, "/authority"),
             (TlsFiles { key: secret.clone(), ..tls.clone() }, "/secret"),

@@ -14,7 +14,10 @@
 
 pub mod audit;
 mod authority;
+mod browser_authority;
+mod clock;
 mod file;
+mod given;
 mod https;
 mod join_token;
 mod keyring;
@@ -22,18 +25,23 @@ mod newcomer;
 mod proof;
 mod seal;
 mod secret;
+mod stamp;
+#[cfg(test)]
+mod tests_of_release;
 mod tls;
 mod token;
 mod warnings;
 mod worker;
 
+pub use clock::utc;
 pub use file::{FileError, is_secret_text};
-pub use https::{HttpsClient, HttpsServer, HttpsStream};
+pub use https::{HttpsClient, HttpsServer, HttpsStream, Rejection};
 pub use join_token::{BadToken, JoinToken, token_hash};
 pub use keyring::{Files, Keyring, Keys, TlsFiles};
 pub use newcomer::Newcomer;
 pub use seal::{OVERHEAD, Seal, Unsealed, is_sealed};
 pub use secret::{BadSecret, Secret};
+pub use stamp::FileStamp;
 pub use tls::{Name, Stream, Tls, distrust, unix_time};
 pub use token::Token;
 pub use warnings::Warnings;

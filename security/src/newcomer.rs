@@ -27,6 +27,7 @@ use tokio_rustls::rustls::{
 };
 
 use crate::authority::{Certified, self_signed};
+use crate::clock::DateFailures;
 use crate::join_token::JoinToken;
 use crate::tls::{Clock, Stream, provider, unix_time};
 use crate::worker::{Grant, KeyPair, fingerprint};
@@ -35,6 +36,7 @@ use crate::worker::{Grant, KeyPair, fingerprint};
 pub struct Newcomer {
     cluster: String,
     connector: TlsConnector,
+    date_failures: DateFailures,
 }
 
 /// Accepts every certificate whose private key the other side has.
@@ -70,7 +72,17 @@ impl Newcomer {
     fn new(cluster: &str, pair: &KeyPair, known: Vec<[u8; 32]>) -> io::Result<Self> {
         let own = pair.with(self_signed(pair.pair()).map_err(io::Error::other)?);
         let client = client(own, known).map_err(io::Error::other)?;
-        Ok(Self { cluster: cluster.to_owned(), connector: Arc::new(client).into() })
+        Ok(Self {
+            cluster: cluster.to_owned(),
+            connector: Arc::new(client).into(),
+            date_failures: DateFailures::default(),
+        })
+    }
+
+    /// Returns true if the certificate of a member was not valid by the clock of this machine, in the last seconds.
+    #[must_use]
+    pub fn doubts_clocks(&self) -> bool {
+        self.date_failures.are_recent()
     }
 
     /// Returns the cluster's name.
@@ -87,7 +99,9 @@ impl Newcomer {
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
         // The name is not sent, and not checked here.
         let unused = ServerName::from(std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED));
-        let stream = Stream::of_member(self.connector.connect(unused, stream).await?.into());
+        let stream =
+            self.connector.connect(unused, stream).await.inspect_err(|error| self.date_failures.note(error))?;
+        let stream = Stream::of_member(stream.into());
         if stream.has_role(&self.cluster, "member") {
             return Ok(stream);
         }
@@ -279,5 +293,16 @@ mod tests {
         let client = Tls::new(photos, Name::new("photos", 2, "client"), unix_time);
         let (_, refusal) = ask(&newcomer, &client).await;
         assert!(refusal.unwrap().contains("comes from another secret"));
+    }
+
+    #[tokio::test]
+    async fn a_newcomer_doubts_the_clocks_if_the_certificate_of_a_member_is_not_valid_yet() {
+        let folder = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let token = photos.join_token(vec![]).unwrap();
+        let newcomer = Newcomer::with_token("photos", &KeyPair::generate(), &token).unwrap();
+        assert!(ask(&newcomer, &member(photos.clone(), 1)).await.1.is_none() && !newcomer.doubts_clocks());
+        let ahead = Tls::new(photos, Name::new("photos", 2, "member"), || unix_time() + 7_200);
+        assert!(ask(&newcomer, &ahead).await.1.is_some() && newcomer.doubts_clocks());
     }
 }

@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use zeroize::Zeroizing;
 
+use crate::clock::utc;
 use crate::keyring::Keyring;
 use crate::tls::unix_time;
 
@@ -26,6 +27,23 @@ impl Keyring {
     #[must_use]
     pub fn accepts(&self, proof: &str) -> bool {
         self.accepts_at(proof, unix_time())
+    }
+
+    /// Returns the reason why a proof is not accepted. `None` if it is accepted, or if the text is no proof.
+    #[must_use]
+    pub fn objection(&self, proof: &str) -> Option<String> {
+        self.objection_at(proof, unix_time())
+    }
+
+    fn objection_at(&self, proof: &str, now: u64) -> Option<String> {
+        let time: u64 = proof.strip_prefix(PREFIX)?.split_once('-')?.0.parse().ok()?;
+        if time.abs_diff(now) > VALID {
+            let (client, node) = (utc(time), utc(now));
+            return Some(format!(
+                "the clocks differ by more than an hour: that of the client shows {client}, and that of the node {node}"
+            ));
+        }
+        (!self.accepts_at(proof, now)).then(|| "the client has another secret, or another cluster name".to_owned())
     }
 
     fn prove_at(&self, now: u64) -> Option<Zeroizing<String>> {
@@ -79,5 +97,18 @@ mod tests {
         let old = keyring("photos", file(folder.path(), "old", &[FIXED]));
         let both = keyring("photos", file(folder.path(), "both", &[&new, FIXED]));
         assert!(both.accepts(&old.prove().unwrap()) && !old.accepts(&both.prove().unwrap()));
+    }
+
+    #[test]
+    fn the_objection_to_a_proof_names_the_clocks_or_the_secret() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = file(folder.path(), "secret", &[FIXED]);
+        let photos = keyring("photos", path.clone());
+        let proof = photos.prove_at(7_200).unwrap();
+        let why = photos.objection_at(&proof, 0).unwrap();
+        assert!(why.contains("clocks") && why.contains("02:00 UTC") && why.contains("00:00 UTC"), "{why}");
+        assert!(keyring("videos", path).objection_at(&proof, 7_200).unwrap().contains("another secret"));
+        assert_eq!([&**proof, "tenure-token-1-1"].map(|text| photos.objection_at(text, 7_200)), [None, None]);
+        assert!(photos.objection_at(&format!("{PREFIX}{}-", u64::MAX), 0).is_some());
     }
 }

@@ -15,7 +15,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -37,7 +37,8 @@ use tokio_rustls::rustls::{
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::authority::{Authority, Certified};
-use crate::keyring::{Given, Keyring, Keys};
+use crate::given::{Given, flaw};
+use crate::keyring::{Keyring, Keys};
 use crate::newcomer;
 
 /// The name of a process in its certificate.
@@ -58,6 +59,8 @@ pub struct Stream<S> {
     inner: TlsStream<S>,
     /// True if the certificates of an organisation are in use. They need not name a process.
     is_nameless: bool,
+    /// The keyring of a side that has dialled, with the keys that it has used. It learns of a refusal only by a read.
+    dialled_with: Option<(Arc<Keyring>, Arc<Keys>)>,
 }
 
 /// A certificate with the settings that contain it.
@@ -107,6 +110,7 @@ impl Tls {
     /// [`unix_time`].
     #[must_use]
     pub fn new(keyring: Arc<Keyring>, name: Name, clock: fn() -> u64) -> Self {
+        keyring.names().process = Some(name.clone());
         Self { keyring, name, clock: Clock(clock), issued: Mutex::default() }
     }
 
@@ -117,8 +121,8 @@ impl Tls {
     /// If the stream ends, or if one side does not accept the other; see [`distrust`].
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
         let issued = self.issued()?;
-        let inner = issued.acceptor.accept(stream).await?.into();
-        Ok(Stream { inner, is_nameless: issued.keys.are_nameless() })
+        let inner = issued.acceptor.accept(stream).await.inspect_err(|error| self.keyring.date_failures.note(error))?;
+        Ok(Stream { inner: inner.into(), is_nameless: issued.keys.are_nameless(), dialled_with: None })
     }
 
     /// Does the handshake with a worker that has no valid certificate. The other side proves only that it has the
@@ -130,8 +134,7 @@ impl Tls {
     pub async fn accept_newcomer<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
         let issued = self.issued()?;
         let acceptor = issued.newcomers.as_ref().ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
-        let inner = acceptor.accept(stream).await?.into();
-        Ok(Stream { inner, is_nameless: false })
+        Ok(Stream::of_member(acceptor.accept(stream).await?.into()))
     }
 
     /// Does the handshake of the side that has dialled.
@@ -143,8 +146,10 @@ impl Tls {
         let issued = self.issued()?;
         // The name is not sent, and not checked here.
         let unused = ServerName::from(std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED));
-        let inner = issued.connector.connect(unused, stream).await?.into();
-        Ok(Stream { inner, is_nameless: issued.keys.are_nameless() })
+        let inner = issued.connector.connect(unused, stream).await;
+        let inner = inner.inspect_err(|error| self.keyring.date_failures.note(error))?.into();
+        let dialled_with = Some((self.keyring.clone(), issued.keys.clone()));
+        Ok(Stream { inner, is_nameless: issued.keys.are_nameless(), dialled_with })
     }
 
     /// Returns the present certificate. Issues a new one if that is necessary.
@@ -172,7 +177,17 @@ impl fmt::Debug for Tls {
 
 impl<S> Stream<S> {
     pub(crate) fn of_member(inner: TlsStream<S>) -> Self {
-        Self { inner, is_nameless: false }
+        Self { inner, is_nameless: false, dialled_with: None }
+    }
+
+    /// Tells the keyring if a read has failed because the other side has refused the certificate of this one.
+    fn note(&self, error: &io::Error) {
+        let Some((keyring, keys)) = &self.dialled_with else { return };
+        keyring.date_failures.note(error);
+        let error = error.get_ref().and_then(|inside| inside.downcast_ref());
+        if matches!(error, Some(Error::AlertReceived(AlertDescription::UnknownCA))) {
+            keyring.try_next_secret(keys);
+        }
     }
 
     /// Returns the public key of the other side, if it has the form of a worker's key.
@@ -229,26 +244,33 @@ pub(crate) fn check(given: &Given) -> Result<(), Error> {
     configs(&given.own, given.authorities.clone(), Clock(unix_time)).map(drop)
 }
 
-/// Returns the reason why other nodes refuse a certificate that this process did not issue, at this time in seconds since
-/// 1970. `None` if they accept it.
-pub(crate) fn refusal(given: &Given, at: u64) -> Option<String> {
-    match verify(given, at) {
-        Ok(()) => None,
-        Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => Some("another authority issued it".into()),
-        Err(Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. })) => Some(format!("it {PURPOSE}")),
-        Err(Error::InvalidCertificate(why)) => Some(why.to_string()),
-        Err(error) => Some(error.to_string()),
-    }
+/// Checks the certificates of a process as its clients do at this time, in seconds since 1970, except for its names.
+pub(crate) fn verify_server(
+    chain: &[CertificateDer<'static>],
+    authorities: &[CertificateDer<'static>],
+    at: u64,
+) -> Result<(), Error> {
+    let (own, others) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+    let (own, now) = (ParsedCertificate::try_from(own)?, UnixTime::since_unix_epoch(Duration::from_secs(at)));
+    let algorithms = provider().signature_verification_algorithms.all;
+    verify_server_cert_signed_by_trust_anchor(&own, &roots(authorities)?, others, now, algorithms)
 }
 
-fn verify(given: &Given, at: u64) -> Result<(), Error> {
+/// Checks the certificates of a process as the nodes that it dials do at this time, in seconds since 1970.
+pub(crate) fn verify_client(
+    chain: &[CertificateDer<'static>],
+    authorities: &[CertificateDer<'static>],
+    at: u64,
+) -> Result<(), Error> {
+    let (own, others) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(at));
+    client_verifier(Arc::new(roots(authorities)?))?.verify_client_cert(own, others, now).map(drop)
+}
+
+pub(crate) fn roots(authorities: &[CertificateDer<'static>]) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
-    given.authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
-    let (own, others) = given.own.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-    let (now, algorithms) =
-        (UnixTime::since_unix_epoch(Duration::from_secs(at)), provider().signature_verification_algorithms);
-    verify_server_cert_signed_by_trust_anchor(&ParsedCertificate::try_from(own)?, &roots, others, now, algorithms.all)?;
-    client_verifier(Arc::new(roots))?.verify_client_cert(own, others, now).map(drop)
+    authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
+    Ok(roots)
 }
 
 /// Returns the check for the certificates of processes that dial.
@@ -263,9 +285,7 @@ fn configs(
     authorities: Vec<CertificateDer<'static>>,
     clock: Clock,
 ) -> Result<(ServerConfig, ClientConfig), Error> {
-    let mut roots = RootCertStore::empty();
-    authorities.into_iter().try_for_each(|authority| roots.add(authority))?;
-    let roots = Arc::new(roots);
+    let roots = Arc::new(roots(&authorities)?);
     let provider = provider();
     let algorithms = provider.signature_verification_algorithms;
 
@@ -311,7 +331,7 @@ pub fn distrust(error: &io::Error) -> Option<String> {
         Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => {
             format!("its certificate {PURPOSE}")
         }
-        Error::InvalidCertificate(error) => format!("its certificate is not valid ({error})"),
+        error @ Error::InvalidCertificate(_) => format!("its certificate cannot be used: {}", flaw(error)),
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
             "it has another secret, or another cluster name".to_owned()
         }
@@ -373,7 +393,8 @@ impl ServerCertVerifier for Verifier {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buf)
+        let read = ready!(Pin::new(&mut self.inner).poll_read(cx, buf));
+        Poll::Ready(read.inspect_err(|error| self.note(error)))
     }
 }
 
@@ -392,7 +413,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
 }
 
 /// The beginning of every name.
-const SCHEME: &str = "tenure://";
+pub(crate) const SCHEME: &str = "tenure://";
 
 /// The problem of a certificate that is only for servers or only for clients.
 const PURPOSE: &str = "needs both extended key usages, serverAuth and clientAuth";
@@ -538,6 +559,29 @@ mod tests {
         let (behind, ahead) = (photos(|| unix_time() - 2 * VALID), photos(|| unix_time() + 2 * CLOCK_ERROR));
         assert_eq!(why(meet(&behind, &now).await.1), "its certificate has expired; check the clocks");
         assert_eq!(why(meet(&ahead, &now).await.1), "its certificate is not valid yet; check the clocks");
+    }
+
+    #[tokio::test]
+    async fn both_sides_doubt_the_clocks_whichever_has_dialled() {
+        for wrong in [|| unix_time() - 2 * CLOCK_ERROR, || unix_time() + 2 * CLOCK_ERROR, || unix_time() + 2 * VALID] {
+            for [server, client] in [[photos(wrong), photos(unix_time)], [photos(unix_time), photos(wrong)]] {
+                assert!(!server.keyring.doubts_clocks() && meet(&server, &client).await.1.is_err());
+                assert!(server.keyring.doubts_clocks() && client.keyring.doubts_clocks());
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_got_both_secrets_finds_the_one_that_is_left() {
+        let folder = tempfile::tempdir().unwrap();
+        let new = Secret::generate().to_text();
+        let client = Keyring::of_client("photos", &file(folder.path(), "client", &[FIXED])).unwrap();
+        let client = Tls::new(client, Name::new("photos", 2, "client"), unix_time);
+        let node = Tls::new(keyring("photos", file(folder.path(), "node", &[&new])), member(1), unix_time);
+        assert!(meet(&node, &client).await.1.is_err() && !client.keyring.doubts_clocks());
+        file(folder.path(), "client", &[FIXED, &new]);
+        assert!(meet(&node, &client).await.1.is_err(), "it begins with the first secret");
+        assert!(meet(&node, &client).await.1.is_ok());
     }
 
     #[tokio::test]

@@ -1,0 +1,347 @@
+//! Certificates that this process did not issue: those of an organisation, and that of a worker.
+//!
+//! # Invariants
+//!
+//! * A certificate that peers or clients would refuse never replaces one that they accept.
+//! * No error shows a part of a private key.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::{CertificateError, Error};
+use webpki::EndEntityCert;
+use zeroize::Zeroizing;
+
+use crate::authority::Certified;
+use crate::clock::{is_about_dates, utc};
+use crate::file::{self, FileError};
+use crate::keyring::TlsFiles;
+use crate::tls::{self, Name, SCHEME};
+
+/// The content of [`TlsFiles`], or the certificates of a worker.
+pub(crate) struct Given {
+    pub(crate) own: Certified,
+    pub(crate) authorities: Vec<CertificateDer<'static>>,
+    /// True if the authority belongs to an organisation. Its certificates need not name a process.
+    pub(crate) is_foreign: bool,
+}
+
+/// The names under which a process shows its certificate.
+#[derive(Default)]
+pub(crate) struct Names {
+    /// The name of the process on its links.
+    pub(crate) process: Option<Name>,
+    /// The host names and addresses of its HTTPS server.
+    pub(crate) hosts: Vec<String>,
+}
+
+/// The reason why others refuse a certificate. Times are in seconds since 1970.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Fault {
+    #[error("it expired at {}, and the clock of this machine shows {}", utc(*.end), utc(*.now))]
+    Expired { end: u64, now: u64 },
+    #[error("it is not valid before {}, and the clock of this machine shows {}", utc(*.begin), utc(*.now))]
+    Early { begin: u64, now: u64 },
+    #[error("another authority issued it, or a certificate between it and the authority is missing")]
+    OtherAuthority,
+    #[error("the certificate of its authority has expired, or is not valid yet")]
+    AuthorityDates,
+    #[error("it lacks the extended key usage serverAuth; it needs both serverAuth and clientAuth")]
+    NotForServers,
+    #[error("it lacks the extended key usage clientAuth; it needs both serverAuth and clientAuth")]
+    NotForClients,
+    #[error("it names another node")]
+    OtherNode,
+    #[error("it is for none of the host names and addresses of this node")]
+    OtherHosts,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Given {
+    /// Reads the files, and checks that the key belongs to the certificate.
+    pub(crate) fn read(files: &TlsFiles) -> Result<Self, FileError> {
+        let own = Certified { key: private_key(&files.key)?, chain: chain(&files.certificate)? };
+        let given = Self { own, authorities: chain(&files.authority)?, is_foreign: true };
+        tls::roots(&given.authorities).map_err(|error| unusable(&files.authority, flaw(&error)))?;
+        tls::check(&given).map_err(|error| match error {
+            Error::InconsistentKeys(_) => {
+                unusable(&files.certificate, format!("it does not belong to the key in {}", files.key.display()))
+            }
+            Error::InvalidCertificate(_) => unusable(&files.certificate, flaw(&error)),
+            _ => unusable(&files.key, "the key is damaged, or is none of RSA, ECDSA and Ed25519"),
+        })?;
+        Ok(given)
+    }
+
+    /// Returns the reason why others refuse the certificate at this time, in seconds since 1970.
+    pub(crate) fn fault(&self, now: u64) -> Option<Fault> {
+        let chain = &self.own.chain;
+        if let Err(error) = tls::verify_server(chain, &self.authorities, now) {
+            return Some(Fault::of(&error, Fault::NotForServers));
+        }
+        // rustls ignores the dates of an authority, but other HTTPS clients do not.
+        let mut valid = self.authorities.clone();
+        valid.retain(|authority| {
+            let alone = std::slice::from_ref(authority);
+            !tls::verify_server(alone, alone, now).is_err_and(|error| is_about_dates(&error))
+        });
+        if tls::verify_server(chain, &valid, now).is_err() {
+            return Some(Fault::AuthorityDates);
+        }
+        tls::verify_client(chain, &self.authorities, now).err().map(|error| Fault::of(&error, Fault::NotForClients))
+    }
+
+    /// Returns an error if these certificates must not take the place of the `old` ones.
+    pub(crate) fn may_replace(&self, old: &Self, names: &Names, now: u64) -> Result<(), Fault> {
+        let is_same = self.own.chain == old.own.chain;
+        let lost = if is_same { None } else { self.lost_name(old, names) };
+        let Some(fault) = lost.or_else(|| self.fault(now)) else { return Ok(()) };
+        // A faulty certificate must not block a new secret. And a single node works with one that is only for servers.
+        let is_no_worse = (is_same || fault == Fault::NotForClients) && old.fault(now).is_some();
+        if is_no_worse { Ok(()) } else { Err(fault) }
+    }
+
+    /// Returns a fault if the certificate was made for another process.
+    fn lost_name(&self, old: &Self, names: &Names) -> Option<Fault> {
+        if names.process.as_ref().is_some_and(|name| self.names_another(name)) {
+            return Some(Fault::OtherNode);
+        }
+        (old.is_for_any(&names.hosts) && !self.is_for_any(&names.hosts)).then_some(Fault::OtherHosts)
+    }
+
+    fn names_another(&self, name: &Name) -> bool {
+        let Some(certificate) = self.certificate() else { return false };
+        let named: Vec<&str> = certificate.valid_uri_names().filter(|uri| uri.starts_with(SCHEME)).collect();
+        !named.is_empty() && !named.contains(&name.as_str())
+    }
+
+    fn is_for_any(&self, hosts: &[String]) -> bool {
+        let mut hosts = hosts.iter().filter_map(|host| ServerName::try_from(host.as_str()).ok());
+        self.certificate().is_some_and(|own| hosts.any(|host| own.verify_is_valid_for_subject_name(&host).is_ok()))
+    }
+
+    fn certificate(&self) -> Option<EndEntityCert<'_>> {
+        self.own.chain.first()?.try_into().ok()
+    }
+}
+
+impl Fault {
+    /// Converts the error of a check. `usage` is the fault of a certificate that is not made for the checked side.
+    fn of(error: &Error, usage: Self) -> Self {
+        let Error::InvalidCertificate(why) = error else { return Self::Other(flaw(error)) };
+        match why {
+            CertificateError::ExpiredContext { time, not_after } => {
+                Self::Expired { end: not_after.as_secs(), now: time.as_secs() }
+            }
+            CertificateError::NotValidYetContext { time, not_before } => {
+                Self::Early { begin: not_before.as_secs(), now: time.as_secs() }
+            }
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::OtherAuthority,
+            CertificateError::InvalidPurposeContext { .. } => usage,
+            _ => Self::Other(flaw(error)),
+        }
+    }
+}
+
+/// Describes a certificate that is invalid at any time and for any authority. The sentence begins with "it".
+pub(crate) fn flaw(error: &Error) -> String {
+    let inner = match error {
+        Error::InvalidCertificate(CertificateError::BadEncoding) => return "it is damaged".into(),
+        Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref::<webpki::Error>(),
+        _ => None,
+    };
+    match inner {
+        Some(webpki::Error::CaUsedAsEndEntity) => {
+            "it is the certificate of an authority (CA:TRUE), and a node needs one that an authority has issued".into()
+        }
+        Some(webpki::Error::UnsupportedCertVersion) => {
+            "it has version 1 of X.509; issue it with extensions, such as subjectAltName".into()
+        }
+        _ => format!("it is not valid ({error})"),
+    }
+}
+
+/// Reads the private key of a PEM file that only its owner can read.
+fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
+    let failed = |error| FileError::Io { path: path.to_owned(), error };
+    let file = File::open(path).map_err(failed)?;
+    file::check_private(path, &file)?;
+    // The buffer never grows, because that would leave copies in memory.
+    let mut text = Zeroizing::new(Vec::with_capacity(KEY_FILE_MAX + 1));
+    file.take(KEY_FILE_MAX as u64).read_to_end(&mut text).map_err(failed)?;
+    PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
+        if text.windows(ENCRYPTED.len()).any(|word| word == ENCRYPTED) {
+            return unusable(path, "the key is encrypted; `openssl pkey` writes it without its password");
+        }
+        unreadable(path, error, "private key")
+    })
+}
+
+/// Reads all certificates of a PEM file.
+fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    let all = all.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
+    all.map_err(|error| unreadable(path, error, "certificate"))
+}
+
+/// Converts an error of the PEM reader. Its own text could show a part of a private key.
+fn unreadable(path: &Path, error: pem::Error, wanted: &str) -> FileError {
+    match error {
+        pem::Error::Io(error) => FileError::Io { path: path.to_owned(), error },
+        pem::Error::NoItemsFound => unusable(path, format!("the file has no {wanted} in PEM format")),
+        pem::Error::MissingSectionEnd { .. } => unusable(path, "the file is incomplete: its line END is missing"),
+        _ => unusable(path, "the file is incomplete, or is not in PEM format"),
+    }
+}
+
+pub(crate) fn unusable(path: &Path, why: impl ToString) -> FileError {
+    FileError::Certificate { path: path.to_owned(), why: why.to_string() }
+}
+
+/// The word in both PEM forms of a key with a password.
+const ENCRYPTED: &[u8] = b"ENCRYPTED";
+
+/// Number of bytes that are read of the file with a key. The file may contain the certificates, too.
+const KEY_FILE_MAX: usize = 256 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
+
+    use super::*;
+    use crate::authority::{authority_params, date, end_params, server_names};
+    use crate::https::{HttpsServer, pem_block};
+    use crate::keyring::tests::{FIXED, file};
+    use crate::keyring::{Files, Keyring};
+    use crate::secret::Secret;
+    use crate::tls::{Tls, unix_time};
+
+    /// An organisation that writes the files of one node.
+    struct Organisation {
+        folder: tempfile::TempDir,
+        key: KeyPair,
+        params: CertificateParams,
+    }
+
+    impl Organisation {
+        fn new() -> Self {
+            let (folder, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
+            Self { folder, key, params: authority_params("organisation", 0) }
+        }
+
+        fn write(&self, name: &str, text: &str) {
+            file(self.folder.path(), name, &[text]);
+        }
+
+        fn read(&self, name: &str) -> String {
+            std::fs::read_to_string(self.folder.path().join(name)).unwrap()
+        }
+
+        fn write_authority(&self, params: &CertificateParams) {
+            self.write("authority", &pem_block("CERTIFICATE", params.self_signed(&self.key).unwrap().der()));
+        }
+
+        /// Writes all files, with a certificate that is good unless `change` spoils it.
+        fn issue(&self, change: impl FnOnce(&mut CertificateParams)) {
+            let mut params = end_params(server_names(&["n1.example".into()]), unix_time() - DAY, unix_time() + DAY);
+            change(&mut params);
+            let key = KeyPair::generate().unwrap();
+            let certificate = params.signed_by(&key, &Issuer::from_params(&self.params, &self.key)).unwrap();
+            self.write("certificate", &pem_block("CERTIFICATE", certificate.der()));
+            self.write("key", &pem_block("PRIVATE KEY", key.serialized_der()));
+            self.write("secret", FIXED);
+            self.write_authority(&self.params);
+        }
+
+        /// Returns the keyring of node 1, which serves HTTPS as `n1.example`.
+        fn open(&self) -> Arc<Keyring> {
+            let [secret, certificate, key, authority] =
+                ["secret", "certificate", "key", "authority"].map(|name| self.folder.path().join(name));
+            let tls = Some(TlsFiles { certificate, key, authority });
+            let keyring = Keyring::open("photos", Files { secret, tls }).unwrap();
+            drop(Tls::new(keyring.clone(), Name::new("photos", 1, "member"), unix_time));
+            drop(HttpsServer::new(keyring.clone(), vec!["localhost".into(), "n1.example".into()]));
+            keyring
+        }
+    }
+
+    type Change = fn(&mut CertificateParams);
+
+    const DAY: u64 = 24 * 3600;
+
+    fn named(node: u64) -> SanType {
+        SanType::URI(Name::new("photos", node, "member").as_str().try_into().unwrap())
+    }
+
+    #[test]
+    fn a_certificate_that_cannot_be_used_never_replaces_a_good_one() {
+        let ours = Organisation::new();
+        ours.issue(|_| {});
+        let keyring = ours.open();
+        let good = keyring.keys();
+        let refuses = |words: &str| {
+            let why = keyring.reload().expect_err(words).to_string();
+            assert!(why.contains(words) && Arc::ptr_eq(&good, &keyring.keys()), "{words}: {why}");
+            ours.issue(|_| {});
+        };
+        let changes: [(&str, Change); 7] = [
+            ("it expired at", |params| params.not_after = date(unix_time() - 60)),
+            ("it is not valid before", |params| params.not_before = date(unix_time() + 600)),
+            ("lacks the extended key usage clientAuth", |params| params.extended_key_usages = vec![ServerAuth]),
+            ("lacks the extended key usage serverAuth", |params| params.extended_key_usages = vec![ClientAuth]),
+            ("certificate of an authority", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)),
+            ("names another node", |params| params.subject_alt_names.push(named(2))),
+            ("none of the host names", |params| params.subject_alt_names = server_names(&["n2.example".into()])),
+        ];
+        for (words, change) in changes {
+            ours.issue(change);
+            refuses(words);
+        }
+
+        let theirs = Organisation::new();
+        theirs.issue(|_| {});
+        for (name, words) in [("authority", "another authority"), ("key", "does not belong to the key")] {
+            ours.write(name, &theirs.read(name));
+            refuses(words);
+        }
+        let mut expired = ours.params.clone();
+        expired.not_after = date(unix_time() - 60);
+        ours.write_authority(&expired);
+        refuses("its authority has expired");
+        for name in ["certificate", "key", "authority"] {
+            ours.write(name, &ours.read(name)[..100]);
+            refuses(&format!("/{name}: the file is incomplete"));
+            ours.write(name, "");
+            refuses(&format!("/{name}: the file has no"));
+        }
+        ours.write("key", &pem_block("ENCRYPTED PRIVATE KEY", &[7; 90]));
+        refuses("the key is encrypted");
+
+        ours.issue(|params| params.subject_alt_names.push(named(1)));
+        keyring.reload().unwrap();
+        assert!(!Arc::ptr_eq(&good, &keyring.keys()));
+    }
+
+    #[test]
+    fn a_faulty_certificate_blocks_neither_a_new_secret_nor_its_own_renewal() {
+        let ours = Organisation::new();
+        ours.issue(|params| params.not_after = date(unix_time() - 60));
+        let keyring = ours.open();
+        ours.write("secret", &format!("{FIXED}\n{}", *Secret::generate().to_text()));
+        keyring.reload().unwrap();
+        assert_eq!(keyring.keys().ids().len(), 2);
+        for _ in 0..2 {
+            ours.issue(|params| params.extended_key_usages = vec![ServerAuth]);
+            keyring.reload().unwrap();
+        }
+        ours.issue(|params| params.not_after = date(unix_time() - 60));
+        assert!(keyring.reload().is_err(), "the one for servers is still of use");
+    }
+}
