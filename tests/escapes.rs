@@ -13,12 +13,9 @@ use crate::support::{Running, TestCluster, command, tenure};
 #[test]
 fn texts_of_clients_are_escaped_and_their_values_are_not() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
-    for args in [
-        &["kv", "put", NAME, NAME][..],
-        &["limit", "set", NAME, "--at-once", "1"],
-        &["submit", NAME, "--queue"],
-        &["submit", "tenure.echo", NAME],
-    ] {
+    // Limits need a cluster version, which rises soon after the start.
+    cluster.until("the limit is set", || ask(&cluster, &["limit", "set", NAME, "--at-once", "1"]).status.success());
+    for args in [&["kv", "put", NAME, NAME][..], &["submit", NAME, "--queue"], &["submit", "tenure.echo", NAME]] {
         let done = ask(&cluster, args);
         assert!(done.status.success(), "{args:?}: {}", err(&done));
     }
@@ -60,6 +57,16 @@ fn errors_and_the_log_are_escaped() {
     let line = json.lines().next().expect("a line");
     assert!(!line.contains(is_control), "{line:?}");
     assert_eq!(serde_json::from_str::<Value>(line).expect("one document")["file"].as_str(), file.to_str());
+}
+
+#[test]
+fn a_token_in_the_wrong_place_is_not_repeated() {
+    let (folder, token) = (tempfile::tempdir().expect("a temporary folder"), security::Token::generate());
+    for args in [&["status"][..], &["status", "--context"], &["status", "-o", "json", "--node"], &["task", "get"]] {
+        let said = err(&tenure(&[args, &[token.as_str()]].concat(), folder.path()));
+        assert!(said.contains("error") || said.contains("detail"), "{said}");
+        assert!(!said.contains(token.as_str()), "{said}");
+    }
 }
 
 #[track_caller]

@@ -1,7 +1,7 @@
-//! Logging on stderr, with one line per change of state. Control characters in a line are escaped.
+//! Logging on stderr, with one line per change of state. Control characters in a line are escaped, and secrets hidden.
 
 use std::fmt;
-use std::io::{self, IsTerminal as _};
+use std::io;
 
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::escaping;
@@ -12,6 +12,7 @@ use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 use crate::output::Output;
+use crate::printable::without_secrets;
 use crate::words;
 
 /// The format of log lines.
@@ -26,12 +27,10 @@ pub(super) enum Format {
 /// Starts logging.
 pub(super) fn start(format: Format, output: &Output) -> Result<(), Diagnostic> {
     let filter = filter(if output.is_quiet() { "warn" } else { "info" })?;
-    // The subscriber respects NO_COLOR, but does not check that stderr is a terminal.
-    let has_color =
-        std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     // A line that cannot be written is lost, because the terminal is closed or the disk is full. A report of that on
     // stderr would panic.
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_color).log_internal_errors(false);
+    let builder =
+        tracing_subscriber::fmt().with_env_filter(filter).with_ansi(output.has_color_err()).log_internal_errors(false);
     // A subscriber that is already installed stays.
     let _ = match format {
         Format::Pretty => builder.with_target(false).fmt_fields(EscapedFields).with_writer(io::stderr).try_init(),
@@ -72,7 +71,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&escaping::line(&text))
+        writer.write_str(&escaping::line(&without_secrets(&text)))
     }
 }
 
@@ -81,7 +80,8 @@ struct JsonLines;
 
 impl io::Write for JsonLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(escaping::json(&String::from_utf8_lossy(line)).as_bytes()).map(|()| line.len())
+        let text = without_secrets(&String::from_utf8_lossy(line));
+        io::stderr().write_all(escaping::json(&text).as_bytes()).map(|()| line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -381,7 +381,8 @@ fn print_usage(error: &clap::Error) {
         _ => None,
     });
     let quoted: Vec<&str> = quoted.flat_map(|text| [text, text.trim()]).collect();
-    if quoted.is_empty() {
+    let plain = error.to_string();
+    if !error.use_stderr() || (quoted.is_empty() && printable::without_secrets(&plain) == plain) {
         let _ = error.print();
         return;
     }

@@ -8,6 +8,7 @@
 //! * Colour is never the only signal, and never reaches a pipe unless the user asks for it.
 //! * Control characters are escaped, also in JSON. Only [`Output::bytes`] and [`Output::complaints`] pass them on, and
 //!   `-o name` in a pipe.
+//! * No note and no error shows a token or a secret.
 
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -21,7 +22,7 @@ use tenure::escaping;
 
 use crate::exit::Exit;
 pub use crate::printable::Paint;
-use crate::printable::{printable, width};
+use crate::printable::{printable, width, without_secrets};
 
 /// The printer for results, notes and errors, with the settings from the flags.
 #[derive(Clone, Debug)]
@@ -108,6 +109,11 @@ impl Output {
     #[must_use]
     pub fn has_terminal(&self) -> bool {
         self.has_terminal
+    }
+
+    /// Returns true if stderr gets colours.
+    pub(crate) fn has_color_err(&self) -> bool {
+        self.color_err
     }
 
     /// Returns true if notes and progress are unwanted.
@@ -396,9 +402,9 @@ fn replace_status() {
 
 fn stderr_line(text: &str) {
     replace_status();
-    let text = if IS_OPEN.swap(false, Ordering::Relaxed) { &format!("\n{text}") } else { text };
+    let begin = if IS_OPEN.swap(false, Ordering::Relaxed) { "\n" } else { "" };
     // If stderr is closed, there is no place to report that.
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = writeln!(std::io::stderr().lock(), "{begin}{}", without_secrets(text));
 }
 
 /// Returns the width of each column: that of its longest cell.
