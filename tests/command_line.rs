@@ -97,6 +97,9 @@ fn words_that_make_no_sense_are_usage_errors() {
             &["node", "--ephemeral", "--join", "127.0.0.1:7400,nonsense"],
             "`nonsense` of the join list cannot be used: it has no port",
         ),
+        (&["schedule", "add", "a", "--every=1h", "--tz=UTC", "--", "true"], "cannot be used with '--tz"),
+        (&["schedule", "add", "a", "--every=1h", "--payload=1", "--", "true"], "'--payload <TEXT>' cannot be used"),
+        (&["schedule", "add", "a", "--every=1h", "--needs=a=1", "--needs=a=2", "--", "true"], "exclude each other"),
         (&["lock", "a", "--wait", "5s", "--", "true"], "to give '--wait' a value, write '--wait=5s'"),
         (&["lock", "--wait", "5s", "a", "--", "true"], "to give '--wait' a value, write '--wait=5s'"),
     ] {

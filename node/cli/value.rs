@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::wire::MAX_VALUE;
 use tenure::diagnostic::{Code, Diagnostic};
+use tenure::escaping;
 use tenure::http::types::{Encoded, Encoding, coded, encoded};
 
 use crate::output::or_dash;
@@ -80,11 +81,21 @@ pub(super) fn shown(bytes: &[u8]) -> Encoded {
 
 /// Returns an encoded value on one line, for people. Control characters are escaped, and base64 is marked.
 pub(super) fn cell(value: Option<&str>, encoding: Option<&Encoding>) -> String {
-    let escaped = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
     or_dash(value.map(|text| match encoding {
         Some(Encoding::Base64) => format!("base64:{text}"),
-        _ => text.chars().map(escaped).collect(),
+        _ => escaping::line(text).into_owned(),
     }))
+}
+
+/// Refuses two values of `--needs` for one label. No node has both, and a task has room for only one.
+pub(super) fn check_needs(needs: &[(String, String)]) -> Result<(), Diagnostic> {
+    for (key, value) in needs {
+        if let Some((_, other)) = needs.iter().find(|(name, other)| name == key && other != value) {
+            let why = format!("--needs {key}={value} and --needs {key}={other} exclude each other");
+            return Err(Diagnostic::new(Code::Usage, why).hint("give the nodes that may run the task a common label"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns a word as a shell accepts it, in quotes if necessary.

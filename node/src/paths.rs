@@ -42,7 +42,9 @@ pub fn meant_in(folder: &Path, written: &Path) -> Result<PathBuf, String> {
             std::path::absolute(&literal).unwrap_or(literal).display()
         )),
         (None, true) => Ok(literal),
-        (None, false) => Err(format!("the home folder `~{user}` is not known; write the whole path")),
+        (None, false) => {
+            Err(format!("the home folder `~{user}` is not known; write the whole path, or begin with `./`"))
+        }
     }
 }
 
@@ -70,9 +72,12 @@ fn check_shell_syntax(folder: &Path, written: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns true if a name has `${…}` or `$NAME` in it.
+/// Returns true if a name has `${…}` or `$NAME` in it. Names like `Outer$Inner.class` have neither.
 fn has_variable(name: &str) -> bool {
-    name.split('$').skip(1).any(|rest| rest.starts_with(|first: char| first == '{' || first.is_ascii_uppercase()))
+    name.split('$').skip(1).any(|rest| {
+        let word = rest.split(|char: char| !char.is_ascii_alphabetic()).next().unwrap_or_default();
+        rest.starts_with('{') || (word.len() > 1 && word == word.to_ascii_uppercase())
+    })
 }
 
 fn exists(path: &Path) -> bool {
@@ -91,7 +96,7 @@ mod tests {
         assert_eq!(meant("~"), Ok(own.clone()));
         assert_eq!(meant("~//a/b"), Ok(own.join("a/b")));
         assert_eq!(meant("~root/a"), Ok(root.join("a")));
-        for literal in ["a/~/b", "./~/b", "a~", "/a/~", "price$", "it's"] {
+        for literal in ["a/~/b", "./~/b", "a~", "/a/~", "price$", "Outer$Inner.class", "it's"] {
             assert_eq!(meant(literal), Ok(folder.path().join(literal)));
         }
     }

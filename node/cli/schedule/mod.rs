@@ -18,7 +18,7 @@ use self::crontab::{Crontab, Job};
 use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::or_dash;
-use crate::value::{Short, Source};
+use crate::value::{Short, Source, check_needs};
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -86,7 +86,7 @@ pub(super) struct Add {
     #[arg(long, value_parser = parse::cron, value_name = "EXPRESSION", required_unless_present = "every")]
     cron: Option<String>,
     /// Time zone of the expression [default: that of this machine]
-    #[arg(long, value_name = "ZONE", requires = "cron")]
+    #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     tz: Option<String>,
     /// Time between two dates
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with = "cron")]
@@ -97,7 +97,7 @@ pub(super) struct Add {
     #[arg(long, value_name = "KIND", conflicts_with = "command")]
     kind: Option<String>,
     /// Input of the task of this kind
-    #[arg(long, value_name = "TEXT", requires = "kind")]
+    #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command")]
     payload: Option<String>,
     /// Command to run
     #[arg(last = true, value_name = "CMD", required_unless_present = "kind")]
@@ -143,6 +143,7 @@ pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     match verb {
         Verb::Add(add) => {
+            check_needs(&add.choices.needs)?;
             let (name, schedule) = add.schedule();
             let added = set(&cluster, &name, &schedule).await?;
             show(&added, frame);
@@ -186,8 +187,9 @@ pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
         }
         Verb::Import { file, tz, skip_invalid, choices } => {
+            check_needs(&choices.needs)?;
             let text = Source::of(None, Some(&file), Short::None).map_or(Ok(Vec::new()), Source::read)?;
-            let Crontab { jobs, problems } = crontab::read(&String::from_utf8_lossy(&text));
+            let Crontab { jobs, problems } = crontab::read(&String::from_utf8_lossy(&parse::text_of_file(&text)));
             if !problems.is_empty() && !skip_invalid {
                 let error = Diagnostic::new(Code::Invalid, "the crontab has lines that cannot become a schedule")
                     .hint("correct them, or leave them out with --skip-invalid");
