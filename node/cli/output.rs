@@ -283,10 +283,6 @@ impl Output {
             stderr_line(&escaping::json(&diagnostic.to_problem().to_string()));
             return;
         }
-        // The line breaks of the layout must be the only ones.
-        let mut diagnostic = diagnostic.clone();
-        let texts = [&mut diagnostic.message].into_iter().chain(&mut diagnostic.causes).chain(&mut diagnostic.hint);
-        texts.for_each(|text| *text = escaping::line(text).into_owned());
         let text = diagnostic.render(|tone, word| match tone {
             Tone::Error => self.paint_err(Paint::Bad, word),
             Tone::Hint => self.paint_err(Paint::Dim, word),
