@@ -342,8 +342,13 @@ impl HttpWorkers {
     }
 
     /// Notes that the node has refused a report. The attempt fails with this reason if the worker drops it.
-    pub(crate) fn refuse(&self, id: &str, fence: Fence, why: &str) {
-        if let Some(relayed) = self.lock().attempts.get_mut(&fence).filter(|relayed| relayed.runs_at(id)) {
+    ///
+    /// A report without a readable fence is that of the worker's only attempt.
+    pub(crate) fn refuse(&self, id: &str, fence: Option<Fence>, why: &str) {
+        let mut table = self.lock();
+        let own = table.attempts.iter_mut().filter(|(_, relayed)| relayed.runs_at(id));
+        let mut meant = own.filter(|(own, _)| fence.is_none_or(|fence| fence == **own));
+        if let (Some((_, relayed)), None) = (meant.next(), meant.next()) {
             (relayed.has_begun, relayed.refusal) = (true, Some(why.chars().take(REFUSAL_MAX).collect()));
         }
     }

@@ -217,15 +217,14 @@ struct Refused {
 }
 
 impl HttpState {
-    /// Returns a function that notes the refusal of this report at its attempt, if the report names one.
+    /// Returns a function that notes the refusal of this report at its attempt.
     fn refusing<'a>(&'a self, id: &'a str, body: &Body) -> impl Fn(&Diagnostic) + use<'a> {
         let report = body.as_ref().ok().cloned().unwrap_or_default();
         move |why| {
             let workers = self.node.http_workers();
-            if let Ok(Refused { fence }) = body::from_json(&report)
-                && workers.touch(id, access::token()).is_ok()
-            {
-                workers.refuse(id, Fence(fence), &why.message);
+            if workers.touch(id, access::token()).is_ok() {
+                let fence = body::from_json(&report).ok().map(|Refused { fence }| Fence(fence));
+                workers.refuse(id, fence, &why.message);
             }
         }
     }

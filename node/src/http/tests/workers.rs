@@ -100,6 +100,7 @@ async fn an_attempt_whose_report_was_refused_fails_with_the_reason_at_the_next_p
     for (verb, field, value, poll, words) in [
         ("complete", "effects", json!(1), json!({ "held": [] }), "invalid type"),
         ("complete", "result", json!(1), json!({}), "unknown field"),
+        ("complete", "fence", json!("seven"), json!({}), "expected u64"),
         ("fail", "message", json!(1), json!({}), "expected a string"),
     ] {
         let fixture = fixture();
