@@ -17,7 +17,7 @@ use crate::frame::Frame;
 use crate::output::Format;
 use crate::signals::{interrupted, unread};
 use crate::task;
-use crate::value::{Short, Source, shown};
+use crate::value::{Short, Source, check_needs, shown};
 
 /// Flags of `submit`.
 #[derive(Debug, clap::Args)]
@@ -90,6 +90,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    check_needs(&args.needs)?;
     let cluster = frame.cluster()?;
     let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
     let payload = Source::of(args.payload.as_deref(), args.file.as_deref(), short).map(Source::read).transpose();
