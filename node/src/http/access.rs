@@ -86,6 +86,9 @@ async fn permission(
     if tokens.is_proof_of_secret(sent) {
         return Ok(Permission::All);
     }
+    if let Some(refusal) = tokens.refusal_of_proof(sent) {
+        return Err(refusal);
+    }
     let holder = state.answer(tokens.holder(sent)).await??;
     access::judge(&holder.access, access::Request::Node(NodeRequest::Status)).map_err(denied)?;
     Ok(Permission::Token(holder))

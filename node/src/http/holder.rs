@@ -74,6 +74,14 @@ impl KnownTokens {
         self.keyring.as_ref().is_some_and(|keyring| keyring.accepts(sent))
     }
 
+    /// Returns the refusal of a client that sends a proof of the secret which is not accepted. `None` for any other text.
+    pub(super) fn refusal_of_proof(&self, sent: &str) -> Option<Diagnostic> {
+        let why = self.keyring.as_ref()?.objection(sent)?;
+        Some(
+            Diagnostic::new(Code::Unauthorized, why).hint("compare the clocks, the secret files and the cluster names"),
+        )
+    }
+
     /// Returns the holder of a token, or the refusal of the token. The outer error is one of the cluster.
     pub(super) async fn holder(self: &Arc<Self>, sent: &str) -> Result<Result<Arc<Holder>, Diagnostic>, Error> {
         let hash = TokenHash(Token::hash(sent));

@@ -229,3 +229,13 @@ async fn a_client_with_the_secret_needs_no_token() {
     let plain = fixture.once(Request::get("/livez")).await.unwrap_err();
     assert!(plain.message.contains("only HTTPS"), "{plain:?}");
 }
+
+#[tokio::test]
+async fn a_refused_proof_of_the_secret_is_explained() {
+    let fixture = protected(Some(keyring("photos")), |settings| settings.needs_token = true);
+    let of_another = keyring("photos").prove().unwrap();
+    for (proof, words) in [(of_another.as_str(), "another secret"), ("tenure-proof-1-AA", "the clocks differ")] {
+        let answer = fixture.raw(asks("GET /v1/status", &format!("authorization: Bearer {proof}\r\n"))).await;
+        assert!(answer.starts_with("HTTP/1.1 401") && answer.contains(words), "{answer}");
+    }
+}
