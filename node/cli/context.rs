@@ -151,9 +151,10 @@ fn folder() -> Option<PathBuf> {
     })
 }
 
-/// Returns the path in an environment variable, unless it is empty.
+/// Returns the path in an environment variable, unless it is empty. `~` stands for the home folder.
 pub(crate) fn set(name: &str) -> Option<PathBuf> {
-    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+    let written = std::env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(tenure::paths::meant(&written).unwrap_or_else(|_| written.into()))
 }
 
 fn unusable(path: &Path, why: &str) -> Diagnostic {

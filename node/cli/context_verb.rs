@@ -15,7 +15,7 @@ pub(super) enum Verb {
     /// Save a context, or replace the one with this name
     ///
     /// --node names its nodes, --token-file its token, and --ca the authority of its certificates. --secret replaces the
-    /// last two. The first context is chosen at once.
+    /// last two. The first context is chosen at once. It reads the files of --ca and --secret again for each command.
     Add {
         /// Name of the context
         name: String,
@@ -65,14 +65,16 @@ fn given(frame: &Frame, secret: SecretArgs) -> Result<SavedContext, Diagnostic> 
     Cluster::checked(nodes.clone(), "--node")?;
     let token = frame.credentials.token()?.filter(|_| secret.secret.is_none());
     let token = token.map(|token| token.as_str().to_owned());
-    let authority = frame.credentials.authority()?.map(|(text, _)| text);
+    let authority = frame.credentials.authority()?;
+    // The file of the contexts is text.
+    let authority_file = frame.credentials.lasting_authority_file().filter(|file| file.to_str().is_some());
     let SecretArgs { secret, cluster } = secret;
     let secret = secret
         .map(std::path::absolute)
         .transpose()
         .map_err(|error| Diagnostic::new(Code::Config, format!("the path of the secret cannot be used: {error}")))?;
     let cluster = secret.is_some().then_some(cluster);
-    Ok(SavedContext { nodes, token, authority, secret, cluster })
+    Ok(SavedContext { nodes, token, authority, authority_file, secret, cluster })
 }
 
 fn show(all: &Contexts, frame: &Frame) {

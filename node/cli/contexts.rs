@@ -16,6 +16,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tenure::diagnostic::{Code, Diagnostic};
@@ -40,9 +41,12 @@ pub(crate) struct SavedContext {
     pub(crate) nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
-    /// The authorities of the nodes, in PEM format.
+    /// The authorities of the nodes, in PEM format. This copy counts if their file cannot be used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) authority: Option<String>,
+    /// The path of the file with the authorities. It changes when the secret is replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) authority_file: Option<PathBuf>,
     /// The path of the file with the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<PathBuf>,
@@ -117,10 +121,20 @@ impl SavedContext {
         if let Some(text) = &self.token {
             credentials = credentials.token(credentials::token(text, "the context")?);
         }
+        if let Some(Ok(credentials)) = self.own_authority_file().map(|file| credentials.clone().authority_file(file)) {
+            return Ok(credentials);
+        }
         match &self.authority {
             Some(text) => credentials.authorities(text, "the context"),
             None => Ok(credentials),
         }
+    }
+
+    /// Returns the file with the authorities if it belongs to this user or to root. In a shared folder, another user
+    /// could have put a file in the place of a deleted one.
+    pub(crate) fn own_authority_file(&self) -> Option<&Path> {
+        let is_own = |file: fs::Metadata| file.is_file() && [0, geteuid().as_raw()].contains(&file.uid());
+        self.authority_file.as_deref().filter(|file| file.metadata().is_ok_and(is_own))
     }
 
     pub(crate) fn kind(&self) -> &'static str {
@@ -202,5 +216,13 @@ mod tests {
             assert!(error.message.contains("line 3"), "{}", error.message);
             assert!(!format!("{error:?}").contains("tenure-token-x"));
         }
+    }
+
+    #[test]
+    fn a_context_of_an_earlier_release_has_its_authority_without_a_file() {
+        let all: Contexts = toml::from_str(include_str!("../../tests/data/context-0.3.0.toml")).unwrap();
+        let context = all.take(None).unwrap().unwrap();
+        assert_eq!(context.own_authority_file(), None);
+        assert!(format!("{:?}", context.credentials().unwrap()).contains("is_https: true"));
     }
 }

@@ -15,6 +15,8 @@ use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::Credentials;
 use tenure::parse;
 
+use crate::context::set;
+
 /// Flags for the credentials, which every verb understands.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct CredentialArgs {
@@ -53,11 +55,21 @@ impl CredentialArgs {
         if set.trim().is_empty() { Ok(None) } else { token(&set, "TENURE_TOKEN").map(Some) }
     }
 
-    /// Returns the authority that the user has given, in PEM format, with the name of its file.
-    pub(crate) fn authority(&self) -> Result<Option<(String, String)>, Diagnostic> {
-        let set = || std::env::var_os("TENURE_CA").filter(|file| !file.is_empty()).map(PathBuf::from);
-        let Some(file) = self.ca.clone().or_else(set) else { return Ok(None) };
-        Ok(Some((read(&file)?, file.display().to_string())))
+    /// Returns the authority that the user has given, in PEM format.
+    pub(crate) fn authority(&self) -> Result<Option<String>, Diagnostic> {
+        self.authority_file().as_deref().map(read).transpose()
+    }
+
+    /// Returns the absolute path of the given file with the authority, unless it means something only to this process,
+    /// like `/dev/stdin` or a pipe.
+    pub(crate) fn lasting_authority_file(&self) -> Option<PathBuf> {
+        let file = std::path::absolute(self.authority_file()?).ok()?;
+        let is_of_process = ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|folder| file.starts_with(folder));
+        (file.is_file() && !is_of_process).then_some(file)
+    }
+
+    fn authority_file(&self) -> Option<PathBuf> {
+        self.ca.clone().or_else(|| set("TENURE_CA"))
     }
 
     /// Adds what the user has given to the credentials of a context.
@@ -75,8 +87,9 @@ impl CredentialArgs {
     }
 
     fn with_authority(&self, credentials: Credentials) -> Result<Credentials, Diagnostic> {
-        match self.authority()? {
-            Some((text, file)) => credentials.authorities(&text, &file),
+        match self.authority_file() {
+            Some(file) if file.is_file() => credentials.authority_file(&file),
+            Some(other) => credentials.authorities(&read(&other)?, &other.display().to_string()),
             None => Ok(credentials),
         }
     }

@@ -1,9 +1,10 @@
 //! The settings that all verbs share.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure::diagnostic::Diagnostic;
-use tenure::http::client::{Cluster, Credentials, DEFAULT_NODE};
+use tenure::http::client::{Cluster, Credentials};
 use tenure::parse;
 
 use crate::context::Context;
@@ -36,11 +37,22 @@ impl Frame {
     /// If an address is invalid, or if the context or the credentials cannot be used.
     pub(crate) fn cluster(&self) -> Result<Cluster, Diagnostic> {
         let (cluster, saved) = self.find()?;
+        let saved = saved.as_ref().map_or_else(|| Ok(Credentials::default()), SavedContext::credentials)?;
         let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale).in_trace();
         Ok(match self.timeout {
             Some(timeout) => cluster.timeout(timeout),
             None => cluster,
         })
+    }
+
+    /// Returns the absolute path of the file with the authority of the nodes, if other processes can read it, too.
+    ///
+    /// # Errors
+    ///
+    /// If an address is invalid, or if the context cannot be used.
+    pub(crate) fn authority_file(&self) -> Result<Option<PathBuf>, Diagnostic> {
+        let saved = self.find()?.1.and_then(|saved| saved.own_authority_file().map(PathBuf::from));
+        Ok(self.credentials.lasting_authority_file().or(saved))
     }
 
     /// Returns true if `--node` was given.
@@ -54,11 +66,11 @@ impl Frame {
     }
 
     /// Finds the nodes: those of `--node`, or those of `TENURE_NODES`, or those of a saved context (see [`contexts`]), or
-    /// those of a cluster on this machine (see [`Context`]), or the default address, in this order.
+    /// those of a cluster on this machine (see [`Context`]), or the node of this machine, in this order.
     ///
-    /// Also returns the credentials of the saved context. If the user has named the nodes, they may belong to another
+    /// Also returns the saved context, for its credentials. If the user has named the nodes, they may belong to another
     /// cluster than the chosen context. So its credentials are then used only with `--context`.
-    fn find(&self) -> Result<(Cluster, Credentials), Diagnostic> {
+    fn find(&self) -> Result<(Cluster, Option<SavedContext>), Diagnostic> {
         let name = self.credentials.context.as_deref();
         let (mut nodes, mut place) = (self.listed_nodes(), "--node");
         if nodes.is_empty() && name.is_none() {
@@ -66,18 +78,17 @@ impl Frame {
             place = "TENURE_NODES";
         }
         let saved = if nodes.is_empty() || name.is_some() { contexts::find(name)? } else { None };
-        let credentials = saved.as_ref().map_or_else(|| Ok(Credentials::default()), SavedContext::credentials)?;
-        if let Some(saved) = saved.filter(|_| nodes.is_empty()) {
-            (nodes, place) = (saved.nodes, "the context");
+        if let Some(saved) = saved.as_ref().filter(|_| nodes.is_empty()) {
+            (nodes, place) = (saved.nodes.clone(), "the context");
         }
         if !nodes.is_empty() {
-            return Ok((Cluster::checked(nodes, place)?, credentials));
+            return Ok((Cluster::checked(nodes, place)?.or_local(), saved));
         }
-        let nodes = match Context::load()? {
-            Some(context) if !context.nodes.is_empty() => context.nodes,
-            _ => vec![DEFAULT_NODE.to_owned()],
+        let cluster = match Context::load()? {
+            Some(context) if !context.nodes.is_empty() => Cluster::new(context.nodes),
+            _ => Cluster::of_this_machine(),
         };
-        Ok((Cluster::new(nodes), credentials))
+        Ok((cluster, saved))
     }
 }
 

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use actors::links::cluster::{CredentialsError, ask_for_credentials};
 use membership::Membership;
 use protocol::effects::Part;
-use security::{Grant, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time};
+use security::{Grant, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::{address, member_tags, secrets};
@@ -113,6 +113,25 @@ pub(crate) async fn open(
     tracing::info!("the cluster has admitted this node as a worker; it needs no token any more");
     let addresses = token.addresses().to_vec();
     Ok(Some(Credentials { pair, grant, used, file, name, addresses }))
+}
+
+/// Returns the error that [`open`] would return before it asks a member. A token on standard input or in a pipe is not
+/// read.
+pub(crate) fn rehearse(folder: Option<&Path>, token_file: Option<&Path>) -> Result<(), Diagnostic> {
+    let file = folder.map(path);
+    let stored = file.as_deref().map(read).transpose()?.flatten();
+    if stored.as_ref().is_some_and(|stored| stored.grant.is_some()) {
+        return Ok(());
+    }
+    let Some(token_file) = token_file else {
+        return if stored.is_none() { Ok(()) } else { Err(incomplete(file.as_deref())) };
+    };
+    let is_pipe = token_file.metadata().is_ok_and(|file| !file.is_file() && !file.is_dir());
+    if token_file != Path::new(STDIN) && !is_pipe {
+        read_token(token_file)?;
+    }
+    let other = folder.filter(|folder| stored.is_none() && actors::store::has_log(folder));
+    other.map_or(Ok(()), |folder| Err(other_folder(folder)))
 }
 
 impl Credentials {
@@ -236,7 +255,14 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(Diagnostic::new(Code::Unreachable, format!("no member has admitted this worker within {PATIENCE:?}"))
+    let error = Diagnostic::new(Code::Unreachable, format!("no member has admitted this worker within {PATIENCE:?}"));
+    if newcomer.doubts_clocks() {
+        let now = utc(unix_time());
+        return Err(error
+            .cause(format!("the certificate of a member is not valid by the clock of this machine, which shows {now}"))
+            .hint("set the clock: it may differ from those of the members by an hour at most; the token is not used"));
+    }
+    Err(error
         .cause(last)
         .hint("check that this machine reaches the addresses at the end of the join token; the token is still valid"))
 }
@@ -244,14 +270,18 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
 /// Reads the join token in a file.
 async fn token(path: PathBuf) -> Result<JoinToken, Diagnostic> {
     // The file may be a terminal, which blocks.
-    let read = tokio::task::spawn_blocking(move || (line(&path), path)).await;
-    let (line, path) = read.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?;
+    let read = tokio::task::spawn_blocking(move || read_token(&path)).await;
+    read.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?
+}
+
+fn read_token(path: &Path) -> Result<JoinToken, Diagnostic> {
+    let line = line(path);
     let wrong = |why: String| {
         Diagnostic::new(Code::Config, format!("no join token in {}: {why}", path.display()))
             .hint("write the line that `tenure join-token new` prints into the file")
     };
     // A token instead of a path must not be repeated in an error.
-    if line.is_err() && is_secret_text(&path) {
+    if line.is_err() && is_secret_text(path) {
         return Err(Diagnostic::new(Code::Config, "a join token on the command line is visible to other users")
             .hint("write it into a file, and name the file"));
     }
@@ -272,7 +302,7 @@ fn line(path: &Path) -> io::Result<String> {
     let source: Box<dyn io::Read> =
         if path == Path::new(STDIN) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     for line in BufReader::new(source.take(TOKEN_MAX)).lines() {
-        let line = line?.trim().to_owned();
+        let line = line?.trim_start_matches('\u{feff}').trim().to_owned();
         if !line.is_empty() && !line.starts_with('#') {
             return Ok(line);
         }

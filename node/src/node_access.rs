@@ -40,6 +40,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn secrets(&self) -> Vec<Secret> {
         Vec::new()
     }
+    /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time.
+    fn doubts_clocks(&self) -> bool {
+        false
+    }
     /// Returns a new join token that names these addresses, or `None` if this node cannot issue certificates.
     fn join_token(&self, _addresses: Vec<String>) -> Option<JoinToken> {
         None

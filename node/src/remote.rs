@@ -96,7 +96,8 @@ impl Client {
         Self::open(settings, None).await
     }
 
-    /// Connects to nodes that have a secret. `file` is a copy of their file ([`Builder::secret_file`]).
+    /// Connects to nodes that have a secret. `file` is a copy of their file ([`Builder::secret_file`]). The client reads
+    /// it again when it has changed, so it goes on when the secret is replaced.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -115,8 +116,8 @@ impl Client {
     ///
     /// [`Builder::secret_file`]: crate::Builder::secret_file
     pub async fn connect_with_secret(settings: ClientSettings, file: impl Into<PathBuf>) -> Result<Self, StartError> {
-        let keyring = secrets::open(&settings.cluster, Some(file.into()), None).map_err(StartError::new)?;
-        Self::open(settings, keyring).await
+        let keyring = secrets::of_client(&settings.cluster, &file.into()).map_err(StartError::new)?;
+        Self::open(settings, Some(keyring)).await
     }
 
     /// Connects a client. The future is boxed here, because each program would otherwise compile this code once more.

@@ -1,16 +1,16 @@
 //! The secrets of a node: their files, and the members that know them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use membership::{MemberState, View};
 use protocol::ClusterId;
-use security::{FileError, Files, Keyring, Keys, TlsFiles};
+use security::{FileError, Files, Keyring, Keys, TlsFiles, unix_time};
 use tokio::sync::watch;
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::http_types::Secret;
-use crate::member_tags;
+use crate::{member_tags, paths};
 
 /// Reads the files with the secrets and certificates of a node. Returns `None` if it has no secret.
 pub(crate) fn open(
@@ -19,12 +19,25 @@ pub(crate) fn open(
     tls: Option<TlsFiles>,
 ) -> Result<Option<Arc<Keyring>>, Diagnostic> {
     match (secret, tls) {
-        (Some(secret), tls) => Keyring::open(cluster, Files { secret, tls }).map(Some).map_err(|error| explain(&error)),
+        (Some(secret), tls) => {
+            let keyring = Keyring::open(cluster, Files { secret, tls }).map_err(|error| explain(&error))?;
+            // The node starts all the same: it may have no peers, or its clock may not be set yet.
+            if let Some(why) = keyring.refusal(unix_time()) {
+                tracing::warn!("other nodes refuse the certificate of --tls-cert: {why}");
+            }
+            Ok(Some(keyring))
+        }
         (None, Some(_)) => Err(Diagnostic::new(Code::Config, "certificates alone do not protect a node")
             .cause("its gossip is encrypted with a secret")
             .hint("add --secret")),
         (None, None) => Ok(None),
     }
+}
+
+/// Reads the file with the secrets of a client, which follows the changes of that file.
+pub(crate) fn of_client(cluster: &str, file: &Path) -> Result<Arc<Keyring>, Diagnostic> {
+    let unusable = |why| Diagnostic::new(Code::Config, format!("the path of the secret cannot be used: {why}"));
+    Keyring::of_client(cluster, &paths::meant(file).map_err(unusable)?).map_err(|error| explain(&error))
 }
 
 /// Converts the error of a file, with its remedy.

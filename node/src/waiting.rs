@@ -8,6 +8,7 @@ use protocol::effects::Part;
 use protocol::founding::Wait;
 use protocol::replica::Status;
 use protocol::{ClusterId, NodeId};
+use security::{unix_time, utc};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::gossip::IF_RECOVERED;
@@ -57,6 +58,12 @@ impl dyn NodeAccess {
     /// Returns the reason why there is no working master, as this node sees it. `otherwise` is the message if no other
     /// problem is visible.
     pub(crate) fn unled(&self, status: &Status, otherwise: &str) -> Diagnostic {
+        let why = self.missing(status, otherwise);
+        if self.doubts_clocks() { with_clocks(why) } else { why }
+    }
+
+    /// Returns the nodes or data that the cluster lacks for a master, by the log and by gossip.
+    fn missing(&self, status: &Status, otherwise: &str) -> Diagnostic {
         if let Some(wait) = &status.waits_for {
             return in_words(wait);
         }
@@ -125,6 +132,16 @@ impl dyn NodeAccess {
     }
 }
 
+/// Adds that links fail because of the dates in certificates. Gossip has no dates, so all nodes may look alive.
+fn with_clocks(mut why: Diagnostic) -> Diagnostic {
+    why.message.push_str("; links fail because a clock is wrong or a certificate has expired");
+    let otherwise = why.hint.take().map(|hint| format!("; if this node has the right time: {hint}"));
+    why.cause(format!("the clock of this node shows {}", utc(unix_time()))).hint(format!(
+        "set the clocks of all nodes, which may differ by an hour at most, and renew an expired --tls-cert{}",
+        otherwise.unwrap_or_default()
+    ))
+}
+
 /// Returns the remedy for a missing majority of voters.
 fn no_majority() -> String {
     let stale =
@@ -189,5 +206,13 @@ mod tests {
                 .contains("a:1 is lost for good, start a new one there")
         );
         assert!(!hint(Wait::Majority { founder: None }).contains("lost"), "it is this node itself");
+    }
+
+    #[test]
+    fn a_wrong_clock_comes_before_the_other_remedies() {
+        let why = with_clocks(in_words(&Wait::Master));
+        assert!(why.message.contains("a clock is wrong") && why.causes[0].ends_with(" UTC"), "{why:?}");
+        let hint = why.hint.unwrap();
+        assert!(hint.starts_with("set the clocks") && hint.contains("stop this node"), "{hint}");
     }
 }

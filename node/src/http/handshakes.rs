@@ -65,8 +65,10 @@ impl Handshakes {
         if first == TLS_HANDSHAKE {
             return self.https.accept(stream).await;
         }
-        let why = Diagnostic::new(Code::Usage, "this address speaks only HTTPS").hint(
-            "use an address that begins with `https://`, and the authority of the cluster: `tenure secret authority`",
+        let why = Diagnostic::new(Code::Usage, ONLY_HTTPS).hint(
+            "use an address that begins with `https://`, and the authority of the cluster: `tenure secret authority`; \
+             on the machine of the node, root and its user can use `--node unix:PATH` with `http.sock` in its data \
+             folder, or with its --http-socket",
         );
         stream.write_all(problem::unread(&why).as_bytes()).await?;
         stream.shutdown().await?;
@@ -75,6 +77,9 @@ impl Handshakes {
         Err(io::Error::other("the client does not speak HTTPS"))
     }
 }
+
+/// The answer to plain HTTP.
+pub(super) const ONLY_HTTPS: &str = "this address speaks only HTTPS";
 
 /// Time limit of a handshake.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -6,12 +6,13 @@
 //! | others | HTTPS, and a token for each request |
 //! | others, `insecure` | plain HTTP for everyone |
 //!
-//! The settings can add HTTPS and tokens, but not take them away.
+//! The settings can add HTTPS and tokens, but not take them away. A node with either also has a Unix socket, for
+//! the commands that it runs and for its administrator: see `socket`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nix::ifaddrs::getifaddrs;
@@ -19,17 +20,19 @@ use security::{HttpsServer, Keyring};
 
 use super::HttpState;
 use super::access::{Admission, KnownTokens};
-use crate::address;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::node_access::{Identity, NodeAccess};
+use crate::{address, parse};
 
 /// Settings of a node's HTTP server.
 #[derive(Debug)]
 pub(crate) struct Settings {
     /// The bound listener.
     pub(crate) listener: TcpListener,
-    /// The path of the Unix socket, if there is one.
+    /// The path of the Unix socket, if the operator has chosen one.
     pub(crate) socket: Option<PathBuf>,
+    /// The path of the Unix socket that a protected node has otherwise: see [`default_socket`].
+    pub(crate) default_socket: PathBuf,
     /// The addresses in the settings of the node. Its certificate is valid for their hosts.
     pub(crate) addresses: Vec<String>,
     /// True if the server uses HTTPS on loopback, too.
@@ -51,13 +54,29 @@ pub(super) struct Protection {
 impl Settings {
     /// Returns settings without additions.
     pub(crate) fn new(listener: TcpListener) -> Self {
-        let (socket, addresses) = (None, Vec::new());
-        Self { listener, socket, addresses, is_https: false, needs_token: false, is_insecure: false }
+        let (socket, default_socket, addresses) = (None, default_socket(None), Vec::new());
+        Self { listener, socket, default_socket, addresses, is_https: false, needs_token: false, is_insecure: false }
+    }
+
+    /// Returns true if the port speaks HTTPS.
+    pub(super) fn is_encrypted(&self) -> bool {
+        let is_loopback = self.listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
+        self.is_https || !(is_loopback || self.is_insecure)
+    }
+
+    /// Returns true if a client without credentials cannot use the port.
+    pub(super) fn is_protected(&self) -> bool {
+        self.needs_token || self.is_encrypted()
+    }
+
+    /// Returns the path of the Unix socket, if the node has one.
+    pub(super) fn socket_path(&self) -> Option<&Path> {
+        self.socket.as_deref().or(self.is_protected().then_some(self.default_socket.as_path()))
     }
 
     /// Returns the address at which commands on this machine reach the server, as `tenure` takes it.
     pub(crate) fn reached_at(&self) -> Option<OsString> {
-        let Some(socket) = &self.socket else { return Some(self.listener.local_addr().ok()?.to_string().into()) };
+        let Some(socket) = self.socket_path() else { return Some(self.listener.local_addr().ok()?.to_string().into()) };
         let mut address = OsString::from(UNIX);
         address.push(std::path::absolute(socket).ok()?);
         Some(address)
@@ -72,7 +91,7 @@ impl Settings {
     ) -> Result<Protection, Diagnostic> {
         let is_open = listen.is_loopback() || self.is_insecure;
         let https = match &keyring {
-            _ if is_open && !self.is_https => None,
+            _ if !self.is_encrypted() => None,
             Some(keyring) => {
                 let names = names(node.identity(), listen, &self.addresses);
                 Some(Arc::new(HttpsServer::new(keyring.clone(), names)))
@@ -100,6 +119,17 @@ impl HttpState {
             .cause(format!("a {secret} would not be encrypted on its way"))
             .hint("ask a member whose --http is a loopback address, or that speaks HTTPS"))
     }
+}
+
+/// Returns a path for the Unix socket of a node: in its data folder if that is possible, or else among the temporary
+/// files.
+pub(crate) fn default_socket(data: Option<&Path>) -> PathBuf {
+    // The path becomes an entry of `TENURE_NODES`, which is a list.
+    let is_usable = |path: &str| path.len() <= SOCKET_PATH_MAX && parse::list(path).eq([path]);
+    let name = format!("tenure-{:016x}.sock", rand::random::<u64>());
+    let paths = [data.map(|data| data.join("http.sock")), Some(std::env::temp_dir().join(&name))];
+    let mut paths = paths.into_iter().filter_map(|path| std::path::absolute(path?).ok());
+    paths.find(|path| path.to_str().is_some_and(is_usable)).unwrap_or_else(|| Path::new("/tmp").join(name))
 }
 
 /// Binds the port. A node with a secret or with `insecure` may serve other machines.
@@ -176,6 +206,9 @@ fn interfaces() -> impl Iterator<Item = IpAddr> {
 /// The beginning of the address of a Unix socket.
 pub(super) const UNIX: &str = "unix:";
 
+/// Maximum length of the path of a Unix socket, in bytes.
+const SOCKET_PATH_MAX: usize = 107;
+
 /// Maximum number of addresses of this machine in the certificate.
 const INTERFACES_MAX: usize = 64;
 
@@ -208,5 +241,23 @@ mod tests {
         let addresses = ["10.0.0.7:7400", "tenure-0.tenure:7400", "[::1]:7400", "n1:7400"].map(str::to_owned);
         assert_eq!(in_domains("tenure-3", &addresses).collect::<Vec<_>>(), ["tenure-3.tenure"]);
         assert_eq!(in_domains("n3.example", &addresses).count(), 0, "it has a domain");
+    }
+
+    #[test]
+    fn commands_reach_a_protected_node_at_a_socket_and_an_open_one_at_its_port() {
+        let open = || Settings::new(TcpListener::bind("127.0.0.1:0").unwrap());
+        let has_socket = |settings: Settings| settings.reached_at().unwrap().to_str().unwrap().starts_with(UNIX);
+        assert!(!has_socket(open()));
+        assert!(has_socket(Settings { is_https: true, ..open() }));
+        assert!(has_socket(Settings { needs_token: true, ..open() }));
+    }
+
+    #[test]
+    fn the_socket_is_in_the_data_folder_if_that_gives_a_usable_address() {
+        assert_eq!(default_socket(Some(Path::new("/var/lib/tenure"))), Path::new("/var/lib/tenure/http.sock"));
+        for folder in ["/a,b", "/a b", &"/long".repeat(20)] {
+            assert!(!default_socket(Some(Path::new(folder))).starts_with(folder), "{folder}");
+        }
+        assert_ne!(default_socket(None), default_socket(None));
     }
 }

@@ -1,9 +1,14 @@
 //! The Unix socket of a node's HTTP server. It admits the user of the node and root, and both may do everything.
 //!
+//! A node has one if the operator names its path, or if its port needs HTTPS or tokens. Both users can read the secret
+//! of such a node, so the socket gives them no new power.
+//!
 //! # Invariants
 //!
 //! * The kernel tells the user of each client, so the file mode of the socket does not matter.
 //! * The socket has its own connections. So an administrator can use it even if all others are in use.
+
+pub(super) mod signpost;
 
 use std::fs;
 use std::io;
@@ -19,7 +24,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use self::signpost::{Directions, Signpost};
 use super::listening::{Kept, attend, finish, parting};
+use super::protection::Settings;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::process_watch;
 
@@ -27,12 +34,32 @@ use crate::process_watch;
 pub(crate) struct Socket {
     listener: net::UnixListener,
     file: SocketFile,
+    signpost: Option<Signpost>,
 }
 
 /// The file of a socket. It is removed when this is dropped.
 struct SocketFile(PathBuf);
 
 impl Socket {
+    /// Creates the socket of a node with these settings, if it has one. Only a socket that the operator has asked for
+    /// must succeed.
+    pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, Diagnostic> {
+        let Some(path) = settings.socket_path() else { return Ok(None) };
+        let mut socket = match Self::bind(path) {
+            Ok(socket) => socket,
+            Err(error) if settings.socket.is_some() => return Err(error),
+            Err(error) => {
+                tracing::warn!("commands on this machine need credentials: {}", error.in_a_line());
+                return Ok(None);
+            }
+        };
+        if settings.is_protected() {
+            let warn = |error: &io::Error| tracing::warn!(%error, "commands need `--node unix:{}`", path.display());
+            socket.signpost = signpost_to(path, settings).inspect_err(warn).ok();
+        }
+        Ok(Some(socket))
+    }
+
     /// Creates the socket. The file of a node that has ended without removing it is replaced.
     pub(crate) fn bind(path: &Path) -> Result<Self, Diagnostic> {
         let bound = remove_unused(path).and_then(|()| {
@@ -40,7 +67,7 @@ impl Socket {
             let file = SocketFile(path.to_owned());
             fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
             listener.set_nonblocking(true)?;
-            Ok(Self { listener, file })
+            Ok(Self { listener, file, signpost: None })
         });
         bound.map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse => Diagnostic::new(
@@ -60,6 +87,11 @@ impl Drop for SocketFile {
     }
 }
 
+fn signpost_to(socket: &Path, settings: &Settings) -> io::Result<Signpost> {
+    let (listen, socket) = (settings.listener.local_addr()?, std::path::absolute(socket)?);
+    Signpost::bind(&Directions { listen, socket, is_https: settings.is_encrypted(), needs_token: settings.needs_token })
+}
+
 /// Removes the file of a socket at which no process listens.
 fn remove_unused(path: &Path) -> io::Result<()> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
@@ -71,7 +103,7 @@ fn remove_unused(path: &Path) -> io::Result<()> {
 
 /// Serves connections until `stop` is cancelled, and then lets running answers finish.
 pub(super) async fn serve(socket: Socket, app: Router, stop: CancellationToken) {
-    let Socket { listener, file } = socket;
+    let Socket { listener, file, signpost } = socket;
     let listener = match UnixListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve HTTP on a Unix socket"),
@@ -81,6 +113,10 @@ pub(super) async fn serve(socket: Socket, app: Router, stop: CancellationToken) 
     let app = parting(app, &stop);
     let places = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = JoinSet::new();
+    if let Some(signpost) = signpost {
+        let stop = stop.clone();
+        connections.spawn(async move { stop.run_until_cancelled(signpost.serve()).await.unwrap_or_default() });
+    }
     loop {
         tokio::select! {
             () = stop.cancelled() => break,

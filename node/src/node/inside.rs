@@ -94,6 +94,10 @@ impl NodeAccess for Inside {
         self.keyring.as_ref().map_or_else(Vec::new, |keys| secrets::known(keys, &self.membership.members(), cluster))
     }
 
+    fn doubts_clocks(&self) -> bool {
+        self.keyring.as_ref().is_some_and(|keyring| keyring.doubts_clocks())
+    }
+
     fn join_token(&self, addresses: Vec<String>) -> Option<JoinToken> {
         self.keyring.as_ref()?.join_token(addresses)
     }

@@ -9,20 +9,20 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
-use security::HttpsClient;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tower_service::Service;
 
-use crate::address;
+use super::trust::Trust;
 use crate::http::guard::is_local;
 use crate::http::protection::UNIX;
+use crate::{address, paths};
 
 /// Opens connections. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Connector {
     tcp: HttpConnector,
-    https: Option<HttpsClient>,
+    trust: Option<Trust>,
 }
 
 /// A connection of any kind.
@@ -34,20 +34,20 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 impl Connector {
     /// Creates a connector that accepts only the certificates of these authorities.
-    pub(super) fn new(https: Option<HttpsClient>) -> Self {
+    pub(super) fn new(trust: Option<Trust>) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_nodelay(true);
         tcp.enforce_http(false);
-        Self { tcp, https }
+        Self { tcp, trust }
     }
 
     async fn open(mut self, uri: Uri) -> Result<Box<dyn Stream>, BoxError> {
         let host = uri.host().unwrap_or_default().to_owned();
         match uri.scheme_str() {
-            Some("unix") => Ok(Box::new(UnixStream::connect(decoded(&host)?).await?)),
+            Some("unix") => Ok(Box::new(UnixStream::connect(paths::meant(decoded(&host)?)?).await?)),
             Some("https") => {
-                let https = self.https.take().ok_or(NO_AUTHORITY)?;
+                let https = self.trust.as_ref().ok_or(NO_AUTHORITY)?.client()?;
                 let stream = self.tcp.call(uri).await?.into_inner();
                 let handshake = https.connect(host.trim_start_matches('[').trim_end_matches(']'), stream);
                 let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
@@ -116,7 +116,7 @@ fn decoded(digits: &str) -> Result<String, BoxError> {
 }
 
 /// The beginning of an address that is reached with HTTPS.
-const HTTPS: &str = "https://";
+pub(super) const HTTPS: &str = "https://";
 
 const NO_AUTHORITY: &str = "it is to use HTTPS, and no authority is known: name its file with --ca";
 

@@ -7,12 +7,13 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use axum::http::{HeaderValue, Uri};
-use security::{Files, HttpsClient, Keyring, Token};
+use security::{FileStamp, HttpsClient, Keyring, Token};
 
 use super::connector::{self, is_private};
+use super::trust::{self, Trust};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::secrets;
 
@@ -22,7 +23,7 @@ use crate::secrets;
 #[derive(Clone, Default)]
 pub struct Credentials {
     bearer: Option<Bearer>,
-    https: Option<HttpsClient>,
+    trust: Option<Trust>,
 }
 
 /// The text that the client sends with each request.
@@ -42,19 +43,19 @@ impl Credentials {
     }
 
     /// Proves with each request that the client has the secret in this file. So it may do everything. The certificates
-    /// that follow from the secret are accepted.
+    /// that follow from the secret are accepted. The client reads the file again when it has changed.
     ///
     /// # Errors
     ///
     /// If the file cannot be used.
     pub fn secret_file(self, cluster: &str, file: &Path) -> Result<Self, Diagnostic> {
-        let files = Files { secret: file.to_owned(), tls: None };
-        self.secret(Keyring::open(cluster, files).map_err(|error| secrets::explain(&error))?)
+        self.secret(secrets::of_client(cluster, file)?)
     }
 
     pub(crate) fn secret(mut self, secret: Arc<Keyring>) -> Result<Self, Diagnostic> {
-        self = self.authorities(&secret.authorities(), "the secret")?;
-        self.bearer = Some(Bearer::Secret(secret));
+        let trust = Trust::Secret(secret.clone());
+        trust.client().map_err(|why| unusable("the secret", &why))?;
+        (self.trust, self.bearer) = (Some(trust), Some(Bearer::Secret(secret)));
         Ok(self)
     }
 
@@ -64,11 +65,20 @@ impl Credentials {
     ///
     /// If the text has no usable certificate.
     pub fn authorities(mut self, text: &str, place: &str) -> Result<Self, Diagnostic> {
-        let https = HttpsClient::new(text).map_err(|why| {
-            Diagnostic::new(Code::Config, format!("the authority in {place} cannot be used: {why}"))
-                .hint("`tenure secret authority` prints the authority of a cluster")
-        })?;
-        self.https = Some(https);
+        self.trust = Some(Trust::Text(HttpsClient::new(text).map_err(|why| unusable(place, &why))?));
+        Ok(self)
+    }
+
+    /// Accepts the certificates of the authorities in this PEM file, and no others. The client reads the file again when
+    /// it has changed, so it goes on when the secret of the cluster is replaced.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or has no usable certificate.
+    pub fn authority_file(mut self, file: &Path) -> Result<Self, Diagnostic> {
+        let stamp = FileStamp::new(file);
+        let client = trust::read(file).map_err(|why| unusable(&file.display().to_string(), &why))?;
+        self.trust = Some(Trust::File(Arc::new((stamp, Mutex::new(client)))));
         Ok(self)
     }
 
@@ -78,13 +88,21 @@ impl Credentials {
         self.bearer.is_some()
     }
 
-    pub(super) fn https(&self) -> Option<&HttpsClient> {
-        self.https.as_ref()
+    pub(super) fn trust(&self) -> Option<&Trust> {
+        self.trust.as_ref()
+    }
+
+    /// Returns the secrets that the client proves, if it has no token.
+    pub(super) fn keyring(&self) -> Option<&Keyring> {
+        match self.bearer.as_ref()? {
+            Bearer::Secret(keyring) => Some(keyring),
+            Bearer::Token(_) => None,
+        }
     }
 
     /// Returns the beginning of the URIs for a node.
     pub(super) fn origin(&self, node: &str) -> String {
-        connector::origin(node, self.https.is_some())
+        connector::origin(node, self.trust.is_some())
     }
 
     /// Returns the header `Authorization` for a request to this address, if the client has a token and may send it.
@@ -104,9 +122,14 @@ impl Credentials {
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (has_token, is_https) = (self.bearer.is_some(), self.https.is_some());
+        let (has_token, is_https) = (self.bearer.is_some(), self.trust.is_some());
         f.debug_struct("Credentials").field("has_token", &has_token).field("is_https", &is_https).finish()
     }
+}
+
+fn unusable(place: &str, why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Config, format!("the authority in {place} cannot be used: {why}"))
+        .hint("`tenure secret authority` prints the authority of a cluster")
 }
 
 #[cfg(test)]

@@ -35,7 +35,8 @@ impl Cluster {
         let patience = self.timeout;
         // The node gives up first, because its error says more than a missing answer.
         let share = patience - MARGIN_MAX.min(patience / 4);
-        let message = self.message(&Request::get(path), &node, share)?;
+        let way = self.local_way(&node).await;
+        let message = self.message(&Request::get(path), way.as_deref().unwrap_or(&node), share)?;
         let response = match tokio::time::timeout(patience, self.http.request(message)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(broken(&node, &root_cause(&error))),

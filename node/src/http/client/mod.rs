@@ -12,8 +12,10 @@
 mod connector;
 mod credentials;
 mod download;
+mod local;
 pub mod pages;
 mod silence;
+mod trust;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -28,12 +30,14 @@ use hyper_util::rt::TokioExecutor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::handshakes::ONLY_HTTPS;
 use super::types::{Document, Task};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::traces;
 use connector::Connector;
 pub use credentials::Credentials;
 pub use download::Download;
+use local::LocalNodes;
 use silence::Silence;
 
 /// A client for the nodes of a cluster. Cheap to clone.
@@ -44,6 +48,7 @@ pub struct Cluster {
     preferred: Arc<AtomicUsize>,
     http: Client<Connector, Full<Bytes>>,
     credentials: Credentials,
+    local: Option<Arc<LocalNodes>>,
     timeout: Duration,
     is_patient: bool,
     is_stale: bool,
@@ -101,12 +106,27 @@ impl Cluster {
             preferred: Arc::default(),
             http: client(&Credentials::default()),
             credentials: Credentials::default(),
+            local: None,
             timeout: Duration::from_secs(10),
             is_patient: false,
             is_stale: false,
             silence: None,
             traceparent: None,
         }
+    }
+
+    /// Creates a client for the node of this machine: the one at [`DEFAULT_NODE`], or else one with that port at another
+    /// address. Root and the user of the node need no credentials, because they reach its Unix socket.
+    #[must_use]
+    pub fn of_this_machine() -> Self {
+        Self { local: Some(Arc::new(LocalNodes::new(true))), ..Self::new([DEFAULT_NODE.to_owned()]) }
+    }
+
+    /// Lets a loopback address also stand for a node that speaks HTTPS. Root and the user of the node reach it at its
+    /// Unix socket, unless they have a token or the node requires one. Other clients need its authority.
+    #[must_use]
+    pub fn or_local(self) -> Self {
+        Self { local: Some(Arc::new(LocalNodes::new(false))), ..self }
     }
 
     /// Lets submissions join the trace that the environment of this process names, if it names one.
@@ -306,17 +326,56 @@ impl Cluster {
         })
     }
 
+    /// Asks one node. A client with several secrets proves one after the other, because the node may have only one of
+    /// them while the secret is replaced.
     async fn ask(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+        let Some(keyring) = self.credentials.keyring() else { return self.reach(node, request, left).await };
+        let (begin, mut tried) = (Instant::now(), 0);
+        loop {
+            let keys = keyring.keys();
+            let answer = self.reach(node, request, left.saturating_sub(begin.elapsed())).await;
+            tried += 1;
+            let is_refused = matches!(&answer, Err(Failure::Final(why)) if why.code == Code::Unauthorized);
+            if !is_refused || tried >= keys.ids().len() {
+                return answer;
+            }
+            keyring.try_next_secret(&keys);
+        }
+    }
+
+    /// Asks one node at its address, or on the way that its signpost names.
+    async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+        let way = self.local_way(node).await;
+        match self.exchange(node, way.as_deref().unwrap_or(node), request, left).await {
+            Err(Failure::Unreached(why)) => {
+                self.local.iter().for_each(|local| local.forget(node));
+                Err(Failure::Unreached(why))
+            }
+            // A node that starts accepts connections before it has a signpost.
+            Err(Failure::Final(why)) if way.is_none() && is_protected(&why) && self.local_way(node).await.is_some() => {
+                Err(Failure::Later(why))
+            }
+            answer => answer,
+        }
+    }
+
+    /// Returns the address at which this client reaches a protected node on its own machine.
+    async fn local_way(&self, node: &str) -> Option<String> {
+        self.local.as_ref()?.way_to(bare(node), &self.credentials).await
+    }
+
+    /// Sends a request to a node at the address `at`, and reads the answer.
+    async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
         // The node gives up on the cluster before this client gives up on the node, because the node's error says
         // more than a missing answer. A repeatable request does not stay with one node for long, as that node may be
         // frozen.
         let margin = MARGIN_MAX.min(left / 4);
         let share = if request.is_repeatable { (left / 2).min(SHARE_MAX) } else { left - margin };
-        let patience = if request.is_repeatable { (share + request.wait + margin).min(left) } else { left };
-        let message = self.message(request, node, share).map_err(Failure::Final)?;
+        let patience = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
+        let message = self.message(request, at, share).map_err(Failure::Final)?;
         let is_anonymous = !message.headers().contains_key(header::AUTHORIZATION);
         let broken = |error: &(dyn std::error::Error + 'static), sent| {
-            Failure::Unreached(Unreached { why: root_cause(error), sent, is_late: false })
+            Failure::Unreached(Unreached { why: root_cause(error), sent, is_late: false, remedy: trust::remedy(error) })
         };
         let exchange = async {
             let response = self.http.request(message).await.map_err(|error| broken(&error, !error.is_connect()))?;
@@ -325,7 +384,8 @@ impl Cluster {
             Ok((head, body.to_bytes()))
         };
         let (head, body) = tokio::time::timeout(patience, exchange).await.map_err(|_| {
-            Failure::Unreached(Unreached { why: format!("no answer within {patience:.1?}"), sent: true, is_late: true })
+            let why = format!("no answer within {patience:.1?}");
+            Failure::Unreached(Unreached { why, sent: true, is_late: true, remedy: None })
         })??;
         if head.status.as_u16() < 400 {
             return Ok(Reply { status: head.status, headers: head.headers, body, node: node.to_owned() });
@@ -394,8 +454,14 @@ impl Cluster {
                 )
             }
         };
-        with_causes(diagnostic, unreached)
+        let remedy = unreached.iter().find_map(|(_, why)| why.remedy);
+        with_causes(remedy.into_iter().fold(diagnostic, Diagnostic::hint), unreached)
     }
+}
+
+/// Returns true if a node has refused a request because it wants HTTPS or a token.
+fn is_protected(refusal: &Diagnostic) -> bool {
+    refusal.code == Code::Unauthorized || refusal.message == ONLY_HTTPS
 }
 
 fn with_causes(diagnostic: Diagnostic, unreached: &[(&str, Unreached)]) -> Diagnostic {
@@ -516,6 +582,8 @@ struct Unreached {
     sent: bool,
     /// True if the time ran out.
     is_late: bool,
+    /// The remedy, if the node runs and this client did not accept its certificate.
+    remedy: Option<&'static str>,
 }
 
 /// Escapes a part of a path or query: every character that has a meaning there.
@@ -534,7 +602,7 @@ pub fn escape(text: &str) -> String {
 
 /// Creates the client for the connections with these credentials.
 fn client(credentials: &Credentials) -> Client<Connector, Full<Bytes>> {
-    let connector = Connector::new(credentials.https().cloned());
+    let connector = Connector::new(credentials.trust().cloned());
     Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(30)).build(connector)
 }
 

@@ -1,0 +1,63 @@
+//! The authorities that an HTTP client trusts. They change when the secret of the cluster is replaced, so a client
+//! follows their file.
+
+use std::error::Error;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use security::{FileStamp, HttpsClient, Keyring, Rejection};
+
+use crate::parse;
+
+/// The source of the authorities. Cheap to clone.
+#[derive(Clone)]
+pub(super) enum Trust {
+    /// A text, which never changes.
+    Text(HttpsClient),
+    /// A file, with the client for its last usable content.
+    File(Arc<(FileStamp, Mutex<HttpsClient>)>),
+    /// The secret, from which the authorities follow.
+    Secret(Arc<Keyring>),
+}
+
+impl Trust {
+    /// Returns the client for a new connection.
+    pub(super) fn client(&self) -> Result<HttpsClient, String> {
+        match self {
+            Self::Text(client) => Ok(client.clone()),
+            Self::Secret(keyring) => HttpsClient::new(&keyring.authorities()),
+            Self::File(file) => {
+                let (stamp, client) = &**file;
+                let client = || client.lock().unwrap_or_else(PoisonError::into_inner);
+                // A file that is half written changes again when it is complete.
+                stamp.if_changed(|path| read(path).into_iter().for_each(|new| *client() = new));
+                Ok(client().clone())
+            }
+        }
+    }
+}
+
+/// Returns a client that trusts the authorities in a file, or the reason why they cannot be used.
+pub(super) fn read(path: &Path) -> Result<HttpsClient, String> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    HttpsClient::new(&String::from_utf8_lossy(&parse::text_of_file(&bytes)))
+}
+
+/// Returns a remedy if a connection has failed because this client did not accept the certificate of the node.
+pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
+    let mut causes = std::iter::successors(Some(error), |&error| error.source());
+    let rejection = causes.find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())?;
+    Some(match rejection {
+        Rejection::Authority => {
+            "if the secret was replaced, get the new secret or the new output of `tenure secret authority`, and name it \
+             with --ca or run `tenure context add` again; otherwise compare the name of the cluster"
+        }
+        Rejection::Dates(_) => {
+            "compare the clock of this machine with that of the node: they may differ by an hour at most; \
+             if both are right, the node needs a new --tls-cert"
+        }
+        Rejection::Names(_) => "use one of these names with --node, or give the node its name with --advertise-http",
+        _ => "`tenure doctor` on the machine of the node checks its certificate",
+    })
+}
