@@ -35,6 +35,7 @@ use protocol::worker::{Input, Share};
 use tokio::sync::{Notify, oneshot};
 
 use crate::diagnostic::{Code, Diagnostic};
+use crate::service_thread::vital;
 use crate::task::RawHandler;
 use crate::task_cx::TaskCx;
 use crate::task_error::TaskError;
@@ -187,7 +188,7 @@ impl HttpWorkers {
         table.workers.insert(id.clone(), worker);
         self.update(&mut table);
         drop(table);
-        tokio::spawn(Arc::clone(self).watch(id.clone(), revocation));
+        tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation)));
         Ok(id)
     }
 

@@ -93,6 +93,8 @@ mod dead_tasks;
 pub mod diagnostic;
 mod effects;
 mod error;
+#[doc(hidden)]
+pub mod escaping;
 mod events;
 mod executor;
 mod explanation;
@@ -123,6 +125,8 @@ mod nodes;
 pub mod open_files;
 #[doc(hidden)]
 pub mod parse;
+#[doc(hidden)]
+pub mod paths;
 mod pauses;
 mod ports;
 #[doc(hidden)]

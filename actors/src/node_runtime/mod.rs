@@ -22,7 +22,6 @@ pub use self::settings::{Notes, Settings, StartError, Storage, Transport};
 use crate::actor_thread::{ActorThread, Frozen};
 use crate::client::ClientHandle;
 use crate::connector::MemberUpdate;
-use crate::fatal::Fatal;
 use crate::join_names::JoinAddresses;
 use crate::links::cluster;
 use crate::replica::Mastership;
@@ -138,12 +137,6 @@ impl NodeRuntime {
     pub fn fatal(&self) -> impl Future<Output = String> + Send + 'static {
         let fatal = self.parts.fatal.clone();
         async move { fatal.raised().await }
-    }
-
-    /// Returns a handle with which other parts of the node stop it.
-    #[must_use]
-    pub fn fatal_handle(&self) -> Fatal {
-        self.parts.fatal.clone()
     }
 
     /// Stops the node gracefully.

@@ -25,6 +25,7 @@ use super::refusals::{Known, Refusals};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
 use crate::node_access::NodeAccess;
+use crate::service_thread::vital;
 
 /// The tokens, as this node knows them.
 pub(super) struct KnownTokens {
@@ -118,7 +119,7 @@ impl KnownTokens {
         });
         holders.retain(|_, holder| holder.strong_count() > 0);
         holders.insert(hash, Arc::downgrade(&holder));
-        tokio::spawn(watch(Arc::downgrade(&holder)));
+        tokio::spawn(vital("the watch of a token", watch(Arc::downgrade(&holder))));
         holder
     }
 

@@ -49,6 +49,7 @@ use self::socket::Socket;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::StartError;
 use crate::node_access::NodeAccess;
+use crate::service_thread::vital;
 use crate::start;
 
 mod access;
@@ -78,6 +79,7 @@ mod newcomers;
 mod openapi;
 mod origins;
 mod page;
+mod panics;
 mod pauses;
 mod payloads;
 mod problem;
@@ -153,7 +155,7 @@ impl Server {
         settings.listener.set_nonblocking(true).map_err(start::thread)?;
         let address = settings.listener.local_addr().map_err(start::thread)?;
         let protection = settings.protection(address.ip(), &node, keyring).map_err(StartError::new)?;
-        let socket = settings.socket.as_deref().map(Socket::bind).transpose().map_err(StartError::new)?;
+        let socket = Socket::of(&settings).map_err(StartError::new)?;
         let stopping = CancellationToken::new();
         let state = HttpState {
             node,
@@ -174,9 +176,9 @@ impl Server {
             let state = HttpState { is_private: true, ..state };
             socket::serve(socket, router(state, Admission::Open, false), stopping.clone())
         });
-        let task = runtime.spawn(async move {
+        let task = runtime.spawn(vital("the HTTP server", async move {
             tokio::join!(tcp, OptionFuture::from(unix), masters);
-        });
+        }));
         Ok(Self { address, stopping, task })
     }
 
@@ -274,6 +276,7 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
             origins::share(sharing.clone(), is_guarded, request, next)
         }))
         .layer(axum::middleware::from_fn(move |request, next| guard::check(is_guarded, request, next)))
+        .layer(axum::middleware::from_fn(panics::answer))
         .layer(axum::middleware::from_fn(fresh))
         .layer(axum::middleware::from_fn(streams::reconnecting))
         .with_state(state)

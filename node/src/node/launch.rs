@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use actors::{Clock, Mastership, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
+use actors::{Clock, Fatal, Mastership, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::effects::Part;
@@ -71,7 +71,8 @@ impl Node {
     }
 
     async fn begin(mut plan: Plan) -> Result<Self, StartError> {
-        let service_thread = ServiceThread::start().map_err(start::thread)?;
+        let fatal = Fatal::default();
+        let service_thread = ServiceThread::start(fatal.clone()).map_err(start::thread)?;
         let kinds: BTreeSet<String> = plan.offer.kinds.clone();
         let runtime = tokio::runtime::Handle::current();
         let (attachments, orders) = Attachments::new();
@@ -81,7 +82,7 @@ impl Node {
             Storage::Folder(folder) => Some(folder.join("task-logs")),
             Storage::Memory => None,
         };
-        let task_logs = TaskLogs::start(log_folder, plan.task_logs).map_err(start::thread)?;
+        let task_logs = TaskLogs::start(log_folder, plan.task_logs, fatal.clone()).map_err(start::thread)?;
         let handlers = handlers.attached(attachments).relaying_to(Arc::clone(&http_workers));
         let handlers = Arc::new(handlers.logging_to(task_logs.clone()));
         if let Storage::Folder(folder) = &plan.storage {
@@ -174,39 +175,41 @@ impl Node {
         if let (Some(credentials), Some(keyring)) = (credentials, &plan.keyring) {
             let links = found.addresses.iter().copied().chain(known.iter().map(|known| known.link)).collect();
             let keep = joining::keep(credentials, Arc::clone(keyring), membership.clone(), links);
-            service_thread.handle().spawn(keep);
+            service_thread.spawn("the renewal of the certificate", keep);
         }
         let membership_feed = node_runtime.membership_feed();
         known.iter().for_each(|known| membership_feed.tell(MemberUpdate::Was { node: known.node, link: known.link }));
-        service_thread.handle().spawn(gossip::follow_names(names, known, membership.clone()));
+        service_thread.spawn("the watch of the join list", gossip::follow_names(names, known, membership.clone()));
         let sightings = Arc::new(Sightings::new(&membership));
-        service_thread.handle().spawn(gossip::pass_on(
+        let gossip = gossip::pass_on(
             events,
             membership.clone(),
             node_runtime.membership_feed(),
             node_runtime.mastership(),
             Arc::clone(&sightings),
-        ));
+        );
         if let Some(member_file) = member_file {
             let changes = sightings.members(&membership);
-            service_thread.handle().spawn(member_file::keep(
-                member_file,
-                membership.clone(),
-                changes,
-                node_runtime.mastership(),
-            ));
+            service_thread.spawn(
+                "the writer of the member file",
+                member_file::keep(member_file, membership.clone(), changes, node_runtime.mastership()),
+            );
         }
         let show = gossip::show(identity.clone(), node_runtime.mastership(), keys, membership.clone());
-        service_thread.handle().spawn(show);
+        service_thread.spawn("the update of the gossip tags", show);
         if let Some(file) = name_file {
-            service_thread.handle().spawn(sign(file, identity.cluster.clone(), node_runtime.mastership()));
+            service_thread.spawn(
+                "the writer of the cluster's name",
+                sign(file, identity.cluster.clone(), node_runtime.mastership()),
+            );
         }
         let client = Client::new(Arc::new(Local::of(&node_runtime).watched(&node_runtime)), plan.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
-        service_thread.handle().spawn(orders.serve(client.clone()));
-        service_thread.handle().spawn(timekeeper::keep(client.clone(), identity.node, node_runtime.mastership()));
+        service_thread.spawn("the watch of attached tasks", orders.serve(client.clone()));
+        service_thread
+            .spawn("the timekeeper", timekeeper::keep(client.clone(), identity.node, node_runtime.mastership()));
         match process_watch::WatchServer::open(identity.node) {
-            Ok(server) => drop(service_thread.handle().spawn(server.serve(client.clone()))),
+            Ok(server) => service_thread.spawn("the watch of client processes", server.serve(client.clone())),
             Err(error) => {
                 tracing::warn!(
                     %error,
@@ -242,14 +245,15 @@ impl Node {
             read_only_since: OnceLock::new(),
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
-        service_thread.handle().spawn(waiting::say(Arc::downgrade(&node)));
-        let zookeeper = plan.zookeeper.map(|port| port.serve(node.clone(), &node_runtime, plan.profile));
+        service_thread.spawn("the report of a waiting node", waiting::say(Arc::downgrade(&node)));
+        service_thread.spawn("the reader of gossip", until_leaving(gossip, Arc::downgrade(&node), fatal.clone()));
+        let zookeeper = plan.zookeeper.map(|port| port.serve(node.clone(), &node_runtime, plan.profile, fatal.clone()));
         let zookeeper = zookeeper.transpose().map_err(start::thread)?;
         let server = match plan.http {
             Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
             None => None,
         };
-        Ok(Self { inside, node_runtime, server, zookeeper, _service_thread: service_thread })
+        Ok(Self { inside, node_runtime, server, zookeeper, fatal, _service_thread: service_thread })
     }
 }
 
@@ -258,5 +262,13 @@ async fn sign(file: NameFile, cluster: String, mut mastership: watch::Receiver<M
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE && now.leader.is_some()).await.is_ok() {
         // This fails only if the node is stopping.
         let _ = tokio::task::spawn_blocking(move || file.restore(&cluster)).await;
+    }
+}
+
+/// Runs the reader of gossip, which ends with the thread of gossip. Stops the node if that happens before it leaves.
+async fn until_leaving(gossip: impl Future<Output = ()>, node: Weak<dyn NodeAccess>, fatal: Fatal) {
+    gossip.await;
+    if node.upgrade().is_some_and(|node| !node.is_leaving()) {
+        fatal.raise("the thread of gossip has ended");
     }
 }

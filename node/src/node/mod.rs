@@ -39,7 +39,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actors::NodeRuntime;
+use actors::{Fatal, NodeRuntime};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::replica::Status;
@@ -77,6 +77,8 @@ pub struct Node {
     node_runtime: NodeRuntime,
     server: Option<Server>,
     zookeeper: Option<zookeeper::Serving>,
+    /// Raised if a part of the node outside its actors fails.
+    fatal: Fatal,
     _service_thread: ServiceThread,
 }
 
@@ -256,7 +258,8 @@ impl Node {
     }
 
     /// Waits until this node cannot continue, and returns the reason: its disk failed, it does not belong to the
-    /// cluster that it found, or another process runs with its identity. Then shut the node down. Cancellation safe.
+    /// cluster that it found, another process runs with its identity, or one of its threads has panicked. Then shut the
+    /// node down. Cancellation safe.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -268,7 +271,13 @@ impl Node {
     /// # Ok(()) }
     /// ```
     pub fn fatal(&self) -> impl Future<Output = String> + Send + 'static {
-        self.node_runtime.fatal()
+        let (of_actors, of_services) = (self.node_runtime.fatal(), self.fatal.clone());
+        async move {
+            tokio::select! {
+                why = of_actors => why,
+                why = of_services.raised() => why,
+            }
+        }
     }
 
     /// Waits until an operator has removed this node from the cluster. Then shut the node down. Cancellation safe.

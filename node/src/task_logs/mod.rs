@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
+use actors::Fatal;
 pub(crate) use actors::links::cluster::OutputPart as Part;
 use actors::store::spare::{self, Shortage};
 use bytes::Bytes;
@@ -81,13 +82,14 @@ struct Order {
 pub(crate) struct AttemptLog(Option<(TaskLogs, Arc<Source>)>);
 
 impl TaskLogs {
-    /// Starts the thread that writes. It ends with the last clone of this value.
-    pub(crate) fn start(folder: Option<PathBuf>, limits: Limits) -> io::Result<Self> {
+    /// Starts the thread that writes. It ends with the last clone of this value, and raises `fatal` if it panics.
+    pub(crate) fn start(folder: Option<PathBuf>, limits: Limits, fatal: Fatal) -> io::Result<Self> {
         let (orders, received) = mpsc::channel::<Order>();
         let (table, running) = (OnceLock::new(), Mutex::default());
         let store = Arc::new(Store { folder, limits, table, running, room: Arc::new(Semaphore::new(WAITING_MAX)) });
         let writer = Arc::clone(&store);
-        std::thread::Builder::new().name("tenure-logs".into()).spawn(move || writer.serve(&received))?;
+        let serve = move || fatal.catch("the writer of the output of tasks", || writer.serve(&received));
+        std::thread::Builder::new().name("tenure-logs".into()).spawn(serve)?;
         Ok(Self { store, orders })
     }
 
@@ -320,7 +322,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     fn logs() -> TaskLogs {
-        TaskLogs::start(None, Limits::default()).unwrap()
+        TaskLogs::start(None, Limits::default(), Fatal::default()).unwrap()
     }
 
     /// Returns the output from this position to the end of the attempt.
@@ -390,7 +392,7 @@ mod tests {
     async fn an_unknown_attempt_has_ended_without_output() {
         let logs = logs();
         assert_eq!(logs.read(ATTEMPT, 3, LONG).await, part(3, "", true));
-        let none = TaskLogs::start(None, Limits { attempt: 0, node: 1 }).unwrap();
+        let none = TaskLogs::start(None, Limits { attempt: 0, node: 1 }, Fatal::default()).unwrap();
         none.begin(ATTEMPT).write(b"a").await;
         assert_eq!(none.read(ATTEMPT, 0, LONG).await, part(0, "", true));
     }

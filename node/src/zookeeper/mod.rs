@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::NodeRuntime;
+use actors::{Fatal, NodeRuntime};
 use protocol::Profile;
 use protocol::state::Network;
 use protocol::state::limits::MAX_TTL;
@@ -161,15 +161,16 @@ impl Bound {
         node: Arc<dyn NodeAccess>,
         runtime: &NodeRuntime,
         profile: Profile,
+        fatal: Fatal,
     ) -> std::io::Result<Serving> {
         let Self { listener, allowed, config } = self;
-        let (address, thread) = (config.address, ServiceThread::named("tenure-zookeeper")?);
+        let (address, thread) = (config.address, ServiceThread::named("tenure-zookeeper", fatal)?);
         let _entered = thread.handle().enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let is_allowed = move |peer: IpAddr| allowed.is_empty() || allowed.iter().any(|network| network.contains(peer));
         let server = Server::start(config, runtime.probe().follow_tree(), runtime.client());
-        tokio::spawn(ensemble::report(node, profile, server.clone()));
-        tokio::spawn(server.accept(listener, is_allowed));
+        server::spawn(ensemble::report(node, profile, server.clone()));
+        server::spawn(server.accept(listener, is_allowed));
         drop(_entered);
         Ok(Serving { address, _thread: thread })
     }

@@ -19,6 +19,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use zookeeper::{Config, ConnectionId, Effect, Gateway, Input};
 
+use crate::service_thread::vital;
+
 /// The gateway with its sockets. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Server(Arc<Shared>);
@@ -64,8 +66,8 @@ impl Server {
             notes: (Instant::now(), 0),
         };
         let server = Self(Arc::new(Shared { state: Mutex::new(state), feed, client, is_sooner: Notify::new(), files }));
-        tokio::spawn(server.clone().follow_tree());
-        tokio::spawn(server.clone().keep_time());
+        spawn(server.clone().follow_tree());
+        spawn(server.clone().keep_time());
         server
     }
 
@@ -93,7 +95,7 @@ impl Server {
                 .insert(id, Socket { stream, unsent: VecDeque::new(), is_paused: false, is_closed: false, task });
             self.step(Input::Opened { id, peer, password: rand::random() });
             let server = self.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 server.serve(id).await;
                 drop(file);
             });
@@ -195,7 +197,7 @@ impl Server {
             Effect::Close(id) => state.sockets.get_mut(&id)?.wake().is_closed = true,
             Effect::Call { call, work, timeout } => {
                 let server = self.clone();
-                tokio::spawn(async move {
+                spawn(async move {
                     let answer = server.0.client.call(work, timeout).await.ok();
                     server.step(Input::Answered(call, answer));
                 });
@@ -208,6 +210,11 @@ impl Server {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().expect("no step of the gateway panics")
     }
+}
+
+/// Starts a task of the port. All of them are vital, because a panic in one leaves the shared gateway in an unknown state.
+pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(vital("the port for ZooKeeper's clients", task));
 }
 
 impl State {

@@ -66,7 +66,7 @@ impl Program {
     /// If the system refuses a thread.
     #[doc(hidden)]
     pub fn new(command: Vec<OsString>) -> io::Result<Self> {
-        let logs = TaskLogs::start(None, Limits::default())?;
+        let logs = TaskLogs::start(None, Limits::default(), actors::Fatal::default())?;
         Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs, authority: None })
     }
 

@@ -374,7 +374,7 @@ fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection:
     let task_logs = node.task_logs.clone();
     let mut settings = protection::Settings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     change(&mut settings);
-    let service_thread = crate::service_thread::ServiceThread::start().unwrap();
+    let service_thread = crate::service_thread::ServiceThread::start(actors::Fatal::default()).unwrap();
     let bounds = listening::Bounds { streams: STREAMS, ..listening::Bounds::of_this_process() };
     let server = Server::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
     let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
@@ -402,7 +402,7 @@ fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
         is_forgetful: false,
     };
     let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None));
-    let task_logs = TaskLogs::start(None, Limits::default()).unwrap();
+    let task_logs = TaskLogs::start(None, Limits::default(), actors::Fatal::default()).unwrap();
     Arc::new(ToyNode { toy, http_workers, task_logs, readiness, identity })
 }
 
