@@ -68,6 +68,10 @@ impl Profile {
         if heartbeat.is_zero() || renewal.is_zero() {
             return Err("heartbeat and renewal must be longer than zero".into());
         }
+        let longest = heartbeat.max(promise).max(election_timeout).max(session).max(renewal);
+        if longest > Duration::from_secs(24 * 3600) {
+            return Err(format!("a time of a profile is a day at most, not {longest:?}"));
+        }
         if heartbeat * 2 > promise || promise > election_timeout {
             return Err(format!(
                 "the promise ({promise:?}) must lie between two heartbeats ({:?}) and the election timeout ({election_timeout:?})",
@@ -118,6 +122,14 @@ mod tests {
             let ttl = profile.application_session();
             let failover = profile.election_timeout * 4 + profile.heartbeat * 2;
             assert!(shortened(ttl) - ttl / 3 >= failover + profile.election_timeout * 2, "{profile:?}");
+        }
+    }
+
+    #[test]
+    fn an_endless_time_is_refused() {
+        let endless = Duration::MAX;
+        for profile in [Profile { heartbeat: endless, ..Profile::LAN }, Profile { session: endless, ..Profile::LAN }] {
+            assert!(profile.validate().is_err_and(|why| why.contains("a day at most")));
         }
     }
 

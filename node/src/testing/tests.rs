@@ -27,6 +27,41 @@ async fn a_session_outlives_the_master_and_what_was_written_outlives_its_node() 
     session.close().await.unwrap();
 }
 
+/// Ends at once.
+struct Quick;
+
+impl TaskHandler for Quick {
+    const NAME: &'static str = "quick";
+    type Input = ();
+    type Output = ();
+
+    async fn run(&self, _: &TaskCx, (): ()) -> Result<(), TaskError> {
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_longest_duration_means_for_ever_or_is_refused() {
+    let cluster = TestCluster::builder().nodes(1).register(Quick).start().await.unwrap();
+    let (endless, client) = (Duration::MAX, cluster.client(0).timeout(Duration::MAX));
+    let quick = || client.submit::<Quick>(());
+    assert!(matches!(client.session(endless).await, Err(Error::Invalid(_))));
+    assert!(matches!(client.kv().put("k", "v").ttl(endless).await, Err(Error::Invalid(_))));
+    for submit in [quick().keep(endless), quick().backoff(endless), quick().attempt_timeout(endless)] {
+        assert!(matches!(submit.await, Err(Error::Invalid(_))));
+    }
+    client.lock("a").wait(endless).await.unwrap().release().await.unwrap();
+
+    while !client.has_reached(protocol::version::Version::LARGE_BACKLOG).await {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    quick().start_in(endless).await.unwrap();
+    let task = quick().retries(u32::MAX).deadline_in(endless).await.unwrap();
+    assert!(matches!(task.wait(endless).await.unwrap().state, TaskState::Done { .. }));
+    let waiting = crate::search::Purge { since: Some(endless), ..Default::default() };
+    assert_eq!(client.purge_tasks(waiting).await.unwrap(), 1);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn who_is_cut_off_or_paused_has_no_quorum_until_that_is_over() {
     let mut cluster = TestCluster::builder().start().await.unwrap();
