@@ -7,13 +7,16 @@
 //!
 //! # Invariants
 //!
-//! * The code alone determines the exit code and the HTTP status, with one exception: the status is always 504 if the
-//!   request may have been executed.
-//! * A diagnostic fits on a screen, because the number of causes is limited.
+//! * The code alone determines the exit code and the HTTP status, with one exception: the status is 504 if the
+//!   request may have been executed and its token is still valid.
+//! * A diagnostic fits on a screen, because the number of causes and the length of each text are limited.
 
 use std::fmt::Write as _;
 
+use protocol::text::abridged;
 use serde_json::{Value, json};
+
+use crate::escaping::line;
 
 /// An error report: the failure, its causes and a remedy.
 ///
@@ -124,7 +127,7 @@ pub enum Code {
 }
 
 impl Diagnostic {
-    /// Creates a diagnostic with a message and no further details.
+    /// Creates a diagnostic with a message and no further details. A message above 8 KiB loses its middle.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
@@ -134,7 +137,8 @@ impl Diagnostic {
     /// ```
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), causes: Vec::new(), hint: None, maybe_applied: false, master: None }
+        let message = bounded(message.into());
+        Self { code, message, causes: Vec::new(), hint: None, maybe_applied: false, master: None }
     }
 
     /// Adds a cause. At most 16 causes are kept.
@@ -148,7 +152,7 @@ impl Diagnostic {
     #[must_use]
     pub fn cause(mut self, cause: impl Into<String>) -> Self {
         if self.causes.len() < CAUSES_MAX {
-            self.causes.push(cause.into());
+            self.causes.push(bounded(cause.into()));
         }
         self
     }
@@ -163,7 +167,7 @@ impl Diagnostic {
     /// ```
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
+        self.hint = Some(bounded(hint.into()));
         self
     }
 
@@ -195,7 +199,7 @@ impl Diagnostic {
         self
     }
 
-    /// Returns the text for a terminal. `paint` may add colour to a word.
+    /// Returns the text for a terminal. `paint` may add colour to a word. Control characters are escaped.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
@@ -206,15 +210,15 @@ impl Diagnostic {
     /// ```
     #[must_use]
     pub fn render(&self, paint: impl Fn(Tone, &str) -> String) -> String {
-        let mut out = format!("{} {}\n", paint(Tone::Error, "error:"), self.message);
+        let mut out = format!("{} {}\n", paint(Tone::Error, "error:"), line(&self.message));
         for cause in &self.causes {
-            let _ = writeln!(out, "  {cause}");
+            let _ = writeln!(out, "  {}", line(cause));
         }
         if self.maybe_applied {
             let _ = writeln!(out, "{} the request may have been executed nevertheless", paint(Tone::Hint, "note:"));
         }
         if let Some(hint) = &self.hint {
-            let _ = writeln!(out, "{} {hint}", paint(Tone::Hint, "hint:"));
+            let _ = writeln!(out, "{} {}", paint(Tone::Hint, "hint:"), line(hint));
         }
         let _ = writeln!(out, "{} {} (exit {})", paint(Tone::Hint, "code:"), self.code.as_str(), self.code.exit());
         out
@@ -231,7 +235,8 @@ impl Diagnostic {
     /// ```
     #[must_use]
     pub fn status(&self) -> u16 {
-        if self.maybe_applied { 504 } else { self.code.status() }
+        // A request that ends with its token may have been executed, too. Its client needs another token first.
+        if self.maybe_applied && self.code != Code::Unauthorized { 504 } else { self.code.status() }
     }
 
     /// Returns true if the same request may succeed later. It is false if the request may have been executed, because a
@@ -308,6 +313,30 @@ impl Diagnostic {
         std::iter::once(self.message.clone()).chain(causes).chain(hint).collect()
     }
 }
+
+/// Cuts a text that quotes a long input, and removes the tokens that a user has put in the wrong place.
+fn bounded(text: String) -> String {
+    let text = TOKEN_PREFIXES.into_iter().fold(text, without_tokens);
+    if text.len() > TEXT_MAX { abridged(&text, TEXT_MAX).into_owned() } else { text }
+}
+
+/// Replaces the random part of each token with this prefix.
+fn without_tokens(text: String, prefix: &str) -> String {
+    let Some((first, others)) = text.split_once(prefix) else { return text };
+    others.split(prefix).fold(first.to_owned(), |shown, part| {
+        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+        if part.len() - rest.len() < TOKEN_MIN { shown + prefix + part } else { shown + prefix + "..." + rest }
+    })
+}
+
+/// The beginnings of tokens and secrets.
+const TOKEN_PREFIXES: [&str; 4] = ["tenure-token-", "tenure-join-", "tenure-secret-", "tenure-proof-"];
+
+/// The shortest random part of a token, in bytes. A shorter text is a name, for example that of a file.
+const TOKEN_MIN: usize = 32;
+
+/// Maximum length of a message, a cause or a hint, in bytes. It has room for the message of a failed task.
+const TEXT_MAX: usize = 8 * 1024;
 
 /// Maximum length of a quoted answer, in characters. It is enough for the full answer of `/readyz`.
 const QUOTE_MAX: usize = 1000;
@@ -510,6 +539,21 @@ mod tests {
         let maybe = no_quorum().maybe_applied(true);
         assert_eq!((maybe.status(), maybe.is_retryable()), (504, false));
         assert_eq!(maybe.to_problem()["maybe_applied"], true);
+    }
+
+    #[test]
+    fn no_text_grows_with_the_input_that_it_quotes() {
+        let long = "x".repeat(1 << 20);
+        let diagnostic = Diagnostic::new(Code::Usage, &long).cause(&long).hint(&long);
+        assert!(diagnostic.in_a_line().len() <= 3 * (TEXT_MAX + 2));
+    }
+
+    #[test]
+    fn no_text_quotes_a_token() {
+        let text = format!("no file `{}`, see tenure-token-file", security::Token::generate().as_str());
+        let Diagnostic { message, causes, hint, .. } = Diagnostic::new(Code::Usage, &text).cause(&text).hint(&text);
+        let shown = "no file `tenure-token-...`, see tenure-token-file";
+        assert_eq!([&message, &causes[0], &hint.unwrap()], [shown; 3]);
     }
 
     #[test]

@@ -1,11 +1,21 @@
 //! Request bodies. An incomplete body is refused with the reason. JSON is accepted in every encoding that text editors
 //! write.
+//!
+//! JSON takes many times its size when it is built in memory. So a route whose request has a list or a map calls
+//! [`counted`] first, with its entry in `shapes`.
+
+mod completion;
+mod long_texts;
+mod shape;
+pub(super) mod shapes;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::http::{HeaderMap, StatusCode};
 use serde::de::DeserializeOwned;
 
+pub(super) use self::completion::Completion;
+use self::shape::Shape;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
 
@@ -24,9 +34,19 @@ pub(super) fn whole(body: Body) -> Result<Bytes, Diagnostic> {
     })
 }
 
+/// Returns the body as it came, unless one of its lists or maps has more entries than `shape` allows.
+pub(super) fn counted(body: Body, shape: &'static Shape) -> Result<Body, Diagnostic> {
+    if let Ok(bytes) = &body {
+        shape.check(&parse::text_of_file(bytes))?;
+    }
+    Ok(body)
+}
+
 /// Parses JSON.
 pub(super) fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
-    serde_json::from_slice(&parse::text_of_file(body))
+    let json = parse::text_of_file(body);
+    long_texts::check(&json)?;
+    serde_json::from_slice(&json)
 }
 
 /// Returns the header `Idempotency-Key`, if there is one.

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use protocol::text::{MAX_REFUSAL, abridged};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::{Error, RETRY_AFTER};
@@ -26,7 +27,8 @@ pub(super) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic 
     if problem.code != Code::NotFound {
         return problem;
     }
-    let message = format!("there is no {kind} `{}`", name.escape_debug());
+    // The name may be a token, which `new` removes.
+    let message = Diagnostic::new(problem.code, format!("there is no {kind} `{}`", name.escape_debug())).message;
     Diagnostic { message, ..problem }.hint(format!("`tenure {kind} ls` lists the {kind}s"))
 }
 
@@ -35,7 +37,8 @@ fn status(problem: &Diagnostic) -> StatusCode {
 }
 
 impl IntoResponse for Diagnostic {
-    fn into_response(self) -> Response {
+    fn into_response(mut self) -> Response {
+        self.message = abridged(&self.message, MAX_REFUSAL).into_owned();
         let status = status(&self);
         let mut response = (status, Json(self.to_problem())).into_response();
         let headers = response.headers_mut();

@@ -19,7 +19,7 @@ use protocol::version::Version;
 use protocol::{ClusterId, NodeId};
 use security::audit;
 
-use super::body::Body;
+use super::body::{self, Body, shapes};
 use super::cluster::not_running;
 use super::types::{Founded, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without};
 use super::{HttpState, access, tasks};
@@ -105,7 +105,7 @@ pub(super) async fn transfer(
 /// Creates the cluster without addresses that cannot answer. Only the node that waits to create the cluster obeys.
 pub(super) async fn found(State(state): State<HttpState>, body: Body) -> Result<Json<Founded>, Diagnostic> {
     access::allow(NodeRequest::Found)?;
-    let Without { without } = tasks::parsed(body)?;
+    let Without { without } = tasks::parsed(body::counted(body, &shapes::FOUNDING)?)?;
     let status = state.node.status().await.ok_or_else(not_running)?;
     if let Some(wait @ (Wait::Master | Wait::Majority { .. })) = &status.waits_for {
         let why = waiting::in_words(wait);

@@ -15,14 +15,14 @@ use protocol::state::{
 use protocol::version::Version;
 use serde_json::value::RawValue;
 
-use super::body::{self, Body};
+use super::body::{self, Body, shapes};
 use super::problem::Answer;
 use super::query::Query;
 use super::types::{
     self, Budget, CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask,
     RecordedTasks, Schema, Task, TaskState, Tasks, encoded, from_base64,
 };
-use super::{HttpState, stale, task_answer};
+use super::{HttpState, access, stale, task_answer};
 use crate::attached;
 use crate::client::Client;
 use crate::dead_tasks;
@@ -35,7 +35,7 @@ use crate::search::{self, Found, Purge, Purged};
 use crate::traces;
 
 pub(super) async fn submit(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
-    let mut task: NewTask = parsed(body)?;
+    let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let once_key = task.once_key.clone();
     let plans = plan(&task)?.map(|plan| (0, plan)).into_iter().collect();
@@ -53,9 +53,9 @@ pub(super) async fn submit(State(state): State<HttpState>, headers: HeaderMap, b
 }
 
 pub(super) async fn submit_batch(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
-    let NewTasks { tasks } = parsed(body)?;
-    if tasks.is_empty() || tasks.len() > BATCH_MAX {
-        let why = format!("a batch has 1 to {BATCH_MAX} tasks, not {}", tasks.len());
+    let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
+    if tasks.is_empty() {
+        let why = format!("a batch has 1 to {} tasks, not 0", shapes::TASKS_MAX);
         return Err(Diagnostic::new(Code::Invalid, why));
     }
     let (mut specs, mut plans) = (Vec::with_capacity(tasks.len()), BTreeMap::new());
@@ -218,6 +218,7 @@ pub(super) async fn purge(State(state): State<HttpState>, headers: HeaderMap, bo
         return Err(Diagnostic::new(Code::Usage, "there is no condition, so all waiting tasks would be removed")
             .hint("if you want that, add `--all` (`\"all\": true`)"));
     }
+    access::allow_purging(kind.as_deref())?;
     let client = state.client(&headers);
     let wanted = Purge { kind, since: since_ms.map(Duration::from_millis), after, before, reason };
     // The answer must be there before the client gives up.
@@ -376,7 +377,6 @@ const AT_ONCE: Duration = Duration::from_millis(20);
 /// Time limit for reading the progress of tasks, which is only an addition to an answer.
 const PROGRESS_PATIENCE: Duration = Duration::from_secs(1);
 
-const BATCH_MAX: usize = 1000;
 const LIST_MAX: u32 = 1000;
 
 /// Time limit for the search or the removal of one request. The field `next` of its answer is the start of the next

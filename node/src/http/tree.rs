@@ -10,11 +10,12 @@ use bytes::Bytes;
 use protocol::state::{
     AccessList, Caller, ImportedKey, Life, PathView, Stat, Stepped, TreeFault, TreeResult, TreeStep,
 };
+use protocol::text::{MAX_QUOTE, abridged};
 use protocol::{Revision, UnixTime};
 use zookeeper::acl;
 use zookeeper::wire::Acl;
 
-use super::body::{self, Body};
+use super::body::{self, Body, shapes};
 use super::problem::{Answer, naming};
 use super::query::Query;
 use super::types::{
@@ -34,6 +35,7 @@ pub(super) async fn read(State(state): State<HttpState>, headers: HeaderMap, Raw
 }
 
 pub(super) async fn apply(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::TREE_TRANSACTION)?;
     let request: TreeTransaction =
         body::from_json(&body::whole(body)?).map_err(|error| malformed(format!("invalid transaction: {error}")))?;
     let steps: Vec<TreeStep> = request.steps.into_iter().map(step).collect::<Result<_, _>>()?;
@@ -41,7 +43,7 @@ pub(super) async fn apply(State(state): State<HttpState>, headers: HeaderMap, bo
     let done = match state.answer(tree(&state, &headers, request.admin).apply(steps)).await? {
         TreeResult::Done(done) => done,
         TreeResult::Refused { step, why } => {
-            let key = keys.get(step as usize).cloned().unwrap_or_default();
+            let key = keys.get(step as usize).map(|key| abridged(key, MAX_QUOTE)).unwrap_or_default();
             return Err(Diagnostic::new(code_of(why), format!("step {step} was refused for {key:?}: {why}")));
         }
     };
@@ -54,6 +56,7 @@ pub(super) async fn apply(State(state): State<HttpState>, headers: HeaderMap, bo
 }
 
 pub(super) async fn import(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::IMPORT)?;
     let request: TreeImport = body::from_json(&body::whole(body)?)
         .map_err(|error| Diagnostic::new(Code::Usage, format!("invalid import: {error}")))?;
     let keys = request.keys.into_iter().map(imported).collect::<Result<_, _>>()?;

@@ -22,7 +22,7 @@ use protocol::{Fence, Revision};
 use super::{document, set_revision};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::http::HttpState;
-use crate::http::body::{self, Body};
+use crate::http::body::{self, Body, shapes};
 use crate::http::problem::Answer;
 use crate::http::sessions;
 use crate::http::types::{
@@ -30,6 +30,7 @@ use crate::http::types::{
 };
 
 pub(in crate::http) async fn run(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::TRANSACTION)?;
     let request: Transaction =
         body::from_json(&body::whole(body)?).map_err(|error| malformed(format!("invalid transaction: {error}")))?;
     let transaction = protocol::state::Transaction {

@@ -1,0 +1,112 @@
+//! Long texts in the place of a name or a number.
+//!
+//! An error quotes such a text with escapes, and takes many times its memory before it is cut. So a text that fits into
+//! no command is refused before the request is parsed, unless its field is for content.
+
+use std::fmt;
+
+use protocol::wire::MAX_COMMAND;
+use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+
+/// Refuses JSON with such a text. All other errors are left to the parser.
+pub(super) fn check(json: &[u8]) -> Result<(), serde_json::Error> {
+    if json.len() <= MAX_COMMAND {
+        return Ok(());
+    }
+    match Short.deserialize(&mut serde_json::Deserializer::from_slice(json)) {
+        Err(error) if error.is_data() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Reads a value without long texts. Returns true if it is the name of a field for content.
+struct Short;
+
+impl<'de> DeserializeSeed<'de> for Short {
+    type Value = bool;
+
+    fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<bool, D::Error> {
+        source.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Short {
+    type Value = bool;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<bool, E> {
+        if text.len() > MAX_COMMAND {
+            return Err(E::custom(format!("a text of {} bytes is too long for its place", text.len())));
+        }
+        Ok(CONTENT.contains(&text))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<bool, A::Error> {
+        while list.next_element_seed(Self)?.is_some() {}
+        Ok(false)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<bool, A::Error> {
+        while let Some(is_content) = map.next_key_seed(Self)? {
+            if is_content {
+                map.next_value::<IgnoredAny>()?;
+            } else {
+                map.next_value_seed(Self)?;
+            }
+        }
+        Ok(false)
+    }
+
+    fn visit_unit<E>(self) -> Result<bool, E> {
+        Ok(false)
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<bool, E> {
+        Ok(false)
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<bool, E> {
+        Ok(false)
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<bool, E> {
+        Ok(false)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<bool, E> {
+        Ok(false)
+    }
+}
+
+/// The fields for content. No error quotes them, and their routes cut them or have an answer of their own.
+const CONTENT: [&str; 10] = [
+    "payload",
+    "payload_text",
+    "payload_base64",
+    "value",
+    "output",
+    "checkpoint",
+    "effects",
+    "message",
+    "reason",
+    "text",
+];
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_content_can_be_longer_than_a_command() {
+        let long = "x".repeat(MAX_COMMAND + 1);
+        let passes = |json: serde_json::Value| check(json.to_string().as_bytes()).is_ok();
+        assert!(passes(json!({ "a": [null, true, -1, 1, 0.5, "b"], "payload": { "kind": long }, "output": long })));
+        assert!(!passes(json!({ "tasks": [{ "kind": long }] })));
+        assert!(!passes(json!({ long: 1 })));
+    }
+}
