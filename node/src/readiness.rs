@@ -62,7 +62,8 @@ pub(crate) async fn checks(node: &dyn NodeAccess, patience: Duration) -> Vec<Che
             (None, _) => "no master is known",
         };
         let is_led = status.leader.is_some() && status.master_fresh;
-        checks.push(Check::that("master", is_led, why));
+        let why = if node.doubts_clocks() { format!("{why}; {}", waiting::CLOCKS) } else { why.to_owned() };
+        checks.push(Check::that("master", is_led, &why));
         checks.push(quorum(&status));
         if is_joined && is_led {
             checks.push(Check::new("seat", seat(node, &status).await));

@@ -134,7 +134,7 @@ impl dyn NodeAccess {
 
 /// Adds that links fail because of the dates in certificates. Gossip has no dates, so all nodes may look alive.
 fn with_clocks(mut why: Diagnostic) -> Diagnostic {
-    why.message.push_str("; links fail because a clock is wrong or a certificate has expired");
+    why.message = format!("{}; {CLOCKS}", why.message);
     let otherwise = why.hint.take().map(|hint| format!("; if this node has the right time: {hint}"));
     why.cause(format!("the clock of this node shows {}", utc(unix_time()))).hint(format!(
         "set the clocks of all nodes, which may differ by an hour at most, and renew an expired --tls-cert{}",
@@ -177,6 +177,9 @@ pub(crate) async fn say(node: Weak<dyn NodeAccess>) {
         }
     }
 }
+
+/// The reason for links that fail because of the dates in certificates.
+pub(crate) const CLOCKS: &str = "links fail because a clock is wrong or a certificate has expired";
 
 /// Remedy for a node that looks for its cluster at old addresses.
 const MOVED: &str = "if the cluster runs at other addresses, start this node again with `--join` and one of them";
