@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import multiprocessing
 import os
 import subprocess
@@ -13,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from mock_cluster import Answer
+from mock_cluster import Answer, MockCluster
 from test_cluster import Cluster, double
 
 import tenure
@@ -101,6 +102,8 @@ class Forks(Cluster):
         self.until(lambda: cluster.tasks)
 
         def give_up() -> None:
+            assert concurrent.futures.wait([future], 10).done == {future}
+            assert list(concurrent.futures.as_completed([future], 10)) == [future]
             with self.assertRaisesRegex(tenure.TenureError, "before the fork"):
                 future.result()
             executor.shutdown(cancel_futures=True)
@@ -111,7 +114,8 @@ class Forks(Cluster):
         assert future.result(20) == 2
         executor.shutdown()
 
-    def test_the_children_of_a_task_report_nothing_and_end_on_a_signal(self) -> None:
+    def start_jobs(self) -> tuple[MockCluster, tenure.Client]:
+        """Start a cluster, and a process that runs the functions of ``JOBS``."""
         cluster, client = self.start()
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
@@ -122,12 +126,21 @@ class Forks(Cluster):
         worker = subprocess.Popen(words, env=environment, stderr=subprocess.DEVNULL)
         self.addCleanup(worker.wait)
         self.addCleanup(worker.kill)
+        return cluster, client
+
+    def test_the_children_of_a_task_report_nothing_and_end_on_a_signal(self) -> None:
+        cluster, client = self.start_jobs()
         assert client.submit("forks").result(20) == [3, -15]
         assert cluster.tasks["t1"]["results"] == 1
 
+    def test_the_children_of_an_async_task_end_and_run_no_other_coroutine(self) -> None:
+        _, client = self.start_jobs()
+        ends = {"return": 0, "exit": 3, "await": 1, "own loop": 4, "subtask": 0, "thread": 0, "callback": 0}
+        assert client.submit("forks_in_loop").result(20) == ends
+
 
 JOBS = """
-import os, signal, sys, time, tenure
+import asyncio, os, signal, sys, time, tenure
 
 def end_of(function):
     child = os.fork()
@@ -138,4 +151,38 @@ def end_of(function):
 @tenure.task
 def forks():
     return [end_of(lambda: sys.exit(3)), end_of(lambda: (os.kill(os.getpid(), signal.SIGTERM), time.sleep(5)))]
+
+async def bystander(parent):
+    while os.getpid() == parent:
+        await asyncio.sleep(0)
+    os._exit(99)
+
+@tenure.task
+async def forks_in_loop():
+    other, ends = asyncio.ensure_future(bystander(os.getpid())), {}
+
+    def fork(name, function=lambda: None):
+        ends[name] = end_of(function)
+
+    async def in_task(*args):
+        fork(*args)
+
+    async def awaiting():
+        parent = os.getpid()
+        fork("await")
+        if os.getpid() != parent:
+            await asyncio.sleep(0)
+
+    await asyncio.gather(
+        in_task("subtask"),
+        in_task("exit", lambda: sys.exit(3)),
+        in_task("own loop", lambda: sys.exit(asyncio.run(asyncio.sleep(0.001, 4)))),
+        awaiting(),
+    )
+    await asyncio.to_thread(fork, "thread")
+    other.cancel()
+    asyncio.get_running_loop().call_soon(fork, "callback")
+    await asyncio.sleep(0.001)
+    fork("return")
+    return ends
 """

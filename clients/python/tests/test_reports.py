@@ -51,6 +51,34 @@ class Reports(Cluster):
         assert client.submit(double, 2).result(20) == 4
         assert cluster.tasks["t1"]["attempts"] == 1
 
+    def test_a_passing_refusal_of_a_proxy_costs_neither_the_result_nor_the_worker(self) -> None:
+        cluster, client = self.start()
+        refusals: list[Answer] = [(429, {"code": "slow-down"}), (408, {}), (503, {"code": 503}), (500, {})]
+        left = {verb: list(refusals) for verb in ("poll", "heartbeat", "checkpoint", "complete")}
+
+        @tenure.task
+        def save() -> int:
+            tenure.current().checkpoint("half")
+            return 1
+
+        def refuse(method: str, path: str) -> Answer | None:
+            answers = left.get(path.rpartition("/")[2])
+            return answers.pop() if answers else None
+
+        cluster.fault = refuse
+        self.work(cluster, save, ttl=5.0)
+        assert client.submit(save).result(20) == 1
+        self.until(lambda: not any(left.values()))
+        assert cluster.tasks["t1"]["attempts"] == 1 and cluster.requests.count("POST /v1/workers") == 1
+
+    def test_a_write_is_repeated_after_429_but_not_after_408(self) -> None:
+        cluster, client = self.start()
+        answers: list[Answer] = [(429, {}), (408, {})]
+        cluster.fault = lambda method, path: answers.pop(0)
+        with self.assertRaises(tenure.Unavailable) as raised:
+            client.kv.put("a", "1")
+        assert raised.exception.maybe_applied and len(cluster.requests) == 2
+
     def test_a_report_that_cannot_be_sent_is_replaced_by_a_failure(self) -> None:
         cluster, client = self.start()
 

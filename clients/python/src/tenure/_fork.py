@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+import traceback
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from concurrent.futures._base import CANCELLED_AND_NOTIFIED
+from contextlib import contextmanager
 from typing import Generic, TypeVar
 
 from .errors import TenureError
@@ -50,27 +53,56 @@ class PerProcess(Generic[T]):
         return self._values[own] if own in self._values else self._values.setdefault(own, self._make())
 
 
+@contextmanager
+def ending_children() -> Iterator[None]:
+    """End a process that is forked in the block when it leaves the block. Only its parent reports the attempt."""
+    own, code = process(), 1
+    try:
+        yield
+        code = 0
+    except SystemExit as end:
+        code = end.code if isinstance(end.code, int) else int(end.code is not None)
+        raise
+    except BaseException:
+        if process() != own:
+            traceback.print_exc()
+        raise
+    finally:
+        if process() != own:
+            os._exit(code)
+
+
 class OwnFuture(Future[T]):
-    """A future that a thread of this process ends. In a child, waiting for it raises an error instead of hanging."""
+    """A future that a thread of this process ends. In a child, it has failed unless it had ended before the fork."""
 
     def __init__(self) -> None:
-        super().__init__()
         self._process = process()
+        self._conditions = PerProcess(threading.Condition)
+        super().__init__()
 
-    def result(self, timeout: float | None = None) -> T:
-        self._fail_if_inherited()
-        return super().result(timeout)
+    @property
+    def _condition(self) -> threading.Condition:
+        """The lock that every use of a future takes first, also ``wait`` and ``as_completed``."""
+        condition = self._conditions.get()
+        if self._process != process():
+            with condition:
+                self._fail_if_inherited()
+        return condition
 
-    def exception(self, timeout: float | None = None) -> BaseException | None:
-        self._fail_if_inherited()
-        return super().exception(timeout)
-
-    def cancel(self) -> bool:
-        return self._process == process() and super().cancel()
+    @_condition.setter
+    def _condition(self, _: threading.Condition) -> None:
+        """Ignore the lock of the base class, which a thread of the parent may hold at a fork."""
 
     def _fail_if_inherited(self) -> None:
-        if self._process != process():
-            self._condition = threading.Condition()  # A thread of the parent may have held it.
-            if not self.done():
-                hint = "wait for it there, or use `Client.submit`, whose tasks every process can wait for"
-                raise TenureError("this future belongs to the process before the fork", code="usage", hint=hint)
+        if self._process == process():
+            return
+        self._process = process()
+        # The waiters and the callbacks are those of the parent.
+        vars(self).update(_waiters=[], _done_callbacks=[])
+        if self.cancelled():
+            self._state = CANCELLED_AND_NOTIFIED
+        elif not self.done():
+            hint = "wait for it there, or use `Client.submit`, whose tasks every process can wait for"
+            self.set_exception(
+                TenureError("this future belongs to the process before the fork", code="usage", hint=hint)
+            )

@@ -37,7 +37,14 @@ class Reply:
     node: str
 
     def json(self) -> Any:
-        return json.loads(self.body)
+        try:
+            return json.loads(self.body)
+        except ValueError as error:
+            raise _NoJson(f"{self.node} sent invalid JSON: {error}") from None
+
+
+class _NoJson(TenureError, ValueError):
+    """An answer is no JSON. It is usually a page of a proxy."""
 
 
 class _Unreached(Exception):
@@ -253,12 +260,20 @@ def _problem(reply: Reply) -> TenureError:
         problem = reply.json()
     except ValueError:
         problem = None
-    if isinstance(problem, dict) and ("code" in problem or reply.status not in _GATEWAY_ERRORS):
+    # A proxy may answer in JSON, too, and with a `code` of its own.
+    if isinstance(problem, dict) and isinstance(problem.get("code"), str) and reply.status not in _PROXY_ONLY:
         return of_problem(reply.status, problem)
     why = f"{reply.node} answered {reply.status}: {masked(reply.body[:1000].decode('utf-8', 'replace'))[:200]}"
+    if reply.status == 429:
+        return Unavailable(why, code="busy")
     if reply.status in _GATEWAY_ERRORS:
         return Unavailable(why, code="deadline", maybe_applied=True)
     return TenureError(why)
+
+
+def may_pass(error: Exception) -> bool:
+    """Return true if an error is no verdict of a node. An unknown answer of a proxy has the code ``internal``."""
+    return isinstance(error, Unavailable) or (isinstance(error, TenureError) and error.code == "internal")
 
 
 def _silence(nodes: tuple[str, ...], why: _Unreached) -> Unavailable:
@@ -285,7 +300,10 @@ def escape(text: str) -> str:
 
 
 #: The statuses with which a proxy says that it has no answer of the node.
-_GATEWAY_ERRORS = (502, 503, 504)
+_GATEWAY_ERRORS = (408, 502, 503, 504)
+
+#: The statuses that no node sends.
+_PROXY_ONLY = (408, 429)
 
 #: OpenSSL's codes for a certificate that is not yet valid or has expired, and for one of an unknown authority.
 _WRONG_TIME = (9, 10)

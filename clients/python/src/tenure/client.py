@@ -15,7 +15,7 @@ from ._ends import Ends
 from ._fields import decoded
 from ._find import find
 from ._fork import process
-from ._http import Transport, escape
+from ._http import Transport, escape, may_pass
 from ._tokens import Hidden
 from .errors import Held, Lost, TenureError, Unavailable
 from .kv import Kv
@@ -266,7 +266,7 @@ class Session:
                 renewed = self._http.send("PUT", path, repeatable=True, timeout=left).json()
                 self._until = asked + renewed["valid_for_ms"] / 1000
             except TenureError as error:
-                if not isinstance(error, Unavailable):
+                if not may_pass(error):
                     self._until = 0.0
             except Exception:  # An answer that is not understood says nothing about the session.
                 continue

@@ -12,19 +12,20 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-import os
 import threading
 import time
 import traceback
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from ._fields import decoded, encoded
-from ._fork import process
+from ._fork import ending_children
+from ._http import may_pass
+from ._loop import LoopThread
 from ._tokens import masked
 from .client import Client
 from .errors import Lost, NotFound, TenureError, Unavailable
@@ -52,7 +53,7 @@ class Worker:
         self._ttl = ttl
         self._note = note
         self._is_stopping = threading.Event()
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self._loop: LoopThread | None = None
 
     def stop(self) -> None:
         """Take no more tasks. :meth:`run` returns when those that run have ended."""
@@ -67,8 +68,8 @@ class Worker:
             while not self._is_stopping.is_set():
                 try:
                     place = _Place(self)
-                except Unavailable as error:
-                    if not is_known:
+                except TenureError as error:
+                    if not is_known or not may_pass(error):
                         raise
                     self._note(str(error))
                     self._is_stopping.wait(0.5)
@@ -83,9 +84,6 @@ class Worker:
             for place in places:
                 place.pool.shutdown()
             if self._loop is not None:
-                asyncio.run_coroutine_threadsafe(_rest(), self._loop).result()
-                self._loop.call_soon_threadsafe(self._loop.stop)
-                self._loop_thread.join()
                 self._loop.close()
 
     def _call(self, function: TaskFunction[Any, Any], attempt: Attempt, args: list[Any]) -> Any:
@@ -93,7 +91,7 @@ class Worker:
             return run_sync(function, attempt, args)
         if self._loop is None:
             raise RuntimeError("the event loop is started before the first attempt")
-        running = asyncio.run_coroutine_threadsafe(run_async(function, attempt, args), self._loop)
+        running = asyncio.run_coroutine_threadsafe(run_async(function, attempt, args), self._loop.loop)
         attempt.on_stop = running.cancel
         if attempt.stopped.is_set():
             running.cancel()  # It was stopped before it could be told.
@@ -102,16 +100,7 @@ class Worker:
     def _start_loop(self) -> None:
         """Start the thread of the ``async`` functions."""
         if self._loop is None and any(inspect.iscoroutinefunction(one.function) for one in self._functions.values()):
-            self._loop = asyncio.new_event_loop()
-            self._loop_thread = threading.Thread(target=self._loop.run_forever, name="tenure-async", daemon=True)
-            self._loop_thread.start()
-
-
-async def _rest() -> None:
-    """Give functions that were cancelled time to clean up."""
-    functions = asyncio.all_tasks() - {asyncio.current_task()}
-    if functions:
-        await asyncio.wait(functions, timeout=5.0)
+            self._loop = LoopThread()
 
 
 class _Place:
@@ -132,6 +121,8 @@ class _Place:
         self._ended: deque[int] = deque(maxlen=ENDED_MAX)
         #: The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
         self._answers = 0
+        #: The last error of a poll that was noted.
+        self._refusal = ""
         self._changed = threading.Condition()
         self._is_lost = threading.Event()
         self._heard = time.monotonic()
@@ -146,6 +137,17 @@ class _Place:
 
     def _ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
         return self._http.send("POST", f"{self._path}/{verb}", body, repeatable=True, node=self.node, **options).json()
+
+    def _insist(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
+        """Send a request, and repeat it a few times if a proxy gives an answer of unknown meaning."""
+        for pause in PROXY_PAUSES:
+            try:
+                return self._ask(verb, body, **options)
+            except TenureError as error:
+                if error.code != "internal":
+                    raise
+            time.sleep(pause)
+        return self._ask(verb, body, **options)
 
     def serve(self) -> None:
         """Run attempts until the worker stops, or until it should register at another node."""
@@ -176,7 +178,12 @@ class _Place:
             polled = self._ask("poll", body, headers=key, wait=wait, timeout=self._ttl / 2)
         except NotFound:
             return False
-        except Unavailable as error:
+        except TenureError as error:
+            if not may_pass(error):
+                raise
+            if error.code != "unreachable" and error.message != self._refusal:
+                self._refusal = error.message
+                self._worker._note(f"asks for tasks again: {error}")
             if error.code == "unreachable" and time.monotonic() - self._heard > self._ttl / 4:
                 # Its process has probably ended, and with it its right to run these attempts.
                 self._lose()
@@ -210,7 +217,7 @@ class _Place:
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
         try:
-            with suppress(Unavailable):  # Attempts that the node gives to this worker meanwhile are handed back below.
+            with suppress(TenureError):  # Attempts that the node gives to this worker meanwhile are handed back below.
                 self._ask("drain", {}, timeout=self._ttl / 2)
             with self._changed:
                 self._changed.wait_for(lambda: not self._running or self._is_lost.is_set())
@@ -236,7 +243,7 @@ class _Place:
     def _deliver(self, verb: str, report: dict[str, Any]) -> None:
         """Send a report. If it does not get through, the attempt fails with the reason."""
         try:
-            self._ask(verb, report, timeout=2 * self._ttl)
+            self._insist(verb, report, timeout=2 * self._ttl)
         except Lost:
             raise
         except Exception as error:  # Also an effect that has no JSON form.
@@ -245,7 +252,7 @@ class _Place:
             else:
                 message, retry = report["message"], report["retry"]
             why = {"message": _sendable(message[:SHORT_MESSAGE_MAX]).decode(), "retry": retry}
-            self._ask("fail", {"attempt": report["attempt"], "fence": report["fence"], **why}, timeout=2 * self._ttl)
+            self._insist("fail", {"attempt": report["attempt"], "fence": report["fence"], **why}, timeout=2 * self._ttl)
             raise
 
     def _report(self, given: dict[str, Any], attempt: Attempt) -> tuple[str, dict[str, Any]]:
@@ -253,7 +260,7 @@ class _Place:
         report: dict[str, Any] = {"attempt": attempt.attempt, "fence": attempt.fence}
         function = self._worker._functions[given["kind"]]
         try:
-            with _ending_children():
+            with ending_children():
                 result = self._worker._call(function, attempt, function.decode(decoded(given, "payload")))
             # An empty output stands for no result, as in Rust.
             output = b"" if result is None else json.dumps(result).encode()
@@ -271,12 +278,12 @@ class _Place:
         return "complete", {**report, **encoded(output, "output"), "effects": attempt.effects}
 
     def _save(self, fence: int, data: bytes) -> None:
-        self._ask("checkpoint", {"fence": fence, **encoded(data, "checkpoint")})
+        self._insist("checkpoint", {"fence": fence, **encoded(data, "checkpoint")})
 
     def _undo(self, fence: int, kind: str | TaskFunction[Any, Any], args: Sequence[Any]) -> None:
         new = describe(kind, args, {})
         payload = "" if new["payload"] is None else json.dumps(new["payload"])
-        self._ask("undo", {"fence": fence, "kind": new["kind"], "payload": payload})
+        self._insist("undo", {"fence": fence, "kind": new["kind"], "payload": payload})
 
     def _write(self, fence: int, offset: int, output: bytes) -> None:
         # A lost line is no reason to fail. The node notes the gap.
@@ -307,7 +314,7 @@ class _Place:
                 left = max(0.1, heard + self._ttl - asked - wait)
                 orders = self._ask("heartbeat", body, wait=wait, timeout=left)
             except Exception as error:
-                if isinstance(error, Unavailable) and time.monotonic() - heard < self._ttl:
+                if may_pass(error) and time.monotonic() - heard < self._ttl:
                     time.sleep(0.2)
                     continue
                 return
@@ -326,25 +333,6 @@ class _Place:
             for attempt in self._running.values():
                 attempt.stop()
             self._changed.notify_all()
-
-
-@contextmanager
-def _ending_children() -> Iterator[None]:
-    """End a process that is forked in the block when it leaves the block. Only its parent reports the attempt."""
-    own, code = process(), 1
-    try:
-        yield
-        code = 0
-    except SystemExit as end:
-        code = end.code if isinstance(end.code, int) else int(end.code is not None)
-        raise
-    except BaseException:
-        if process() != own:
-            traceback.print_exc()
-        raise
-    finally:
-        if process() != own:
-            os._exit(code)
 
 
 def _text(error: BaseException) -> str:
@@ -368,6 +356,9 @@ TRACE_MAX = 64 * 1024
 
 #: Length of the reason in a failure that replaces a report.
 SHORT_MESSAGE_MAX = 256
+
+#: The pauses in seconds between the repetitions of a request that a proxy has refused.
+PROXY_PAUSES = (0.2, 0.4, 0.8)
 
 #: Number of ended attempts that are remembered. A node has no more slots for workers.
 ENDED_MAX = 4096

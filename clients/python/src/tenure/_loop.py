@@ -1,0 +1,110 @@
+"""The event loop in which a worker runs ``async`` functions.
+
+The child of a ``fork`` has a copy of the loop, with the functions of all other attempts. So the child ends when the
+code that has forked returns to the loop or to its pool of threads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+from ._fork import ending_children, process
+
+
+class LoopThread:
+    """A thread that runs an event loop."""
+
+    def __init__(self) -> None:
+        self.loop = asyncio.new_event_loop()
+        self.loop.set_task_factory(_task)
+        self.loop.set_default_executor(_Pool(thread_name_prefix="asyncio"))
+        self._thread = threading.Thread(target=self._run, name="tenure-async", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """End the thread, after functions that were cancelled have had time to clean up."""
+        asyncio.run_coroutine_threadsafe(_rest(), self.loop).result()
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self._thread.join()
+        self.loop.close()
+
+    def _run(self) -> None:
+        _this_thread.loop = self.loop
+        with ending_children():
+            self.loop.run_forever()
+
+
+async def _rest() -> None:
+    functions = asyncio.all_tasks() - {asyncio.current_task()}
+    if functions:
+        await asyncio.wait(functions, timeout=5.0)
+
+
+def _task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    return asyncio.Task(_Steps(coroutine) if asyncio.iscoroutine(coroutine) else coroutine, loop=loop, **options)
+
+
+class _Steps(Coroutine[Any, Any, Any]):
+    """The coroutine of a task. Its steps begin only in the process that has made it."""
+
+    def __init__(self, coroutine: Any) -> None:
+        self._coroutine = coroutine
+        self._process = process()
+
+    def send(self, value: Any) -> Any:
+        return self._step(self._coroutine.send, value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._step(self._coroutine.throw, *error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def __await__(self) -> Generator[Any, Any, Any]:
+        raise RuntimeError("only its task runs this coroutine")
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._coroutine, name)  # Debuggers and libraries inspect the coroutine of a task.
+
+    def _step(self, resume: Callable[..., Any], *args: Any) -> Any:
+        if process() != self._process:
+            os._exit(0)  # A callback has forked, and has returned.
+        with ending_children():
+            try:
+                awaited = resume(*args)
+            except StopIteration as end:
+                result = end.value
+            else:
+                if process() != self._process:
+                    raise RuntimeError("a forked child cannot wait in the event loop of its parent: use `asyncio.run`")
+                return awaited
+        raise StopIteration(result)
+
+
+class _Pool(ThreadPoolExecutor):
+    """The threads of ``asyncio.to_thread``. A child of such a thread takes no further calls."""
+
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        def call() -> Any:
+            with ending_children():
+                return fn(*args, **kwargs)
+
+        return super().submit(call)
+
+
+_this_thread = threading.local()
+
+
+def _stop_inherited_loop() -> None:
+    """Keep a child from taking the events of its parent, even if a plain callback has forked."""
+    if hasattr(_this_thread, "loop"):
+        _this_thread.loop.stop()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_stop_inherited_loop)
