@@ -227,6 +227,11 @@ fn the_files_of_tasks_give_way_to_the_log() {
     cluster.put("large", &"x".repeat(900_000)).expect("the write takes the space of the output");
     drop(filler);
 
+    let task =
+        cluster.submit_script(r#"yes > "$TENURE_EFFECTS.new"; while [ -s "$TENURE_EFFECTS.new" ]; do sleep 0.1; done"#);
+    let ended = cluster.ended(&task);
+    assert!(ended.state == TaskState::Failed && format!("{ended:?}").contains("short of space"), "{ended:?}");
+
     cluster.submit_script(r#"yes > "$TENURE_PROGRESS"; touch "$TENURE_PROGRESS.full"; exec sleep 600"#);
     let folders = || fs::read_dir(data.join("effects")).expect("a command has run").flatten();
     cluster.until("the command has filled the disk", || folders().any(|own| own.path().join("progress.full").exists()));

@@ -9,8 +9,9 @@
 //!
 //! # Invariants
 //!
-//! * Only files with the names that a node gives them are changed.
+//! * Only files and folders with the names that a node gives them are changed.
 //! * A report loses only bytes that the node would not use.
+//! * Other files in the folder of a command lose their content only after its file [`INTACT`] is removed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -72,12 +73,39 @@ impl Shortage {
 }
 
 /// Frees the space of all but the last [`REPORT_MAX`] bytes of each report of a running command. The files keep their
-/// lengths, so the commands go on writing.
+/// lengths, so the commands go on writing. Empties the other files of a command if they are too large for drafts.
 pub fn trim_reports(data: &Path) {
-    for path in reports(data).flat_map(|folder| [EFFECTS, PROGRESS].map(|name| folder.join(name))) {
-        // If the file system cannot do this, the space is free when the command has ended.
-        let _ = trim(&path);
+    for folder in reports(data) {
+        let own = [EFFECTS, PROGRESS].map(|name| folder.join(name));
+        for path in &own {
+            // If the file system cannot do this, the space is free when the command has ended.
+            let _ = trim(path);
+        }
+        let mut others = files_below(&folder);
+        others.retain(|(path, _)| !own.contains(path));
+        if others.iter().map(|(_, space)| space).sum::<u64>() > DRAFTS_MAX {
+            let _ = fs::remove_file(folder.join(INTACT));
+            for (path, _) in others {
+                // The file stays, because a writer could go on filling a removed one.
+                let _ = open(&path).and_then(|file| file.set_len(0));
+            }
+        }
     }
+}
+
+/// Returns the regular files in a folder and its subfolders, each with its space in bytes. Follows no link.
+fn files_below(folder: &Path) -> Vec<(PathBuf, u64)> {
+    let (mut files, mut pending) = (Vec::new(), vec![folder.to_owned()]);
+    while let Some(path) = pending.pop() {
+        match fs::symlink_metadata(&path) {
+            Ok(about) if about.is_dir() => {
+                pending.extend(fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()))
+            }
+            Ok(about) if about.is_file() && about.nlink() == 1 => files.push((path, about.blocks() * BLOCK)),
+            _ => {}
+        }
+    }
+    files
 }
 
 fn trim(path: &Path) -> io::Result<()> {
@@ -177,6 +205,13 @@ pub const EFFECTS: &str = "effects";
 /// The file in the folder of a command with its progress.
 pub const PROGRESS: &str = "progress";
 
+/// The empty file in the folder of a command that is removed when its other files give way. The attempt then fails,
+/// because the command may have read an emptied file. A removal works on a full disk, and a creation may not.
+pub const INTACT: &str = ".intact";
+
+/// The space in bytes that the other files of a command may keep on a short disk: one draft of each report.
+const DRAFTS_MAX: u64 = 2 * REPORT_MAX;
+
 /// Maximum useful size of a report, in bytes. Larger effects are refused, and only the end of the progress is read.
 pub const REPORT_MAX: u64 = 2 << 20;
 
@@ -246,6 +281,28 @@ mod tests {
             assert_eq!(with_room(data.path(), write).unwrap_err().kind(), kind);
             assert_eq!((count.get(), left(&data.path().join(OUTPUT)).len()), (tries, files));
         }
+    }
+
+    #[test]
+    fn the_other_files_of_a_command_give_way_if_they_are_large_together() {
+        let data = tempfile::tempdir().unwrap();
+        let (folder, foreign) = (data.path().join(REPORTS).join("tenure-a"), data.path().join("foreign"));
+        let paths = [folder.join(EFFECTS), foreign.join("a"), folder.join("effects.new"), folder.join("parts/a")];
+        let write = |path: &Path, len| {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            // A file system may compress the content, but not this.
+            File::create(path).and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)).unwrap();
+        };
+        let trimmed = || {
+            trim_reports(data.path());
+            (folder.join(INTACT).exists(), paths.each_ref().map(|path| fs::metadata(path).unwrap().len() >> 20))
+        };
+        paths.iter().for_each(|path| write(path, 1 << 20));
+        File::create(folder.join(INTACT)).unwrap();
+        std::os::unix::fs::symlink(&foreign, folder.join("link")).unwrap();
+        assert_eq!(trimmed(), (true, [1, 1, 1, 1]));
+        (0..3).for_each(|part| write(&folder.join(format!("part-{part}")), 1 << 20));
+        assert_eq!(trimmed(), (false, [1, 1, 0, 0]));
     }
 
     #[test]

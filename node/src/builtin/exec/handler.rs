@@ -57,7 +57,7 @@ pub(super) struct Files {
     effects: PathBuf,
     progress: PathBuf,
     /// Removed when this is dropped, also with the files that the command has put beside these two.
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl ExecHandler {
@@ -91,7 +91,8 @@ impl ExecHandler {
         let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| folder.path().join(name));
         File::create(&effects)?;
         File::create(&progress)?;
-        Ok(Files { effects, progress, _folder: folder })
+        File::create(folder.path().join(spare::INTACT))?;
+        Ok(Files { effects, progress, folder })
     }
 
     fn janitor(&self) -> Option<Arc<Janitor>> {
@@ -215,7 +216,10 @@ impl RawHandler for ExecHandler {
             };
             let work = self.execute(&order, command, stdin, cx.reports().log().clone(), stop);
             let report = reporting(work, &files, cx).await?;
-            gather(&files.effects, cx.effects())?;
+            let gathered = gather(&files.effects, cx.effects());
+            // Checked afterwards, because the files may give way while they are read.
+            files.check_intact()?;
+            gathered?;
             Ok(report.to_output())
         }
         .boxed()
@@ -232,6 +236,17 @@ fn described(previous: Option<&PreviousAttempt>) -> [(&'static str, String); 2] 
 }
 
 impl Files {
+    /// Returns an error if files of the command were emptied, so that its result may be wrong.
+    fn check_intact(&self) -> Result<(), TaskError> {
+        if self.folder.path().join(spare::INTACT).exists() {
+            return Ok(());
+        }
+        Err(TaskError::retry(
+            "files beside TENURE_EFFECTS were emptied or removed, as happens to large ones when the node's disk is short \
+             of space: keep them elsewhere",
+        ))
+    }
+
     /// Reads the effects that the command has written.
     pub(super) fn effects(&self) -> io::Result<String> {
         written(&self.effects)
@@ -377,6 +392,14 @@ mod tests {
         let report = handler.run(&cx(CancellationToken::new()), shell(script).payload()).await.unwrap();
         assert!(String::from_utf8_lossy(&report).contains(folder.to_str().unwrap()));
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_command_whose_files_have_given_way_has_no_result() {
+        let handler = ExecHandler::new(false, None, None).unwrap();
+        let script = format!(r#"rm "$(dirname "$TENURE_EFFECTS")/{}""#, spare::INTACT);
+        let error = handler.run(&cx(CancellationToken::new()), shell(&script).payload()).await.unwrap_err();
+        assert!(format!("{error:?}").contains("short of space"), "{error:?}");
     }
 
     #[test]
