@@ -15,11 +15,13 @@
 //! * With a prefix, a client attaches tasks, keys and claims only to sessions whose labels begin with it.
 
 mod reading;
+mod reserved;
 mod visible;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::reading::Reading;
+use self::reserved::schedule_of;
 use crate::client::{RequestBody, Work};
 use crate::state::{
     Add, Caller, ClientEnd, Condition, CounterOperation, KeyOperation, Life, OpenSession, Operation, PauseOperation,
@@ -160,7 +162,7 @@ pub fn judge(access: &Access, request: Request<'_>) -> Result<Vec<Unnamed>, Forb
 pub fn judge_effects(access: &Access, effects: &[TaskEffect]) -> Result<(), Forbidden> {
     let judge = Judge { access, unnamed: Vec::new() };
     effects.iter().try_for_each(|effect| match effect {
-        TaskEffect::Put { key, .. } | TaskEffect::Delete(key) => judge.need(ClientRole::Submitter, Scope::Name(key)),
+        TaskEffect::Put { key, .. } | TaskEffect::Delete(key) => judge.need(ClientRole::Submitter, Scope::Key(key)),
         TaskEffect::Add { counter, .. } => judge.need(ClientRole::Submitter, Scope::Name(counter)),
     })
 }
@@ -212,6 +214,8 @@ enum Scope<'a> {
     Common,
     /// The objects with this name or prefix.
     Name(&'a str),
+    /// One key.
+    Key(&'a str),
     /// The whole cluster, or the objects of all names.
     Everything,
 }
@@ -223,11 +227,12 @@ impl Judge<'_> {
             return Err(Forbidden::Role { needed, found: *role });
         }
         match scope {
-            Scope::Name(name) if !self.access.covers(name) => {
+            Scope::Name(name) | Scope::Key(name) if !self.access.covers(name) => {
                 Err(Forbidden::Name { name: name.to_owned(), prefix: prefix.clone() })
             }
+            Scope::Key(key) if !self.access.covers_key(key) => Err(Forbidden::Everything { prefix: prefix.clone() }),
             Scope::Everything if !prefix.is_empty() => Err(Forbidden::Everything { prefix: prefix.clone() }),
-            Scope::Common | Scope::Name(_) | Scope::Everything => Ok(()),
+            Scope::Common | Scope::Name(_) | Scope::Key(_) | Scope::Everything => Ok(()),
         }
     }
 
@@ -251,7 +256,7 @@ impl Judge<'_> {
                 self.task_spec(by)
             }
             Operation::Put(put) => self.put(put),
-            Operation::Delete(delete) => self.need(Submitter, Scope::Name(&delete.key)),
+            Operation::Delete(delete) => self.need(Submitter, Scope::Key(&delete.key)),
             Operation::Transact(transaction) => self.transaction(transaction),
             Operation::Tree(operation) => self.tree(operation),
             Operation::Close => self.need(Submitter, Scope::Common),
@@ -328,10 +333,10 @@ impl Judge<'_> {
             Query::Describe { tasks, with_input } => {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
             }
-            Query::Get(key) => self.need(Observer, Scope::Name(key)),
+            Query::Get(key) => self.need(Observer, Scope::Key(key)),
             Query::Path(read) => {
                 self.caller(&read.caller)?;
-                self.need(Observer, Scope::Name(&read.key))
+                self.need(Observer, Scope::Key(&read.key))
             }
             Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
             Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
@@ -375,6 +380,10 @@ impl Judge<'_> {
         let Some(key) = &task.once_key else { return Ok(()) };
         match attached_to(key) {
             Some(session) => self.session(session),
+            // The date of a schedule would submit nothing if its key were taken.
+            None if schedule_of(key).is_some_and(|name| !self.access.covers(name)) => {
+                self.need(role, Scope::Name(key)).and(self.need(role, Scope::Everything))
+            }
             None => self.need(role, Scope::Name(key)),
         }
     }
@@ -389,7 +398,7 @@ impl Judge<'_> {
     }
 
     fn put(&mut self, put: &Put) -> Result<(), Forbidden> {
-        self.need(ClientRole::Submitter, Scope::Name(&put.key))?;
+        self.need(ClientRole::Submitter, Scope::Key(&put.key))?;
         put.owner.map_or(Ok(()), |owner| self.session(owner))
     }
 
@@ -398,7 +407,7 @@ impl Judge<'_> {
         self.need(ClientRole::Submitter, Scope::Common)?;
         for condition in &transaction.when {
             let scope = match condition {
-                Condition::Key { key, .. } | Condition::Value { key, .. } => Scope::Name(key),
+                Condition::Key { key, .. } | Condition::Value { key, .. } => Scope::Key(key),
                 Condition::Lives(_) => Scope::Common,
                 Condition::Held { right, .. } => Scope::Name(&right.name),
             };
@@ -406,9 +415,9 @@ impl Judge<'_> {
         }
         for step in transaction.then.iter().chain(&transaction.or_else) {
             match step {
-                KeyOperation::Get(key) => self.need(ClientRole::Observer, Scope::Name(key))?,
+                KeyOperation::Get(key) => self.need(ClientRole::Observer, Scope::Key(key))?,
                 KeyOperation::Put(put) => self.put(put)?,
-                KeyOperation::Delete(delete) => self.need(ClientRole::Submitter, Scope::Name(&delete.key))?,
+                KeyOperation::Delete(delete) => self.need(ClientRole::Submitter, Scope::Key(&delete.key))?,
             }
         }
         Ok(())
@@ -424,7 +433,7 @@ impl Judge<'_> {
         self.caller(&batch.caller)?;
         self.need(ClientRole::Submitter, Scope::Common)?;
         for step in batch.transactions.iter().flatten() {
-            self.need(ClientRole::Submitter, Scope::Name(step.key()))?;
+            self.need(ClientRole::Submitter, Scope::Key(step.key()))?;
             if let TreeStep::Create { life: Life::Session(owner), .. } = step {
                 self.session(*owner)?;
             }

@@ -7,19 +7,24 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use protocol::TaskId;
+use protocol::state::TaskLimits;
 
-use super::HttpState;
 use super::body::{self, Body, shapes};
 use super::problem::Answer;
 use super::tasks::{parsed, task_id};
 use super::types::{DroppedTasks, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
+use super::{HttpState, access};
 use crate::client::Client;
 use crate::dead_tasks::{DeadTasks, find};
 use crate::diagnostic::{Code, Diagnostic};
+use crate::error::Error;
 
 pub(super) async fn replay(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let client = state.client(&headers);
-    let Chosen { tasks: dead, next } = chosen(&state, &client, body).await?;
+    let Chosen { tasks: mut dead, next, is_named } = chosen(&state, &client, body).await?;
+    if !is_named && !access::name_prefix().is_empty() {
+        dead = state.answer(under_own_limits(&client, &dead)).await?;
+    }
     let replays = state.answer(client.replay_tasks(&dead)).await?;
     let tasks = dead.iter().zip(replays).map(|(dead, replay)| ReplayedTask {
         id: dead.to_string(),
@@ -31,7 +36,7 @@ pub(super) async fn replay(State(state): State<HttpState>, headers: HeaderMap, b
 
 pub(super) async fn drop(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let client = state.client(&headers);
-    let Chosen { tasks, next } = chosen(&state, &client, body).await?;
+    let Chosen { tasks, next, .. } = chosen(&state, &client, body).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
     Ok(Json(DroppedTasks { schema: Schema, dropped, next }).into_response())
 }
@@ -41,6 +46,8 @@ struct Chosen {
     tasks: Vec<TaskId>,
     /// The value of `after` for the next request, if there may be more.
     next: Option<String>,
+    /// True if the request names each of them.
+    is_named: bool,
 }
 
 /// Returns the tasks that the body names, or the first ones that meet its conditions.
@@ -56,7 +63,7 @@ async fn chosen(state: &HttpState, client: &Client, body: Body) -> Result<Chosen
             return Err(Diagnostic::new(Code::Usage, "`tasks` cannot be combined with conditions"));
         }
         let tasks = tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?;
-        return Ok(Chosen { tasks, next: None });
+        return Ok(Chosen { tasks, next: None, is_named: true });
     }
     if !has_conditions && !all {
         return Err(Diagnostic::new(Code::Usage, "there is no condition, so all dead tasks would be meant")
@@ -67,7 +74,14 @@ async fn chosen(state: &HttpState, client: &Client, body: Body) -> Result<Chosen
     let patience = SEARCH_MAX.min(client.patience() / 4);
     let found = state.answer(find(client, &wanted, FOUND_MAX, patience)).await?;
     let tasks = found.tasks.iter().map(|task| task.id).collect();
-    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()) })
+    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), is_named: false })
+}
+
+/// Returns the tasks that name no limit of another team. The client cannot replay the others.
+async fn under_own_limits(client: &Client, tasks: &[TaskId]) -> Result<Vec<TaskId>, Error> {
+    let is_own = |limits: &TaskLimits| limits.names.iter().chain(&limits.one_per).all(|name| access::covers(name));
+    let found = client.describe(tasks).await?.into_iter().flatten();
+    Ok(found.filter(|found| is_own(&found.limits)).map(|found| found.task).collect())
 }
 
 /// Maximum number of tasks that one request finds by conditions. Their inputs are read and written again.

@@ -85,7 +85,8 @@ impl Limited {
         {
             self.check_schedule(name, timeout).await?;
         }
-        self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await
+        let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
+        Ok(holder.access.visible(answer))
     }
 
     /// Returns an error unless the token allows to submit the task of this schedule.

@@ -22,14 +22,15 @@ pub(super) fn unread(problem: &Diagnostic) -> String {
     )
 }
 
-/// Names what a request has not found. `kind` is the word for it, and its command. Other errors stay as they are.
+/// Names what a request has not found. `kind` is the word for it. Other errors stay as they are.
 pub(super) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic {
     if problem.code != Code::NotFound {
         return problem;
     }
     // The name may be a token, which `new` removes.
     let message = Diagnostic::new(problem.code, format!("there is no {kind} `{}`", name.escape_debug())).message;
-    Diagnostic { message, ..problem }.hint(format!("`tenure {kind} ls` lists the {kind}s"))
+    let verb = if kind == "key" { "kv" } else { kind };
+    Diagnostic { message, ..problem }.hint(format!("`tenure {verb} ls` lists the {kind}s"))
 }
 
 fn status(problem: &Diagnostic) -> StatusCode {

@@ -64,10 +64,22 @@ impl<'a> Reading<'a> {
     /// Takes the answer to the last query. Returns the answer for the client, or `None` if another query is needed.
     pub fn take(&mut self, answer: Answer) -> Option<Answer> {
         match self.goal {
-            Goal::Answer => Some(self.access.visible(answer)),
+            Goal::Answer => self.take_answer(answer),
             Goal::Rows(limit) => self.take_page(answer, limit),
             Goal::OtherNodes(known) => self.take_nodes(answer, known),
         }
+    }
+
+    /// Continues a list of keys behind a page of which nothing is visible, because a client continues behind its last key.
+    fn take_answer(&mut self, answer: Answer) -> Option<Answer> {
+        if let (Answer::Keys(page), Query::List(list)) = (&answer, &mut self.query)
+            && let Some((last, _)) = page.entries.last().filter(|_| page.more)
+            && !page.entries.iter().any(|(key, _)| self.access.covers_key(key))
+        {
+            list.after.clone_from(last);
+            return None;
+        }
+        Some(self.access.visible(answer))
     }
 
     fn take_page(&mut self, page: Answer, limit: usize) -> Option<Answer> {

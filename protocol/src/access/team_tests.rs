@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::state::{
-    About, Answer, Command, Failing, Limit, LimitOperation, Missed, NodeView, Offer, Overlap, State, TaskFilter,
+    About, Answer, Command, Failing, Limit, LimitOperation, List, Missed, NodeView, Offer, Overlap, State, TaskFilter,
     TaskPlan, TaskRange, Timing,
 };
 use crate::types::{ClusterTime, Incarnation, NodeId, Seq};
@@ -47,6 +47,38 @@ fn names() -> Vec<String> {
 
 const OWN: [&str; 3] = ["m/", "m/1", "m/2"];
 const HOUR: Duration = Duration::from_secs(3600);
+
+#[test]
+fn a_prefix_does_not_reach_the_keys_of_tenure_by_chance() {
+    let keys = ["tenure.checkpoints/t1", "tenure.progress/t1", "tenure/output/t1", "test"];
+    let state = state_after(keys.map(|key| Operation::Put(Put::new(key, "v"))));
+    for key in &keys[..3] {
+        assert!(judge(&team("t"), Request::Read(&Query::Get((*key).into()))).is_err(), "{key}");
+        assert!(judge_effects(&team("t"), &[TaskEffect::Delete((*key).into())]).is_err(), "{key}");
+    }
+    let first_key = |prefix| {
+        let list = List { prefix: String::new(), after: String::new(), limit: 1, keys_only: true };
+        let (Answer::Keys(page), _) = read(&state, &team(prefix), Query::List(list)) else { panic!("no keys") };
+        page.entries.into_iter().next().map(|(key, _)| key)
+    };
+    let found = ["t", "tenure/", "tenure.progress/"].map(first_key);
+    assert_eq!(found, [Some("test".into()), None, Some(keys[1].into())]);
+}
+
+#[test]
+fn the_once_keys_of_others_are_neither_shown_nor_taken() {
+    let task = |kind, key: &str| TaskSpec { once_key: Some(key.into()), ..TaskSpec::new(kind, "") };
+    let keys = ["a/order", "schedule/a/nightly/7", "b/order", "schedule/b/nightly/7"];
+    let state = state_after([Operation::Submit(keys.map(|key| task("a/job", key)).into())]);
+    let shown = [1, 2, 3, 4].map(|id| match read(&state, &team("a/"), Query::Task(TaskId(id))) {
+        (Answer::Task(view), _) => view.once_key.unwrap(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(shown, [keys[0], keys[1], "(hidden)", "(hidden)"]);
+
+    let submit = |key| judge(&team("schedule/"), Request::Write(&Operation::Submit(vec![task("schedule/job", key)])));
+    assert!(submit("schedule/order").is_ok() && submit(keys[3]).is_err());
+}
 
 #[test]
 fn effects_need_the_names_that_they_change() {

@@ -6,7 +6,7 @@
 //! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
 
 use super::Access;
-use crate::state::{Answer, Description, Failing, LimitWait, Offer, ScheduleView, TaskLimits};
+use crate::state::{Answer, Description, Failing, LimitWait, Offer, ScheduleView, TaskLimits, TaskView};
 use crate::worker::Share;
 
 impl Access {
@@ -17,9 +17,10 @@ impl Access {
             return answer;
         }
         match &mut answer {
-            Answer::Tasks(tasks) => tasks.retain(|task| self.covers(&task.kind)),
+            Answer::Task(task) => self.hide_once_key(&mut task.once_key),
+            Answer::Tasks(tasks) => self.keep_own(tasks),
             Answer::Found { tasks, tenants, .. } => {
-                tasks.retain(|task| self.covers(&task.kind));
+                self.keep_own(tasks);
                 *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
             }
             Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
@@ -35,13 +36,12 @@ impl Access {
             Answer::Rights(rights) => rights.retain(|line| self.covers(&line.right.name)),
             Answer::Sessions(sessions) => sessions.retain(|view| self.covers(&view.about.label)),
             Answer::Nodes(nodes) => nodes.iter_mut().for_each(|view| self.hide_in_offer(&mut view.offer)),
+            Answer::Keys(page) => page.entries.retain(|(key, _)| self.covers_key(key)),
+            Answer::Changes(found) => found.changes.retain(|change| self.covers_key(&change.key)),
             // These are about the objects that the request has named, and `judge` has decided about those names.
-            Answer::Task(_)
-            | Answer::Sequenced { .. }
+            Answer::Sequenced { .. }
             | Answer::Transacted(_)
             | Answer::Value { .. }
-            | Answer::Keys(_)
-            | Answer::Changes(_)
             | Answer::Events(_)
             | Answer::Right(_)
             | Answer::Claim(_)
@@ -75,9 +75,21 @@ impl Access {
         answer
     }
 
+    fn keep_own(&self, tasks: &mut Vec<TaskView>) {
+        tasks.retain(|task| self.covers(&task.kind));
+        tasks.iter_mut().for_each(|task| self.hide_once_key(&mut task.once_key));
+    }
+
+    fn hide_once_key(&self, key: &mut Option<String>) {
+        if let Some(key) = key.as_mut().filter(|key| !self.may_see_once_key(key)) {
+            HIDDEN.clone_into(key);
+        }
+    }
+
     fn hide_in_description(&self, found: &mut Option<Description>) {
         found.take_if(|found| !self.covers(&found.spec.kind));
         if let Some(found) = found {
+            self.hide_once_key(&mut found.spec.once_key);
             self.hide_in_limits(&mut found.limits);
         }
     }
