@@ -125,6 +125,7 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
         ("data = 'films'", "belongs to the cluster named `films`"),
         ("audit-log = 'missing/audit'", "cannot write the audit log"),
         ("http-socket = 'missing/socket'", "cannot create the socket"),
+        ("http-socket = 'one'\naudit-log = './one'", "both name"),
         ("http-socket = 'text'", "the path is in use"),
         (&format!("http-socket = '{long}'"), "cannot create the socket"),
         ("zookeeper = '0.0.0.0:7'", "every client that reaches 0.0.0.0:7"),

@@ -3,6 +3,8 @@
 //! The builder checks the values. This module checks what only the command line knows: where a value comes from, and how
 //! it was written.
 
+use std::path::PathBuf;
+
 use std::collections::BTreeMap;
 
 use tenure::diagnostic::{Code, Diagnostic};
@@ -20,6 +22,7 @@ impl StartArgs {
     pub(super) fn resolve(&mut self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
         self.check_certificate(sources)?;
         let mut warnings = Vec::from_iter(self.choose_storage(sources)?);
+        self.check_paths(sources)?;
         warnings.extend(self.without_zookeeper(sources));
         warnings.extend(self.odd_labels());
         warnings.extend(without_unit(sources));
@@ -45,6 +48,32 @@ impl StartArgs {
         } else {
             wrong(format!("{ephemeral} has no effect, because {data} takes precedence")).hint("remove one of them")
         }))
+    }
+
+    /// Refuses a path that the node would write, if another setting names it, too.
+    fn check_paths(&self, sources: &Sources) -> Result<(), Diagnostic> {
+        let data = Some(&self.data).filter(|_| !self.ephemeral);
+        let written = [("audit-log", self.audit_log.as_ref()), ("http-socket", self.http_socket.as_ref())];
+        let others = [
+            ("data", data),
+            ("config", self.config.as_ref()),
+            ("secret", self.secret.as_ref()),
+            ("join-token", self.join_token.as_ref()),
+            ("tls-cert", self.tls_cert.as_ref()),
+            ("tls-key", self.tls_key.as_ref()),
+            ("tls-ca", self.tls_ca.as_ref()),
+        ];
+        let place = |path: Option<&PathBuf>| path?.canonicalize().ok().or_else(|| std::path::absolute(path?).ok());
+        for (one, path) in written {
+            let Some(path) = place(path) else { continue };
+            let is_same = |(other, its): &(&str, _)| *other != one && place(*its).as_ref() == Some(&path);
+            if let Some((other, _)) = written.into_iter().chain(others).find(is_same) {
+                let (one, other) = (sources.name(one), sources.name(other));
+                return Err(wrong(format!("{one} and {other} both name {}", path.display()))
+                    .hint("give each of them a path of its own"));
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a part of the three files that a certificate needs.
