@@ -10,7 +10,8 @@ use crate::output::Output;
 pub(super) fn warn_of_clock(state: &State, saved_ms: Option<u64>, output: &Output) {
     let Some(doubt) = doubt(state, saved_ms, actors::unix_ms()) else { return };
     output.note(format!("warning: the clock of this machine shows {:.0}, {doubt}", Timestamp::now()));
-    output.note("  If this cluster was restored or recovered before, its fences may be below those of that time.");
+    output
+        .note("  The new fences may be below those of an earlier restore or recovery, and above those of a later one.");
     output.note("  If the clock is wrong, set it, and make the new cluster again before you start a node.");
 }
 

@@ -11,7 +11,8 @@
 //! # Invariants
 //!
 //! * With a right clock, the numbers of a successor are above those of all earlier clusters (F31 in `docs/rules.md`).
-//! * If the known numbers are ahead of the clock, the new ones are at least half a [`LEAP`] above them.
+//! * If the known numbers are ahead of the clock by more than [`SKEW_MS`], the new ones are at least half a [`LEAP`] above
+//!   them. If they are ahead by less, the step is small, so that the clock soon catches up with the new ones.
 
 use std::ops::RangeInclusive;
 
@@ -45,11 +46,17 @@ impl Numbering {
         Epoch(self.first(last, EPOCHS_PER_MS, last.saturating_add(EPOCH_LEAP)))
     }
 
-    /// Returns the number of the clock if it is above `last`, and otherwise one from `leap` on. That one grows with the
-    /// age of the data, so that each successor of one backup is still above the previous one.
+    /// Returns the number of the clock if it is above `last`, and otherwise one with a margin. That one grows with the age
+    /// of the data, so that each successor of one backup is still above the previous one.
     fn first(self, last: u64, per_ms: u64, leap: u64) -> u64 {
         let by_clock = self.now_ms * per_ms;
-        if last < by_clock { by_clock } else { leap.saturating_add(self.age_ms * per_ms) }
+        let least = match last.checked_sub(by_clock) {
+            None => return by_clock,
+            // The lost cluster has begun at most this long ago, and has used less than a tenth of the clock's numbers.
+            Some(lead) if lead <= SKEW_MS * per_ms => last + SKEW_MS * per_ms / 10,
+            Some(_) => leap,
+        };
+        least.saturating_add(self.age_ms * per_ms)
     }
 }
 
@@ -66,6 +73,9 @@ fn plausible(unix_ms: u64) -> u64 {
 
 /// The years 2025 to 2199. A machine without a clock battery begins in 1970, where the numbers would be too small.
 const PLAUSIBLE_MS: RangeInclusive<u64> = 1_735_689_600_000..=7_258_118_400_000;
+
+/// The difference between the clocks of two machines that a cluster accepts.
+const SKEW_MS: u64 = 3_600_000;
 
 /// More revisions or tasks per millisecond than any cluster reaches.
 const NUMBERS_PER_MS: u64 = 1000;

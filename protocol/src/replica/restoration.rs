@@ -124,13 +124,21 @@ mod tests {
     fn a_wrong_clock_is_noticed_and_costs_only_the_order_of_successors() {
         let state = restored(&saved(NOW, State::default()), 9, NOW).state;
         let last = state.revision().0;
-        for (then, now) in [(NOW, 0), (NOW, NOW - YEAR / 2), (u64::MAX, NOW), (0, 0), (NOW, u64::MAX)] {
+        for (then, now) in [(NOW, 0), (NOW, NOW - YEAR / 2), (u64::MAX, NOW - YEAR), (0, 0), (NOW, u64::MAX)] {
             let found = restored(&saved(then, state.clone()), 9, now);
             assert!((last + LEAP / 2..1 << 53).contains(&found.state.revision().0), "{then} and {now}");
             assert!(is_clock_unfit(&state, now), "{now}");
         }
         let young = restored(&saved(NOW, filled()), 9, 0);
         assert!(young.state.revision().0 > LEAP, "in 1970, the numbers do not begin anew");
+    }
+
+    #[test]
+    fn a_clock_that_is_a_minute_behind_is_caught_up_within_minutes() {
+        let backup = saved(NOW, restored(&saved(NOW, State::default()), 9, NOW).state);
+        let early = restored(&backup, 10, NOW - 60_000).state.revision().0;
+        assert!(early > backup.state().revision().0 + 100_000 * 3000);
+        assert!(restored(&saved(NOW, State::default()), 11, NOW + 7 * 60_000).state.revision().0 > early);
     }
 
     #[test]

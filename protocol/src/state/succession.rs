@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! * No client can renew, resume or use a session of the lost cluster (F33 in `docs/rules.md`).
+//! * No client can renew, resume or use a session of the lost cluster, and its claims have ended (F33 in `docs/rules.md`).
 //! * A right that was held stays held, under its fence, for the time to live of its session.
 
 use super::joins::Joins;
@@ -45,6 +45,6 @@ impl State {
         self.revision = self.revision.next();
         let successor = self.clients.open(self.revision, &OpenSession { ttl, about }, self.time);
         self.keys.transfer(id, successor);
-        self.rights.transfer(id, successor, self.revision);
+        self.rights.transfer(id, successor, &mut self.revision);
     }
 }

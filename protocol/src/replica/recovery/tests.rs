@@ -11,8 +11,9 @@ use crate::message::Body;
 use crate::profile::Profile;
 use crate::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
 use crate::state::{
-    Add, Answer, Claim, Command, Connect, Connection, CounterOperation, Delivery, LEAP, MasterCommand, Mode, Offer,
-    Operation, Put, Query, Refused, RightId, RightKind, RightOperation, TaskSpec, TaskState, TokenHash, TreeOperation,
+    Add, Answer, Claim, ClaimState, Command, Connect, Connection, CounterOperation, Delivery, LEAP, MasterCommand,
+    Mode, Offer, Operation, Put, Query, Refused, RightId, RightKind, RightOperation, TaskSpec, TaskState, TokenHash,
+    TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Nanos, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -193,11 +194,14 @@ fn clients_lose_their_sessions_at_once_and_their_rights_pass_on_only_later() {
     let answer = survivor.write(Operation::Tree(TreeOperation::Connect(connect.clone())));
     let Answer::Connected(Connection { session: waiter, .. }) = answer else { panic!("no session: {answer:?}") };
     let lock = RightId::new(RightKind::Lock, "stock");
-    for session in [holder, waiter] {
+    let claims = [holder, waiter].map(|session| {
         let claim = Claim { right: lock.clone(), session, mode: Mode::Exclusive, value: "".into(), wait: true };
-        survivor.write(Operation::Right(RightOperation::Claim(claim)));
         survivor.write(Operation::Put(Put { owner: Some(session), ..Put::new(format!("owned/{session}"), "") }));
-    }
+        match survivor.write(Operation::Right(RightOperation::Claim(claim))) {
+            Answer::Claimed(claimed) => claimed.claim,
+            other => panic!("no claim: {other:?}"),
+        }
+    });
     let mut state = Remembered::of(&survivor.remembered().succeeded_by(NEW, NOW_MS)).unwrap().state;
     let begun = state.time();
     let mut apply = |command| state.apply(begun, &command, &mut Vec::new());
@@ -208,6 +212,9 @@ fn clients_lose_their_sessions_at_once_and_their_rights_pass_on_only_later() {
     let operation = Operation::Tree(TreeOperation::Connect(Connect { resumes: Some(waiter), ..connect }));
     let resumed = apply(Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation });
     assert_eq!(resumed, Answer::Refused(Refused::NoSession(waiter)));
+    for claim in claims {
+        assert_eq!(state.query(&Query::Claim { right: lock.clone(), claim }), Answer::Claim(ClaimState::Gone));
+    }
     assert_eq!(state.query(&Query::Waiters(lock)), Answer::Waiters(Vec::new()));
 
     let mut owned_after = |passed| {

@@ -116,20 +116,21 @@ impl Rights {
         }
     }
 
-    /// Gives the grants of a session to another one, and ends its waiting claims. Grants and reports nothing, so it
+    /// Ends the claims of a session, and gives its grants to new claims of another one. Grants and reports nothing, so it
     /// must be called for all sessions.
-    pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: Revision) {
-        for (id, right) in self.owned.remove(&from).unwrap_or_default() {
+    pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: &mut Revision) {
+        for (old, right) in self.owned.remove(&from).unwrap_or_default() {
+            *revision = revision.next();
             let mut record = self.open(&right);
-            let claim = record.remove(id).expect("an owned claim is in its record");
-            self.totals.remove_claim(&right, id, &claim);
+            let claim = record.remove(old).expect("an owned claim is in its record");
+            self.totals.remove_claim(&right, old, &claim);
             if claim.held.is_some() {
-                let claim = Standing { session: to, ..claim };
+                let (id, claim) = (ClaimId(revision.0), Standing { session: to, ..claim });
                 self.totals.add_claim(&right, id, &claim);
                 self.owned.entry(to).or_default().insert(id, right.clone());
                 record.insert(id, claim);
             }
-            self.put_back(&right, record, revision);
+            self.put_back(&right, record, *revision);
         }
     }
 
