@@ -180,10 +180,12 @@ impl File {
             return Err(Error::HardLinks { path: target, links: found.nlink() });
         }
         let mut locks = fence_file::lock(&self.path, &target)?;
-        if let Some(current) = locks.iter().filter_map(FenceFile::fence).max().filter(|current| *current > self.fence) {
+        // A refused writer, too, passes the highest fence on to the name that lacks it.
+        let current = locks.iter().filter_map(FenceFile::fence).fold(self.fence, Fence::max);
+        locks.iter_mut().try_for_each(|lock| lock.raise(current))?;
+        if current > self.fence {
             return Err(Error::Stale { held: self.fence, current });
         }
-        locks.iter_mut().try_for_each(|lock| lock.raise(self.fence))?;
         Ok((target, locks))
     }
 }
@@ -260,6 +262,7 @@ mod tests {
         fs::remove_file(&link).unwrap();
         symlink("8", &link).unwrap();
         assert!(replaced.write(b"late").unwrap_err().is_stale());
+        assert_eq!(File::current(folder.path().join("8")).unwrap(), Some(Fence(2)));
     }
 
     #[test]
