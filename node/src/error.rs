@@ -12,6 +12,7 @@ use protocol::replica::WAITING_MAX;
 use protocol::state::limits::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
 use protocol::state::{Refused, Room, Submitted};
 use protocol::text::{MAX_REFUSAL, abridged};
+use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
 use crate::diagnostic::{Code, Diagnostic};
@@ -289,8 +290,8 @@ impl From<Refused> for Error {
             Refused::NoSession(session) => Self::NoSession(session),
             Refused::Busy => Self::Busy,
             Refused::TooLarge { len, limit } => Self::TooLarge { len, limit },
-            Refused::Invalid(_) => Self::Invalid(refused.to_string()),
-            Refused::Quota(_) => Self::Quota(refused.to_string()),
+            Refused::Invalid(why) => Self::Invalid(abridged(&why, MAX_REFUSAL).into_owned()),
+            Refused::Quota(why) => Self::Quota(abridged(&why, MAX_REFUSAL).into_owned()),
             Refused::Ended => Self::Ended,
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },

@@ -7,14 +7,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Offer;
-use super::limits::{Quota, unit_of};
+use super::limits::Quota;
 use crate::events::EventPage;
 use crate::state::{
     Agenda, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker, KeyPage,
     KindView, LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, Roster, ScheduleView,
     SessionView, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
 };
-use crate::text::{MAX_REFUSAL, abridged};
 use crate::types::{ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 
 /// The answer to an operation or a query.
@@ -225,6 +224,8 @@ pub struct Summary {
 }
 
 /// The reason why an operation was refused. A refused operation was certainly not executed.
+///
+/// The texts never change. The state stores them as the failure of a task, so all releases must write the same ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
     /// The task, key or other object does not exist.
@@ -249,9 +250,9 @@ pub enum Refused {
     #[error("too many requests are in flight")]
     Busy,
     /// The request or a part of it is too large.
-    #[error("{len} {} exceed the limit of {limit}", unit_of(*limit))]
+    #[error("{len} bytes exceed the limit of {limit}")]
     TooLarge {
-        /// The actual size or count. [`unit_of`] tells which.
+        /// The actual size or count. [`unit_of`](super::limits::unit_of) tells which.
         len: u64,
         /// The greatest allowed size or count.
         limit: u64,
@@ -263,10 +264,10 @@ pub enum Refused {
         oldest: Revision,
     },
     /// The request is invalid, for this reason.
-    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    #[error("{0}")]
     Invalid(String),
     /// The cluster has no room for this, for the given reason.
-    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    #[error("{0}")]
     Quota(String),
     /// The task has already ended.
     #[error("the task has ended already")]

@@ -53,7 +53,7 @@ fn an_import_cannot_multiply_its_size_by_deep_paths() {
     let deep = |top: usize| format!("{top}{}", "/a".repeat(2_000));
     assert_eq!(check_operation(&import((0..100).map(|leaf| format!("{}/{leaf}", deep(0))))), Ok(()));
     let refused = check_operation(&import((0..100).map(deep))).unwrap_err();
-    assert!(refused.to_string().contains("bytes of the paths above"), "{refused}");
+    assert!(matches!(refused, Refused::TooLarge { limit, .. } if limits::unit_of(limit).contains("paths above")));
 }
 
 #[test]
