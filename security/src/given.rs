@@ -47,6 +47,10 @@ pub(crate) enum Fault {
     Early { begin: u64, now: u64 },
     #[error("another authority issued it, or a certificate between it and the authority is missing")]
     OtherAuthority,
+    #[error(
+        "its authority is new, so the other nodes would refuse it; first add that authority to --tls-ca on all nodes"
+    )]
+    NewAuthority,
     #[error("the certificate of its authority has expired, or is not valid yet")]
     AuthorityDates,
     #[error("it lacks the extended key usage serverAuth; it needs both serverAuth and clientAuth")]
@@ -99,10 +103,17 @@ impl Given {
     pub(crate) fn may_replace(&self, old: &Self, names: &Names, now: u64) -> Result<(), Fault> {
         let is_same = self.own.chain == old.own.chain;
         let lost = if is_same { None } else { self.lost_name(old, names) };
-        let Some(fault) = lost.or_else(|| self.fault(now)) else { return Ok(()) };
+        let fault = lost.or_else(|| self.fault(now)).or_else(|| self.unknown_to(old, now));
+        let Some(fault) = fault else { return Ok(()) };
         // A faulty certificate must not block a new secret. And a single node works with one that is only for servers.
         let is_no_worse = (is_same || fault == Fault::NotForClients) && old.fault(now).is_some();
         if is_no_worse { Ok(()) } else { Err(fault) }
+    }
+
+    /// Returns a fault if peers with the same authorities as `old` accept that one, and not this one.
+    fn unknown_to(&self, old: &Self, now: u64) -> Option<Fault> {
+        let is_accepted = |given: &Self| tls::verify_server(&given.own.chain, &old.authorities, now).is_ok();
+        (is_accepted(old) && !is_accepted(self)).then_some(Fault::NewAuthority)
     }
 
     /// Returns a fault if the certificate was made for another process.
@@ -327,6 +338,25 @@ mod tests {
         ours.issue(|params| params.subject_alt_names.push(named(1)));
         keyring.reload().unwrap();
         assert!(!Arc::ptr_eq(&good, &keyring.keys()));
+    }
+
+    #[test]
+    fn a_new_authority_must_be_trusted_before_its_certificate_is_shown() {
+        let (ours, next) = (Organisation::new(), Organisation::new());
+        ours.issue(|_| {});
+        next.issue(|_| {});
+        let keyring = ours.open();
+        let take = |names: &[&str]| names.iter().for_each(|name| ours.write(name, &next.read(name)));
+        take(&["certificate", "key", "authority"]);
+        assert!(keyring.reload().unwrap_err().to_string().contains("its authority is new"));
+
+        ours.issue(|_| {});
+        ours.write("authority", &(ours.read("authority") + &next.read("authority")));
+        keyring.reload().unwrap();
+        for step in [&["certificate", "key"][..], &["authority"]] {
+            take(step);
+            keyring.reload().unwrap();
+        }
     }
 
     #[test]
