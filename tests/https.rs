@@ -106,6 +106,18 @@ fn a_command_without_flags_finds_the_node_of_its_machine_at_any_address() {
             alone(&format!("{node}; \"$0\" status --exit-when-ready --timeout=60s")).expect("it has run before");
         assert!(output.status.success(), "{flags}: {}", err(&output));
     }
+
+    // The doctor comes in by the socket, and has no authority for the other node.
+    let script = r#"
+        for n in 0 1; do
+            "$0" node --secret=secret --ephemeral --listen=10.0.0.1:740$n --http=0.0.0.0:748$n \
+                --join=10.0.0.1:7400,10.0.0.1:7401 &
+            nodes="$nodes $!"
+        done
+        trap 'kill $nodes; wait' EXIT
+        "$0" status --quiet --exit-when-ready --timeout=60s && "$0" doctor --node=127.0.0.1:7480"#;
+    let findings = out(&alone(script).expect("it has run before"));
+    assert!(findings.contains("cannot be asked from here") && !findings.contains("only HTTPS"), "{findings}");
 }
 
 #[test]

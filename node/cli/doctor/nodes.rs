@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tenure::diagnostic::Diagnostic;
+use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{Cluster, Reply, Request};
 use tenure::http::types::{Member, Presence, Status};
 
@@ -53,6 +53,8 @@ impl Nodes {
                 // Several addresses may lead to the same node.
                 Ok(answer) if answers.iter().any(|other| other.status.node == answer.status.node) => {}
                 Ok(answer) => answers.push(answer),
+                // The node speaks HTTPS, and this command has no authority. It has come in by the socket of its own node.
+                Err(error) if error.code == Code::Usage => {}
                 Err(error) => errors.push((address, error)),
             }
         }
@@ -139,7 +141,8 @@ fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
 /// Returns the finding about living nodes that serve no HTTP for this machine.
 fn judge_unasked(labels: &[&str]) -> Option<Finding> {
     let finding = Finding::new(Level::Note, "http", "nodes that cannot be asked from here", list(labels));
-    (!labels.is_empty()).then(|| finding.remedy("run `tenure doctor` on their machines, too"))
+    (!labels.is_empty())
+        .then(|| finding.remedy("run `tenure doctor` on their machines, too, or with a context that reaches them"))
 }
 
 /// The durations of many writes.
