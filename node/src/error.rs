@@ -12,7 +12,6 @@ use protocol::replica::WAITING_MAX;
 use protocol::state::limits::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
 use protocol::state::{Refused, Room, Submitted};
 use protocol::text::{MAX_REFUSAL, abridged};
-use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
 use crate::diagnostic::{Code, Diagnostic};
