@@ -164,7 +164,7 @@ fn an_operation_whose_refusal_would_be_long_does_not_reach_the_log() {
         Operation::Tree(TreeOperation::Import(TreeImport { above: Revision(0), date, keys }))
     };
     let tick = ScheduleOperation::Tick { name: "a".into(), expected: date, ticks: vec![date; 100_000], next: date };
-    let reasons = ["600000 bytes", "not a valid path", "100000 ticks"];
+    let reasons = ["600000 bytes", "not a valid path", "limit of 100"];
     let operations = [import("\u{1}".repeat(600_000)), import("\u{1}".repeat(4_000)), Operation::Schedule(tick)];
     for (operation, reason) in operations.into_iter().zip(reasons) {
         let answer = alone.ask(2, RequestBody::Write { session, seq: Seq(1), first_incomplete: Seq(1), operation });
