@@ -50,14 +50,16 @@ impl Fatal {
 
     /// Calls `work`. If it panics, stops the node and returns `None`.
     pub fn catch<T>(&self, name: &'static str, work: impl FnOnce() -> T) -> Option<T> {
-        let raise = |panic: Box<dyn Any + Send>| self.raise(format!("{name} has panicked: {}", message(&*panic)));
+        let raise = |panic: Box<dyn Any + Send>| self.raise(format!("{name} has panicked: {}", panic_message(&*panic)));
         catch_unwind(AssertUnwindSafe(work)).map_err(raise).ok()
     }
 }
 
-fn message(panic: &(dyn Any + Send)) -> &str {
+/// Returns the message of a panic that was caught.
+#[must_use]
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given")
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 #[cfg(test)]

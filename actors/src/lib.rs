@@ -32,7 +32,7 @@ pub use actor_thread::Frozen;
 pub use client::{ClientHandle, KeptSession};
 pub use clock::{Clock, now, unix_ms};
 pub use connector::MemberUpdate;
-pub use fatal::Fatal;
+pub use fatal::{Fatal, panic_message};
 pub use join_names::JoinAddresses;
 pub use node_runtime::{
     MembershipFeed, NodeRuntime, Notes, Probe, Settings, StartError, Storage, Traces, Transport, WorkerFeed,

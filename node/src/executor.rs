@@ -15,7 +15,6 @@
 //! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
 //! * No function here blocks the caller, which is the control plane.
 
-use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -252,7 +251,9 @@ async fn attend(
         ))),
         Some(Ok(Ok(output))) => Outcome::Done { output, effects: cx.take_effects() },
         Some(Ok(Err(error))) => failed(error),
-        Some(Err(panic)) => failed(TaskError::retry(format!("the handler panicked: {}", words(&*panic)))),
+        Some(Err(panic)) => {
+            failed(TaskError::retry(format!("the handler panicked: {}", actors::panic_message(&*panic))))
+        }
     })
 }
 
@@ -306,11 +307,6 @@ fn failed(error: TaskError) -> Outcome {
     let mut output = error.into_output();
     output.truncate(MAX_VALUE);
     Outcome::Failed { message, retry, output }
-}
-
-fn words(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 /// Maximum length of a failure's message, in characters.

@@ -399,8 +399,7 @@ impl Worker {
 
 /// Returns the message of a panic.
 pub(super) fn reason(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("panicked: {}", text.unwrap_or("no message"))
+    format!("panicked: {}", crate::panic_message(panic))
 }
 
 /// The most bytes that may wait for the disk. It is far more than the state machines allow, and far less than the
