@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use actors::Storage;
+use actors::store::spare;
 use protocol::state::Offer;
 use protocol::state::limits::{MAX_KIND, MAX_KINDS, MAX_LABELS};
 use security::Keyring;
@@ -40,7 +41,7 @@ impl Builder {
         let zookeeper = zookeeper.map(|(port, address)| self.bind_zookeeper(port, address)).transpose()?;
         if let Some(wrapping) = &self.exec {
             let own = http.as_ref().and_then(protection::Settings::reached_at);
-            let folder = self.folder().map(|data| data.join("effects"));
+            let folder = self.folder().map(|data| data.join(spare::REPORTS));
             let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, folder)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
             self.handlers.insert(exec::KIND.to_owned(), Arc::new(handler));

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use actors::store::spare;
 use actors::{Clock, Fatal, Mastership, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -79,7 +80,7 @@ impl Node {
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
         let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
         let log_folder = match &plan.storage {
-            Storage::Folder(folder) => Some(folder.join("task-logs")),
+            Storage::Folder(folder) => Some(folder.join(spare::OUTPUT)),
             Storage::Memory => None,
         };
         let task_logs = TaskLogs::start(log_folder, plan.task_logs, fatal.clone()).map_err(start::thread)?;
