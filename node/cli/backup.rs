@@ -27,7 +27,6 @@ use crate::output::{Format, Output, Paint};
 use crate::signals::interrupted;
 use crate::start_command::starting;
 use crate::successor_clock::warn_of_clock;
-use crate::value::cell;
 
 /// The verbs under `backup`.
 #[derive(Debug, clap::Subcommand)]
@@ -298,14 +297,14 @@ impl Report {
                 };
                 let saved = self.saved.as_deref().unwrap_or("-");
                 line("backup", format!("{}  {} bytes", self.file, self.bytes));
-                line("cluster", format!("{}  {}", shown(&self.cluster), output.paint(Paint::Dim, &self.cluster_id)));
+                line("cluster", format!("{}  {}", self.cluster, output.paint(Paint::Dim, &self.cluster_id)));
                 line("saved", format!("{saved}  at entry {} of epoch {}", self.index, self.epoch));
                 let Self { keys, tasks, counters, rights, .. } = self;
                 line("holds", format!("{keys} keys  {tasks} tasks  {counters} counters  {rights} rights"));
                 line("digest", self.digest.clone());
                 if let Some(Restored { cluster, cluster_id, folder, .. }) = restored {
                     let done = output.symbol("✓");
-                    output.line(format!("{done} restored in {folder} as cluster {}  {cluster_id}", shown(cluster)));
+                    output.line(format!("{done} restored in {folder} as cluster {cluster}  {cluster_id}"));
                 }
             }
         }
@@ -320,9 +319,4 @@ struct Document<'a> {
     /// The new cluster, after `restore`.
     #[serde(skip_serializing_if = "Option::is_none")]
     restored: Option<Restored<'a>>,
-}
-
-/// Returns the name of a cluster on one line. The name comes from a file, which anyone may have written.
-fn shown(name: &str) -> String {
-    cell(Some(name), None)
 }
