@@ -10,7 +10,7 @@
 //!
 //! Both only avoid losses. No attempt runs twice without them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use protocol::Fence;
@@ -19,6 +19,8 @@ use protocol::Fence;
 #[derive(Default)]
 pub(super) struct Overlap {
     reported: BTreeMap<Fence, Instant>,
+    /// The same reports, the oldest first. A busy worker has thousands.
+    order: VecDeque<(Instant, Fence)>,
     /// The time until which no report is answered.
     quiet_until: Option<Instant>,
 }
@@ -26,7 +28,10 @@ pub(super) struct Overlap {
 impl Overlap {
     /// Notes that the report of an attempt has come.
     pub(super) fn note_report(&mut self, now: Instant, fence: Fence) {
-        self.reported.retain(|_, at| now < *at + RECENT);
+        while let Some((_, old)) = self.order.pop_front_if(|(at, _)| now >= *at + RECENT) {
+            self.reported.remove(&old);
+        }
+        self.order.push_back((now, fence));
         self.reported.insert(fence, now);
     }
 
