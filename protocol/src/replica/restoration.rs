@@ -127,6 +127,7 @@ mod tests {
         for (then, now) in [(NOW, 0), (NOW, NOW - YEAR / 2), (u64::MAX, NOW - YEAR), (0, 0), (NOW, u64::MAX)] {
             let found = restored(&saved(then, state.clone()), 9, now);
             assert!((last + LEAP / 2..1 << 53).contains(&found.state.revision().0), "{then} and {now}");
+            assert!(found.epoch.0 > 1_000_000, "{then} and {now}");
             assert!(is_clock_unfit(&state, now), "{now}");
         }
         let young = restored(&saved(NOW, filled()), 9, 0);
