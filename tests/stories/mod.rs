@@ -4,6 +4,7 @@
 //! them.
 
 mod ephemeral;
+mod examples;
 mod first_program;
 mod outside;
 mod overload;

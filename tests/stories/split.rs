@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure::http::types::{Task, TaskEventKind, TaskState};
 use tenure::processes::Settings;
 
-use crate::netns::{alone, on_a_network_with};
+use crate::faults::netns::{alone, on_a_network_with};
 use crate::support::{Clients, Ledger, TestCluster};
 
 /// The times of the first and last line of each attempt, in nanoseconds of this machine's clock.

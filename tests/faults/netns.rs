@@ -16,7 +16,7 @@ use tenure::http::client::Cluster;
 use tenure::http::types::{Members, Presence, Right, Role};
 use tenure::processes::{Network, Settings};
 
-use crate::sessions::witnessed;
+use crate::coordination::sessions::witnessed;
 use crate::support::{BINARY, Clients, Running, TestCluster, put, skipped};
 
 #[test]

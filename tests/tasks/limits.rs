@@ -3,8 +3,8 @@
 use tenure::http::types::{NewTask, Task, TaskEventKind, TaskState};
 
 use crate::command_line::{ask, err, out};
-use crate::schedules::start;
 use crate::support::shell;
+use crate::tasks::schedules::start;
 
 #[test]
 fn no_more_tasks_run_than_a_limit_allows_although_the_master_dies() {

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tenure::http::types::NewTask;
 
 use crate::command_line::{ask, err, out};
-use crate::schedules::start;
 use crate::support::{PATIENCE, Running, TestCluster, command, runtime, tenure};
+use crate::tasks::schedules::start;
 
 #[test]
 fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them() {

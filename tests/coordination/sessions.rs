@@ -19,7 +19,7 @@ impl Holder {
     fn start(cluster: &TestCluster, label: &str, ttl: Duration) -> Self {
         let links: Vec<String> = cluster.processes.links().iter().map(ToString::to_string).collect();
         let mut child = Command::new(std::env::current_exe().expect("a test knows its program"))
-            .args(["--exact", "sessions::a_process_that_holds_a_session", "--nocapture"])
+            .args(["--exact", "coordination::sessions::a_process_that_holds_a_session", "--nocapture"])
             .env(HOLD, format!("{label} {} {}", ttl.as_millis(), links.join(",")))
             .stdout(Stdio::piped())
             .spawn()

@@ -12,8 +12,8 @@ use protocol::version::Version;
 use security::Secret;
 use tenure::http::types::{NewTask, TaskState};
 
+use crate::access::secrets;
 use crate::command_line::{ask, err, out};
-use crate::secrets;
 use crate::support::{Clients, PATIENCE, Running, TestCluster, command, shell, tenure};
 
 /// A machine that does not have the secret.

@@ -21,8 +21,8 @@ use tenure::http::types::{Counter, NewTask, NewTasks, RecordedTasks, Task, TaskE
 use tokio::time::interval;
 
 use crate::command_line::{ask, err};
-use crate::limits::most_at_once;
 use crate::support::{PATIENCE, Running, TestCluster, command, shell};
+use crate::tasks::limits::most_at_once;
 
 #[test]
 fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers_die() {

@@ -9,8 +9,8 @@ use nix::unistd::Pid;
 use tenure::http::client::{Cluster, Credentials, Request};
 use tenure::http::types::{Status, TaskState};
 
+use crate::access::secrets::{secret, write};
 use crate::command_line::{err, out};
-use crate::secrets::{secret, write};
 use crate::support::{BINARY, PATIENCE, TestCluster, command_of, shell, skipped, tenure};
 
 /// One node with HTTPS, and a folder for its secret and for the files of clients.

@@ -1,6 +1,6 @@
 //! Tests of the traffic between nodes with a secret: what other processes can read of it, and what they can cause.
 //!
-//! The tests that read packets need the networks of [`netns`](crate::netns), so they are skipped where those are.
+//! The tests that read packets need the networks of [`netns`](crate::faults::netns), so they are skipped where those are.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::command_line::err;
-use crate::netns::on_a_network_with;
+use crate::faults::netns::on_a_network_with;
 use crate::support::{Running, TestCluster, command, tenure};
 
 #[test]

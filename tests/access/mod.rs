@@ -1,0 +1,7 @@
+//! Tests of secrets, tokens and HTTPS.
+
+mod https;
+mod joins;
+mod secrets;
+mod tokens;
+mod traffic;

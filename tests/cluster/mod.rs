@@ -1,0 +1,14 @@
+//! Tests of operating a cluster: creating, growing, upgrading, saving and recovering it.
+
+mod backup;
+mod bounds;
+mod copies;
+mod events;
+mod formats;
+mod founding;
+mod growth;
+mod recover;
+mod service;
+mod snapshots;
+mod upgrade;
+mod year;

@@ -1,0 +1,12 @@
+//! Tests of the command line that belong to no other subject, and of `dev` and `demo`.
+
+mod config;
+mod demo;
+mod dev;
+mod doctor;
+mod escapes;
+mod live_views;
+mod outputs;
+mod refusals;
+
+pub use outputs::{ask, err, out};

@@ -1,0 +1,6 @@
+//! Tests with failing processes, disks and networks.
+
+mod disk;
+pub mod netns;
+mod power;
+mod processes;

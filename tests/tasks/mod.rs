@@ -1,0 +1,13 @@
+//! Tests of tasks: their submission, their order, their workers and their output.
+
+mod backlog;
+mod dead_tasks;
+mod life;
+mod limits;
+mod map;
+mod pauses;
+mod schedules;
+mod task_logs;
+#[cfg(feature = "otel")]
+mod traces;
+mod workers;
