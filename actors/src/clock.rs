@@ -68,7 +68,8 @@ fn lock(rated: &Mutex<Rated>) -> std::sync::MutexGuard<'_, Rated> {
 /// Returns the nanoseconds since the machine booted, including suspend. A lease must also end while a laptop is closed.
 ///
 /// No clock of Linux counts the time in which a hypervisor has paused a virtual machine. Only lease reads and the
-/// guards of rights depend on this clock. Writes, fences and results do not ("Known limits" in `docs/protocol.md`).
+/// guards of rights depend on this clock. Writes, fences and results do not ("Known limits" in
+/// `docs/internals/protocol.md`).
 ///
 /// # Panics
 ///

@@ -79,7 +79,7 @@
 //! * The library installs neither a `tracing` subscriber nor a `metrics` recorder. The application does that. A good
 //!   filter for the log is `info,ractor=warn,ractor_cluster=error,membership=error`.
 //!
-//! See also `docs/guide/embedding.md`, and `examples/service`, which is a service with three copies.
+//! See also `docs/guide/cluster/embedding.md`, and `examples/service`, which is a service with three copies.
 
 mod address;
 #[doc(hidden)]
@@ -252,41 +252,41 @@ pub mod prelude {
 mod guides {
     #[doc = include_str!("../../README.md")]
     struct Readme;
-    #[doc = include_str!("../../docs/guide/barrier.md")]
+    #[doc = include_str!("../../docs/guide/coordination/barrier.md")]
     struct Barrier;
-    #[doc = include_str!("../../docs/guide/counter.md")]
+    #[doc = include_str!("../../docs/guide/coordination/counter.md")]
     struct Counter;
-    #[doc = include_str!("../../docs/guide/election.md")]
+    #[doc = include_str!("../../docs/guide/coordination/election.md")]
     struct Election;
-    #[doc = include_str!("../../docs/guide/embedding.md")]
+    #[doc = include_str!("../../docs/guide/cluster/embedding.md")]
     struct Embedding;
-    #[doc = include_str!("../../docs/guide/fences.md")]
+    #[doc = include_str!("../../docs/concepts/fences.md")]
     struct Fences;
-    #[doc = include_str!("../../docs/guide/group.md")]
+    #[doc = include_str!("../../docs/guide/coordination/group.md")]
     struct Group;
-    #[doc = include_str!("../../docs/guide/inspection.md")]
+    #[doc = include_str!("../../docs/guide/tasks/inspection.md")]
     struct Inspection;
-    #[doc = include_str!("../../docs/guide/lock.md")]
+    #[doc = include_str!("../../docs/guide/coordination/lock.md")]
     struct Lock;
-    #[doc = include_str!("../../docs/guide/members.md")]
+    #[doc = include_str!("../../docs/guide/cluster/members.md")]
     struct Members;
-    #[doc = include_str!("../../docs/guide/metadata.md")]
+    #[doc = include_str!("../../docs/guide/keys/keys.md")]
     struct Metadata;
-    #[doc = include_str!("../../docs/guide/once.md")]
+    #[doc = include_str!("../../docs/guide/coordination/once.md")]
     struct Once;
-    #[doc = include_str!("../../docs/guide/queue.md")]
+    #[doc = include_str!("../../docs/guide/coordination/queue.md")]
     struct Queue;
-    #[doc = include_str!("../../docs/guide/rights.md")]
+    #[doc = include_str!("../../docs/guide/coordination/rights.md")]
     struct Rights;
-    #[doc = include_str!("../../docs/guide/schedules.md")]
+    #[doc = include_str!("../../docs/guide/tasks/schedules.md")]
     struct Schedules;
-    #[doc = include_str!("../../docs/guide/semaphore.md")]
+    #[doc = include_str!("../../docs/guide/coordination/semaphore.md")]
     struct Semaphore;
-    #[doc = include_str!("../../docs/guide/sessions.md")]
+    #[doc = include_str!("../../docs/concepts/sessions.md")]
     struct Sessions;
-    #[doc = include_str!("../../docs/guide/tasks.md")]
+    #[doc = include_str!("../../docs/guide/tasks/tasks.md")]
     struct Tasks;
-    #[doc = include_str!("../../docs/guide/watches.md")]
+    #[doc = include_str!("../../docs/guide/keys/watches.md")]
     struct Watches;
 }
 

@@ -1,7 +1,8 @@
 //! The messages between nodes.
 //!
 //! Messages are one-way. Every state machine tolerates that a message is lost, repeated or overtaken by another one.
-//! `docs/protocol.md` has a table of all messages, with their purpose and the effect of a loss or a repetition.
+//! `docs/internals/protocol.md` has a table of all messages, with their purpose and the effect of a loss or a
+//! repetition.
 //!
 //! The nodes of a cluster may run different builds, and the encoding has no field names. So a released message never
 //! changes its form. A new form is used only when the cluster has reached its version ([`crate::version`]).

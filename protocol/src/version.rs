@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * No form is used before the cluster has reached its version ([`Command::since`], V2 in `docs/rules.md`).
+//! * No form is used before the cluster has reached its version ([`Command::since`], V2 in `docs/internals/rules.md`).
 //! * A version never falls (V1). A build whose newest version is lower refuses the log, and names both versions (V4).
 //! * A node that speaks less than the cluster's version gets no session and no place in the log (V3).
 

@@ -1,6 +1,6 @@
 //! Data of earlier releases. Every later release must open it whole.
 //!
-//! `tests/data` has one data folder of a single voter for each format since 7. `docs/operations.md` names the releases.
+//! `tests/data` has one data folder of a single voter for each format since 7. `docs/operating/operations.md` names the releases.
 //! The data of format 6 is not a part of this repository; `.ci/run` checks it.
 
 use std::path::{Path, PathBuf};

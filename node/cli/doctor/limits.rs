@@ -65,7 +65,7 @@ fn machine_memory(text: &str) -> Option<u64> {
     total.trim().trim_end_matches("kB").trim_end().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Open files with which a node serves the greatest number of HTTP connections, as in `docs/limits.md`.
+/// Open files with which a node serves the greatest number of HTTP connections, as in `docs/reference/limits.md`.
 const FILES_FULL: u64 = 22_528;
 
 /// The usual limit of a process. With fewer files, few clients can wait at a node.

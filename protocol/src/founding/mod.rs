@@ -14,7 +14,7 @@
 //!
 //! * Two geneses never both reach a majority, if fewer than a majority of the initial voters lose their disk or are
 //!   replaced at their address. The length of the rest of the list does not matter. With the promises of a majority
-//!   instead of all addresses, one wiped disk would be enough for two clusters (see `docs/protocol.md`).
+//!   instead of all addresses, one wiped disk would be enough for two clusters (see `docs/internals/protocol.md`).
 //! * A node accepts at most one genesis in its life.
 //! * A promise is durable before another node learns of it.
 //! * A founder is bound by its own promise, too. If it has promised a rival, its own smaller ballot creates no cluster.

@@ -10,7 +10,8 @@
 //!
 //! # Invariants
 //!
-//! * With a right clock, the numbers of a successor are above those of all earlier clusters (F31 in `docs/rules.md`).
+//! * With a right clock, the numbers of a successor are above those of all earlier clusters (F31 in
+//!   `docs/internals/rules.md`).
 //! * If the known numbers are ahead of the clock by more than [`SKEW_MS`], the new ones are at least half a [`LEAP`] above
 //!   them. If they are ahead by less, the step is small, so that the clock soon catches up with the new ones.
 

@@ -6,7 +6,7 @@
 //!
 //! * The changes are complete and in order, unless the news says that some are missing.
 //! * The news of a step must reach the server before the messages of that step leave the node. Otherwise a write could
-//!   be acknowledged while the lease still vouches for an older copy (K6 in `docs/rules.md`).
+//!   be acknowledged while the lease still vouches for an older copy (K6 in `docs/internals/rules.md`).
 
 use super::Replica;
 use crate::state::{ClusterChange, Tree, TreeChange};

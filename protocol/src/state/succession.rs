@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //!
-//! * No client can renew, resume or use a session of the lost cluster, and its claims have ended (F33 in `docs/rules.md`).
+//! * No client can renew, resume or use a session of the lost cluster, and its claims have ended (F33 in
+//!   `docs/internals/rules.md`).
 //! * A right that was held stays held, under its fence, for the time to live of its session.
 
 use super::joins::Joins;

@@ -36,7 +36,7 @@ impl State {
         self.nodes.of_node(node).map(|(_, incarnation)| incarnation)
     }
 
-    /// Raises the version by one. A repetition changes nothing (V1 in `docs/rules.md`).
+    /// Raises the version by one. A repetition changes nothing (V1 in `docs/internals/rules.md`).
     pub(super) fn raise(&mut self, version: Version) -> Result<Answer, Refused> {
         if version > self.version.next() {
             return Err(Refused::Invalid(format!("version {version} does not follow version {}", self.version)));

@@ -1,5 +1,5 @@
 //! A year of an operator's work in a few minutes. Machines are replaced, added, removed, moved, copied and lost while a
-//! client writes. Each step follows `docs/operations.md` or `docs/backup.md`.
+//! client writes. Each step follows `docs/operating/operations.md` or `docs/operating/backup.md`.
 //!
 //! Two clusters run in parallel, because most of a step is waiting. `TENURE_YEAR` is the number of steps of both
 //! together, and `TENURE_YEAR_SEED` the seed of the first one. If the test fails, its output shows the steps.

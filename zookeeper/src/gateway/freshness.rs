@@ -1,7 +1,8 @@
 //! Freshness: the proof that the gateway's copy of the tree is new enough for a linearizable read.
 //!
 //! Requests get tickets in the order of their arrival. A read may be answered when the copy has every write that was
-//! acknowledged before it arrived (K6 in `docs/rules.md`). There are three proofs, each for all earlier tickets at once:
+//! acknowledged before it arrived (K6 in `docs/internals/rules.md`). There are three proofs, each for all earlier
+//! tickets at once:
 //!
 //! * This node leads, and its lease was valid when the request arrived. That costs nothing.
 //! * A write was sent after the request arrived, and the copy has reached its revision.

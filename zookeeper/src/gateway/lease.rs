@@ -2,7 +2,7 @@
 //!
 //! A client believes in its session for two thirds of the timeout after each reply. So the gateway replies only while
 //! the cluster has promised the session for at least that long. The client then gives up before the cluster does, also
-//! if this node is cut off or frozen: a session ends for its owner first (K7 in `docs/rules.md`).
+//! if this node is cut off or frozen: a session ends for its owner first (K7 in `docs/internals/rules.md`).
 //!
 //! Events are not held back, because the watches of an idle client would be late. A client that has taken one for a sign
 //! of life learns of the end from its connection, which the gateway closes before the session can expire.

@@ -5,7 +5,8 @@
 //! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
 //! * `owned` contains exactly the keys with an owner, and `expiries` exactly those with an expiry, each once.
 //! * Every change of a key that anyone may read is reported with its revision. All changes of one revision are reported together.
-//! * Plain reads, writes and watches see only what the access lists of the tree allow to anyone (K5 in `docs/rules.md`).
+//! * Plain reads, writes and watches see only what the access lists of the tree allow to anyone (K5 in
+//!   `docs/internals/rules.md`).
 
 mod paths;
 mod steps;

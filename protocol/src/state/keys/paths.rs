@@ -6,7 +6,7 @@
 //!
 //! * A key that was written after the root was created has attributes.
 //! * [`Attributes::children`] is the number of names that [`Keys::children`] returns. The state counts them with each
-//!   write, so the clients that create children of one parent do not conflict (K1 in `docs/rules.md`).
+//!   write, so the clients that create children of one parent do not conflict (K1 in `docs/internals/rules.md`).
 //! * A container or an idle key has an expiry only while it has no children (K3).
 
 use std::ops::Bound;

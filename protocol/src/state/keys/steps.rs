@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * A transaction is executed completely under one revision, or changes nothing (K2 in `docs/rules.md`).
+//! * A transaction is executed completely under one revision, or changes nothing (K2 in `docs/internals/rules.md`).
 //! * A plain watch sees one change of a key per revision, also if a transaction writes the key several times.
 //! * A step never makes a folder disappear: it turns the parent into a key first.
 

@@ -11,7 +11,8 @@
 //!
 //! # Invariants
 //!
-//! * A session has one connection at a time. Changes of an older connection are refused (K4 in `docs/rules.md`).
+//! * A session has one connection at a time. Changes of an older connection are refused (K4 in
+//!   `docs/internals/rules.md`).
 //! * Every live password belongs to a live client session.
 
 mod access;

@@ -238,7 +238,7 @@ fn worlds() -> Vec<(&'static str, Bounds)> {
     ]
 }
 
-/// The worlds that have more states than the bound. `docs/testing.md` gives the reasons.
+/// The worlds that have more states than the bound. `docs/internals/testing.md` gives the reasons.
 const LARGE: [&str; 7] = [
     "a second election, an entry, a hand-over",
     "two changes, each of a leader of its own",
