@@ -28,13 +28,16 @@ impl Version {
     /// workers with join tokens. Tasks can wait for a time, for other tasks or for a limit, and schedules submit them.
     /// Attempts have undo records. Kinds of task can be paused, and workers drained. Tasks have tenants, which take
     /// turns. Ended tasks and the once keys of counters leave room for other data.
-    pub const LARGE_BACKLOG: Self = Self(3);
+    pub const V3: Self = Self(3);
+
+    /// Another name of [`Self::V3`].
+    pub const LARGE_BACKLOG: Self = Self::V3;
 
     /// The first version in which keys form a tree.
     pub const TREE: Self = Self(3);
 
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::LARGE_BACKLOG;
+    pub const NEWEST: Self = Self::V3;
 
     /// Returns the next version.
     #[must_use]
@@ -83,7 +86,7 @@ impl Command {
                     | Operation::Pause(_),
                 ..
             }
-            | Self::RegisterWorker { .. } => Version::LARGE_BACKLOG,
+            | Self::RegisterWorker { .. } => Version::V3,
             Self::Client { operation: Operation::Tree(_), .. } => Version::TREE,
             // An older master would look for a worker with the label that stores the tenant or the trace.
             Self::Client { operation: Operation::Submit(tasks), .. }
@@ -91,7 +94,7 @@ impl Command {
                     task.needs.contains_key(TaskSpec::TENANT) || task.needs.contains_key(TaskSpec::TRACE)
                 }) =>
             {
-                Version::LARGE_BACKLOG
+                Version::V3
             }
             Self::Register { .. }
             | Self::Client {

@@ -70,7 +70,7 @@ pub enum Command {
         version: Version,
     },
     /// Opens a client session of a worker that has joined with a token. No other such worker can send requests under
-    /// it. Answered and repeated like [`Self::Register`]. Since [`Version::LARGE_BACKLOG`].
+    /// it. Answered and repeated like [`Self::Register`]. Since [`Version::V3`].
     RegisterWorker {
         /// Time to live without a renewal.
         ttl: Duration,
@@ -116,35 +116,35 @@ pub enum Operation {
     /// The leader then changes the configuration step by step.
     Roster(RosterChange),
     /// Cancels waiting tasks together, a limited number at a time. Answered with [`Answer::Purged`]. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     Purge(Purge),
-    /// Sets the quota. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    /// Sets the quota. Answered with [`Answer::Ok`]. Since [`Version::V3`].
     SetQuota(Quota),
-    /// Records a join token. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    /// Records a join token. Answered with [`Answer::Ok`]. Since [`Version::V3`].
     CreateJoinToken(NewJoinToken),
     /// Admits a worker with a join token, or renews its admission. Answered with [`Answer::Joined`]. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     Join(Join),
-    /// Creates or revokes a token. Since [`Version::LARGE_BACKLOG`].
+    /// Creates or revokes a token. Since [`Version::V3`].
     Token(TokenOperation),
     /// Removes the records of those of these tasks that failed or were lost. Answered with [`Answer::Count`]. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     ForgetTasks(Vec<TaskId>),
     /// Records tasks like [`Operation::Submit`]. Some of them wait for a time or for other tasks, or have a deadline. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     SubmitPlanned {
         /// The tasks.
         tasks: Vec<TaskSpec>,
         /// The plans, by the places of their tasks, counted from zero.
         plans: BTreeMap<u32, TaskPlan>,
     },
-    /// Tells the date. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    /// Tells the date. Answered with [`Answer::Ok`]. Since [`Version::V3`].
     SetDate(UnixTime),
-    /// Changes a schedule, or submits its tasks. Since [`Version::LARGE_BACKLOG`].
+    /// Changes a schedule, or submits its tasks. Since [`Version::V3`].
     Schedule(ScheduleOperation),
     /// Records a task that runs only if this attempt ends without a result, and then undoes its side effects. Changes
     /// nothing if the attempt has the same record already. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
-    /// if the attempt has ended. Since [`Version::LARGE_BACKLOG`].
+    /// if the attempt has ended. Since [`Version::V3`].
     Undo {
         /// The task of the attempt.
         task: TaskId,
@@ -153,9 +153,9 @@ pub enum Operation {
         /// The task that undoes it.
         by: Box<TaskSpec>,
     },
-    /// Sets or removes a limit by name. Answered with [`Answer::Ok`]. Since [`Version::LARGE_BACKLOG`].
+    /// Sets or removes a limit by name. Answered with [`Answer::Ok`]. Since [`Version::V3`].
     Limit(LimitOperation),
-    /// Orders that no attempts start, for a kind of task or on a worker. Since [`Version::LARGE_BACKLOG`].
+    /// Orders that no attempts start, for a kind of task or on a worker. Since [`Version::V3`].
     Pause(PauseOperation),
     /// Changes keys as a tree, or connects a session for that. Since [`Version::TREE`].
     Tree(TreeOperation),

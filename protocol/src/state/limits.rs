@@ -44,7 +44,7 @@ pub const MAX_KINDS: usize = 1_024;
 /// The greatest total size of tasks, keys, rights and counters, in bytes, unless an operator sets another [`Quota`].
 /// Above it, operations that add data are refused.
 pub const MAX_BYTES: u64 = 512 * 1024 * 1024;
-/// The greatest total size of the backlog before cluster version [`Version::LARGE_BACKLOG`], in bytes. From then on,
+/// The greatest total size of the backlog before cluster version [`Version::V3`], in bytes. From then on,
 /// [`Quota::for_backlog`] is the limit.
 ///
 /// The backlog consists of the tasks that have not ended, and of ended tasks that are stored only for [`MIN_KEEP`]. A
@@ -262,7 +262,7 @@ pub(super) struct Share {
 impl Shares {
     /// Returns the shares in this cluster version, if tasks and the once keys of counters take so many bytes.
     pub(super) fn of(quota: Quota, version: Version, tasks: u64, marks: u64) -> Self {
-        if version < Version::LARGE_BACKLOG {
+        if version < Version::V3 {
             let all = Share { taken: 0, limit: u64::MAX };
             return Self { tasks: all, marks: all };
         }

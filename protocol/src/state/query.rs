@@ -110,7 +110,7 @@ pub enum Query {
     },
     /// The number of cancelled tasks whose records still exist. Answered with [`Answer::Count`].
     Cancelled,
-    /// Tasks that meet conditions. Answered with [`Answer::Found`]. Since [`Version::LARGE_BACKLOG`].
+    /// Tasks that meet conditions. Answered with [`Answer::Found`]. Since [`Version::V3`].
     FindTasks {
         /// The conditions.
         filter: TaskFilter,
@@ -119,65 +119,65 @@ pub enum Query {
         /// The greatest number of tasks in the answer.
         limit: u32,
     },
-    /// The quota, and how much of it is taken. Answered with [`Answer::Room`]. Since [`Version::LARGE_BACKLOG`].
+    /// The quota, and how much of it is taken. Answered with [`Answer::Room`]. Since [`Version::V3`].
     Room,
     /// Freezes a copy of the whole state, so that the client can read it in chunks. A replica answers with
-    /// [`Answer::Frozen`]; the state cannot. Since [`Version::LARGE_BACKLOG`].
+    /// [`Answer::Frozen`]; the state cannot. Since [`Version::V3`].
     Freeze {
         /// A random number, which identifies the request if it is repeated.
         number: u64,
     },
     /// One chunk of the image of a frozen state. The replica that holds it answers with [`Answer::FrozenChunk`]. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     FrozenChunk {
         /// The frozen state.
         of: FrozenId,
         /// The number of the chunk, counted from zero. It is that of the chunk that was read last, or the next one.
         place: u32,
     },
-    /// The workers that have joined with a token. Answered with [`Answer::Workers`]. Since [`Version::LARGE_BACKLOG`].
+    /// The workers that have joined with a token. Answered with [`Answer::Workers`]. Since [`Version::V3`].
     Workers,
-    /// Tokens of clients. Answered with [`Answer::Tokens`]. Since [`Version::LARGE_BACKLOG`].
+    /// Tokens of clients. Answered with [`Answer::Tokens`]. Since [`Version::V3`].
     Tokens {
         /// Only the token with this hash, and only if it is valid. Without it, all tokens.
         with: Option<TokenHash>,
     },
-    /// The descriptions of these tasks. Answered with [`Answer::Descriptions`]. Since [`Version::LARGE_BACKLOG`].
+    /// The descriptions of these tasks. Answered with [`Answer::Descriptions`]. Since [`Version::V3`].
     Describe {
         /// The tasks.
         tasks: Vec<TaskId>,
         /// True if the descriptions shall contain the inputs of the tasks.
         with_input: bool,
     },
-    /// The plan of a task. Answered with [`Answer::Plan`]. Since [`Version::LARGE_BACKLOG`].
+    /// The plan of a task. Answered with [`Answer::Plan`]. Since [`Version::V3`].
     Plan(TaskId),
     /// Schedules in the order of their names. Answered with [`Answer::Schedules`], which is empty only at the end. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     Schedules {
         /// Only schedules after this name.
         after: Option<String>,
         /// The greatest number of schedules in the answer.
         limit: u32,
     },
-    /// The schedule with this name. Answered with [`Answer::Schedules`]. Since [`Version::LARGE_BACKLOG`].
+    /// The schedule with this name. Answered with [`Answer::Schedules`]. Since [`Version::V3`].
     Schedule(String),
     /// The next ticks of schedules, for the node that proposes them. Answered with [`Answer::Agenda`]. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     Agenda,
     /// Limits in the order of their names, also those that tasks name and that are not set. Answered with
-    /// [`Answer::Limits`], which is empty only at the end. Since [`Version::LARGE_BACKLOG`].
+    /// [`Answer::Limits`], which is empty only at the end. Since [`Version::V3`].
     Limits {
         /// Only limits after this name.
         after: Option<String>,
         /// The greatest number of limits in the answer.
         limit: u32,
     },
-    /// The limit with this name. Answered with [`Answer::Limits`]. Since [`Version::LARGE_BACKLOG`].
+    /// The limit with this name. Answered with [`Answer::Limits`]. Since [`Version::V3`].
     Limit(String),
-    /// The limits for which a task waits. Answered with [`Answer::LimitWait`]. Since [`Version::LARGE_BACKLOG`].
+    /// The limits for which a task waits. Answered with [`Answer::LimitWait`]. Since [`Version::V3`].
     LimitWait(TaskId),
     /// Kinds of task that have unfinished tasks or are paused, in the order of their names. Answered with
-    /// [`Answer::Kinds`], which is empty only at the end. Since [`Version::LARGE_BACKLOG`].
+    /// [`Answer::Kinds`], which is empty only at the end. Since [`Version::V3`].
     Kinds {
         /// Only kinds after this name.
         after: Option<String>,
@@ -185,13 +185,13 @@ pub enum Query {
         limit: u32,
     },
     /// The kinds of task and the workers for which no attempts start. Answered with [`Answer::Pauses`]. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     Pauses,
     /// The last events of the cluster. A replica answers with [`Answer::Events`]. The state cannot answer, because it does
-    /// not store past changes. Since [`Version::LARGE_BACKLOG`].
+    /// not store past changes. Since [`Version::V3`].
     Events(EventsAfter),
     /// The first claims that wait for a right, in their order. Answered with [`Answer::Waiters`]. Since
-    /// [`Version::LARGE_BACKLOG`].
+    /// [`Version::V3`].
     Waiters(RightId),
     /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::TREE`].
     Path(ReadPath),

@@ -41,7 +41,7 @@ impl World {
             return None;
         }
         let (who, oracle) = ((at, *time), &check.oracle);
-        let is_new = oracle.version() >= Version::LARGE_BACKLOG;
+        let is_new = oracle.version() >= Version::V3;
         let has_place = if is_new { oracle.tasks.len() < TASKS_MAX } else { oracle.unfinished < RUNNABLE_MAX };
         // Zones without a node would keep their tasks for ever.
         let zones = if options.roster > 0 { 0 } else { options.nodes.min(2) as u64 };
@@ -68,7 +68,7 @@ impl World {
 
     /// Submits large tasks until the cluster is full. The calls after this one show that it refuses only tasks.
     pub fn fill_the_cluster(&mut self, at: usize) -> Verdict {
-        let is_new = self.check.oracle.version() >= Version::LARGE_BACKLOG;
+        let is_new = self.check.oracle.version() >= Version::V3;
         if !self.options.backlog.is_some_and(|load| load.fills && is_new) {
             return Ok(());
         }
@@ -142,7 +142,7 @@ impl History {
     fn burst(&mut self, who: (usize, u64), load: Backlog, zones: u64, oracle: &Oracle, dice: &mut Dice) -> Call {
         let version = oracle.version();
         let can_run = oracle.unfinished - oracle.parked < RUNNABLE_MAX;
-        let is_new = version >= Version::LARGE_BACKLOG;
+        let is_new = version >= Version::V3;
         let is_large = load.fills && is_new && dice.happens(600);
         let count = if is_large { 4 } else { dice.between(load.burst / 10, load.burst) };
         let count = if is_new { count } else { count.min(RUNNABLE_MAX as u64) };

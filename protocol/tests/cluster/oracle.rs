@@ -472,7 +472,7 @@ impl Oracle {
         match (operation, answer) {
             (Operation::SetQuota(quota), Answer::Ok) => self.quota = *quota,
             (Operation::Submit(_), Answer::Submitted(tasks)) if tasks.iter().any(|task| task.fresh) => {
-                let is_new = self.version() >= ClusterVersion::LARGE_BACKLOG;
+                let is_new = self.version() >= ClusterVersion::V3;
                 let most = if is_new { self.quota.0 / 8 * 7 } else { 26 << 20 };
                 if self.waiting > most {
                     return Err(format!("I10 the backlog has {} bytes of inputs, and may have {most}", self.waiting));

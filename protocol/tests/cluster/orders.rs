@@ -84,7 +84,7 @@ impl World {
     /// Sets limits that let tasks pass one by one, and submits tasks that name them. There are more tasks than may
     /// start in one window. They end only if all permits come back and each window ends.
     pub fn let_tasks_pass_one_by_one(&mut self, at: usize) -> Verdict {
-        if self.options.plans == 0 || self.check.oracle.version() < Version::LARGE_BACKLOG {
+        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
             return Ok(());
         }
         let limit = Limit { at_once: Some(1), rate: Some(Rate { starts: 3, per: Duration::from_secs(1) }) };

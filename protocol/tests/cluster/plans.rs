@@ -73,7 +73,7 @@ impl Options {
 impl World {
     /// Draws a call about plans or schedules, if the seed has them and their turn has come.
     pub fn draw_plan(&mut self, at: usize, is_full: bool) -> Option<Call> {
-        if self.options.plans == 0 || self.check.oracle.version() < Version::LARGE_BACKLOG {
+        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
             return None;
         }
         if !self.dice.happens(self.options.plans) {
@@ -98,7 +98,7 @@ impl World {
 
     /// Tells the cluster a date after which no task waits for a date.
     pub fn tell_a_late_date(&mut self, at: usize) -> Verdict {
-        if self.options.plans == 0 || self.check.oracle.version() < Version::LARGE_BACKLOG {
+        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
             return Ok(());
         }
         let late = UnixTime(DATE + self.time / MS + 60_000);

@@ -32,7 +32,7 @@ struct Undoing {
 impl World {
     /// Lets a handler that has just started add undo records, if the seed has plans.
     pub fn add_undo_records(&mut self, at: usize, task: TaskId, fence: Fence) {
-        let has_plans = self.options.plans > 0 && self.check.oracle.version() >= Version::LARGE_BACKLOG;
+        let has_plans = self.options.plans > 0 && self.check.oracle.version() >= Version::V3;
         if !has_plans || self.is_idle || !self.dice.happens(200) {
             return;
         }

@@ -43,7 +43,7 @@ pub(super) enum Weights {
 impl Weights {
     /// Returns the rules of a cluster version.
     pub(super) fn of(version: Version) -> Self {
-        if version < Version::LARGE_BACKLOG { Self::First } else { Self::Current }
+        if version < Version::V3 { Self::First } else { Self::Current }
     }
 
     /// Returns the size that a new task counts for, in bytes. It is an upper bound of what its record will count for.

@@ -302,7 +302,7 @@ fn limits_that_make_no_sense_are_refused() {
         first_incomplete: Seq(1),
         operation: Operation::Limit(LimitOperation::Remove("a".into())),
     };
-    assert_eq!(command.since(), Version::LARGE_BACKLOG);
+    assert_eq!(command.since(), Version::V3);
 }
 
 #[test]

@@ -307,7 +307,7 @@ fn plans_need_the_version_that_has_them() {
         Operation::SetDate(DATE),
     ] {
         let command = Command::Client { session, seq, first_incomplete: seq, operation };
-        assert_eq!(command.since(), Version::LARGE_BACKLOG);
+        assert_eq!(command.since(), Version::V3);
     }
 }
 

@@ -575,7 +575,7 @@ fn a_tenant_is_found_with_its_task_and_needs_no_label_of_a_worker() {
     assert!(Need::of(&spec).is_met_by(&offer));
     let submit = Operation::Submit(vec![spec.clone()]);
     let command = Command::Client { session: world.client, seq: Seq(1), first_incomplete: Seq(1), operation: submit };
-    assert_eq!(command.since(), Version::LARGE_BACKLOG);
+    assert_eq!(command.since(), Version::V3);
     let task = world.submit(spec.clone());
     world.submit(TaskSpec::new("a", ""));
     let find = Query::FindTasks { filter: TaskFilter::default(), range: TaskRange::Before(None), limit: 9 };

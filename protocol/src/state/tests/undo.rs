@@ -200,7 +200,7 @@ fn undo_records_are_checked_limited_and_added_once() {
 
 #[test]
 fn an_undo_task_takes_no_more_room_than_its_record() {
-    for version in [Version::FIRST, Version::LARGE_BACKLOG] {
+    for version in [Version::FIRST, Version::V3] {
         let mut world = World::with_worker();
         for next in 2..=version.0 {
             world.apply(Command::Raise { version: Version(next) });
@@ -220,7 +220,7 @@ fn an_undo_task_takes_no_more_room_than_its_record() {
 #[test]
 fn an_undo_task_that_starts_later_takes_no_more_room_than_its_record_either() {
     let mut world = World::with_worker();
-    (2..=Version::LARGE_BACKLOG.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    (2..=Version::V3.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
     let task = world.submit(TaskSpec::new("a", vec![7; 100_000]));
     let fence = world.assign(task, 1);
     add(&mut world, task, fence, TaskSpec::new("undo", vec![7; 100_000]));
@@ -246,7 +246,7 @@ fn a_new_master_learns_when_the_next_attempt_may_follow() {
 fn undo_records_need_the_version_that_has_them() {
     let operation = Operation::Undo { task: TaskId(1), fence: Fence(1), by: Box::new(TaskSpec::new("a", "")) };
     let command = Command::Client { session: SessionId(1), seq: Seq(1), first_incomplete: Seq(1), operation };
-    assert_eq!(command.since(), Version::LARGE_BACKLOG);
+    assert_eq!(command.since(), Version::V3);
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl World {
     /// Checks that every client has a connection and all its replies, long after the faults (I11).
     pub fn zookeeper_clients_are_served(&mut self) -> Verdict {
         // A voter that has lost its disk early keeps the version from rising until it is replaced (V1).
-        if self.check.oracle.version() < Version::LARGE_BACKLOG {
+        if self.check.oracle.version() < Version::V3 {
             return Ok(());
         }
         let is_served =
