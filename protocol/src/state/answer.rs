@@ -1,11 +1,14 @@
 //! Answers of the replicated state to operations and queries, and the reasons for a refusal.
 
+mod content;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::content::UnexpectedAnswer;
 use super::Offer;
 use super::limits::Quota;
 use crate::events::EventPage;

@@ -1,0 +1,109 @@
+//! The content of answers: a caller names the type that it expects, instead of matching the variants of [`Answer`].
+
+use bytes::Bytes;
+
+use super::{Answer, NodeView, Room, RosterView, Summary};
+use crate::events::EventPage;
+use crate::state::{
+    Agenda, Changes, ClaimState, Claimed, Counted, Description, FrozenState, JoinedWorker, KeyPage, KindView,
+    LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, ScheduleView, SessionView, Submitted,
+    TaskView, TokenView, Transacted, TreeResults, Value,
+};
+use crate::types::{ClaimId, Revision, SessionId};
+
+/// An answer that does not fit its request. The cluster is newer than the client, or there is a bug.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unexpected answer from the cluster: {:.80}", format!("{:?}", self.0))]
+pub struct UnexpectedAnswer(Box<Answer>);
+
+impl From<Answer> for UnexpectedAnswer {
+    fn from(answer: Answer) -> Self {
+        Self(Box::new(answer))
+    }
+}
+
+/// Implements `TryFrom<Answer>` for each type, from the one variant that holds it.
+macro_rules! contents {
+    ($($content:ty: $variant:pat => $value:expr,)*) => {$(
+        impl TryFrom<Answer> for $content {
+            type Error = UnexpectedAnswer;
+
+            fn try_from(answer: Answer) -> Result<Self, UnexpectedAnswer> {
+                match answer {
+                    $variant => Ok($value),
+                    other => Err(other.into()),
+                }
+            }
+        }
+    )*};
+}
+
+contents! {
+    (): Answer::Ok => (),
+    u64: Answer::Count(count) => count,
+
+    // Tasks
+    Vec<Submitted>: Answer::Submitted(tasks) => tasks,
+    TaskView: Answer::Task(task) => *task,
+    Vec<TaskView>: Answer::Tasks(tasks) => tasks,
+    Vec<Option<Description>>: Answer::Descriptions(descriptions) => descriptions,
+    Option<PlanView>: Answer::Plan(plan) => plan,
+    Vec<ScheduleView>: Answer::Schedules(schedules) => schedules,
+    Agenda: Answer::Agenda(agenda) => agenda,
+    Vec<LimitView>: Answer::Limits(limits) => limits,
+    Option<LimitWait>: Answer::LimitWait(wait) => wait,
+    Vec<KindView>: Answer::Kinds(kinds) => kinds,
+    PauseView: Answer::Pauses(pauses) => pauses,
+
+    // Keys
+    Revision: Answer::Written(revision) => revision,
+    (String, Revision): Answer::Sequenced { key, revision } => (key, revision),
+    Option<Value>: Answer::Value { found, .. } => found,
+    KeyPage: Answer::Keys(page) => page,
+    Transacted: Answer::Transacted(results) => results,
+    Changes: Answer::Changes(changes) => changes,
+    PathView: Answer::Path(path) => *path,
+    TreeResults: Answer::TreeChanged(results) => results,
+
+    // Coordination
+    SessionId: Answer::Registered(session) => session,
+    Vec<SessionView>: Answer::Sessions(sessions) => sessions,
+    Claimed: Answer::Claimed(claimed) => claimed,
+    ClaimState: Answer::Claim(state) => state,
+    Vec<(ClaimId, SessionId)>: Answer::Waiters(claims) => claims,
+    RightView: Answer::Right(right) => *right,
+    Vec<RightLine>: Answer::Rights(rights) => rights,
+    Counted: Answer::Counted(counted) => counted,
+
+    // Cluster
+    Summary: Answer::Summary(summary) => summary,
+    Vec<NodeView>: Answer::Nodes(nodes) => nodes,
+    RosterView: Answer::Roster(roster) => *roster,
+    Room: Answer::Room(room) => room,
+    EventPage: Answer::Events(page) => *page,
+    FrozenState: Answer::Frozen(state) => *state,
+    Option<Bytes>: Answer::FrozenChunk(chunk) => chunk,
+
+    // Access
+    Vec<JoinedWorker>: Answer::Workers(workers) => workers,
+    Vec<TokenView>: Answer::Tokens(tokens) => tokens,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_converts_only_to_its_own_content() {
+        assert_eq!(Revision::try_from(Answer::Written(Revision(7))), Ok(Revision(7)));
+        let error = u64::try_from(Answer::Ok).unwrap_err();
+        assert_eq!(error.to_string(), "unexpected answer from the cluster: Ok");
+    }
+
+    #[test]
+    fn a_long_answer_is_cut_in_the_message() {
+        let answer = Answer::Sequenced { key: "é".repeat(500), revision: Revision(1) };
+        let message = UnexpectedAnswer::from(answer).to_string();
+        assert_eq!(message.split_once(": ").unwrap().1.chars().count(), 80);
+    }
+}
