@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
 use protocol::Nanos;
+
+use crate::os;
 
 /// The clock of one node: the machine's clock, or for tests a clock with another rate. Cheap to clone; all clones show
 /// the same time.
@@ -76,10 +77,7 @@ fn lock(rated: &Mutex<Rated>) -> std::sync::MutexGuard<'_, Rated> {
 /// If the system has no such clock. Linux has had it since 2.6.39.
 #[must_use]
 pub fn now() -> Nanos {
-    let time = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("the boot clock exists");
-    let seconds = u64::try_from(time.tv_sec()).expect("the boot clock began at zero");
-    let nanos = u64::try_from(time.tv_nsec()).expect("a part of a second");
-    Nanos(seconds * 1_000_000_000 + nanos)
+    Nanos(u64::try_from(os::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))
 }
 
 /// Returns the milliseconds since 1970 by the wall clock. Only for incarnations and for people.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use base64::Engine as _;
-use protocol::state::limits::MAX_ACCESS_BYTES;
+use protocol::state::bounds::MAX_ACCESS_BYTES;
 use protocol::state::{AccessList, AccessRule, Caller, Network, Permissions, Principal};
 use sha1::{Digest as _, Sha1};
 

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use protocol::SessionId;
-use protocol::state::limits::{MAX_IDLE, MAX_PATH};
+use protocol::state::bounds::{MAX_IDLE, MAX_PATH};
 use protocol::state::{Caller, Life, Stepped, TreeFault, TreeResult, TreeStep};
 
 use crate::acl;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::limits::MAX_RENEWED;
+use crate::state::bounds::MAX_RENEWED;
 use crate::types::{Nanos, SessionId};
 
 /// All sessions that are kept alive.

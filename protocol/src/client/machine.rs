@@ -17,7 +17,7 @@ use super::patience::{AWAIT_PATIENCE, WATCH_PATIENCE};
 use super::session::{Open, Session};
 use crate::effects::{Effects, Event};
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::{WINDOW, check_operation, check_query};
+use crate::state::bounds::{WINDOW, check_operation, check_query};
 use crate::state::{Answer, Operation, Query, Refused};
 use crate::types::{Nanos, NodeId, SessionId};
 

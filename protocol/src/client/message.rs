@@ -66,7 +66,7 @@ pub enum Work {
     Keep(OpenSession),
     /// Renews a session once, for an application that keeps it alive itself. Completed with [`Answer::Renewed`].
     Renew(SessionId),
-    /// Does the same for several sessions, at most [`MAX_RENEWED`](crate::state::limits::MAX_RENEWED).
+    /// Does the same for several sessions, at most [`MAX_RENEWED`](crate::state::bounds::MAX_RENEWED).
     RenewAll(Vec<SessionId>),
 }
 
@@ -121,7 +121,7 @@ pub enum RequestBody {
     },
     /// Renews sessions. Answered with [`Answer::Renewed`].
     Renew {
-        /// The sessions, at most [`MAX_RENEWED`](crate::state::limits::MAX_RENEWED).
+        /// The sessions, at most [`MAX_RENEWED`](crate::state::bounds::MAX_RENEWED).
         sessions: Vec<SessionId>,
         /// The client's own session, if it is among them, and its first request without an answer. The cluster may
         /// forget its answers to earlier requests.

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use crate::state::limits::WINDOW;
+use crate::state::bounds::WINDOW;
 
 /// The limit, and the answer time on which it depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::state::limits::WINDOW;
+use crate::state::bounds::WINDOW;
 use crate::types::{Nanos, Seq, SessionId};
 
 /// The state of the client's session.

@@ -7,7 +7,7 @@ use super::*;
 use crate::effects::{Effects, Event, Outgoing};
 use crate::message::Body;
 use crate::profile::shortened;
-use crate::state::limits::WINDOW;
+use crate::state::bounds::WINDOW;
 use crate::state::{About, Answer, ClientEnd, OpenSession, Operation, Query, Refused};
 use crate::types::{Epoch, Nanos, NodeId, Revision, Seq, SessionId, TaskId};
 
@@ -664,7 +664,7 @@ fn sessions_that_are_due_soon_are_renewed_in_one_request() {
 #[test]
 fn many_sessions_are_renewed_in_requests_of_a_bounded_size() {
     let mut bench = Bench::with_session();
-    let count = crate::state::limits::MAX_RENEWED as u64 + 1;
+    let count = crate::state::bounds::MAX_RENEWED as u64 + 1;
     for i in 0..count {
         bench.open(2 + i, 100 + i, 6 * SECOND);
     }

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use super::order::ReadyTasks;
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::MAX_DEATHS;
+use crate::state::bounds::MAX_DEATHS;
 use crate::state::{Assigned, LiveTask, Need, Offer, Pauses, ReturnedTasks, Setbacks, WaitingTasks};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use bytes::Bytes;

@@ -24,7 +24,7 @@ use super::worker_state::{Opening, Report, WorkerState};
 use crate::effects::{Effects, Local};
 use crate::profile::Profile;
 use crate::replica;
-use crate::state::limits::COMMAND_BYTES;
+use crate::state::bounds::COMMAND_BYTES;
 use crate::state::{
     Begun, ClusterChange, Command, Failing, Host, MasterCommand, MasterView, Outcome, ReleaseCause, Ticket,
     WaitingTasks,

@@ -11,7 +11,7 @@ use super::machine::Master;
 use super::message::ToWorker;
 use super::worker_state::{Asked, Opening, Report};
 use crate::effects::Effects;
-use crate::state::limits::check_offer;
+use crate::state::bounds::check_offer;
 use crate::state::{Begun, Command, Failing, NodeSession, Offer};
 use crate::types::{ClusterTime, Fence, Nanos, NodeId, SessionId};
 

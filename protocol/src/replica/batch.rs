@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::client::Origin;
-use crate::state::limits::COMMAND_BYTES;
+use crate::state::bounds::COMMAND_BYTES;
 use crate::state::{Command, MasterCommand};
 use crate::types::NodeId;
 use crate::version::Version;

@@ -15,44 +15,32 @@
 
 mod batch;
 mod blocking_queries;
-mod catch_up;
-mod change_history;
-mod dropped_changes;
 mod early_grants;
-mod event_history;
-mod events;
 mod figures;
-mod frozen_states;
-mod images;
+mod history;
 mod input;
-mod known_nodes;
-mod local_snapshots;
 mod log;
 mod mastership;
 mod monitor;
 mod numbering;
-mod policy;
-mod reconcile;
 mod recovery;
 mod requests;
 mod restoration;
-mod roll_call;
-mod snapshot_sender;
+mod snapshots;
 mod task_times;
-mod tree_news;
 mod upgrade;
-mod watches;
+mod voters;
 
 pub use self::batch::WAITING_MAX;
 pub use figures::Figures;
+pub use history::tree_news::TreeNews;
 pub use input::{Fetching, Input, Status};
 pub use monitor::{HISTORIES_MAX, Rule, Violation};
 pub use numbering::is_clock_unfit;
-pub use reconcile::REPLACE_AFTER;
 pub use recovery::{Remembered, Successor, Unrecoverable};
 pub use restoration::SavedState;
 pub use task_times::{Durations, TaskTimes};
-pub use tree_news::TreeNews;
+pub use voters::reconcile::REPLACE_AFTER;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,20 +60,20 @@ use crate::version::Version;
 
 use batch::{Batch, Placed, Proposed};
 use blocking_queries::BlockingQueries;
-use catch_up::CatchUp;
-use change_history::ChangeHistory;
 use early_grants::EarlyGrants;
-use event_history::EventHistory;
-use frozen_states::FrozenStates;
-use known_nodes::{GossipMember, KnownNodes};
-use local_snapshots::LocalSnapshots;
+use history::change_history::ChangeHistory;
+use history::event_history::EventHistory;
+use history::tree_news::Untold;
 use monitor::Monitor;
-use reconcile::KnownMaster;
 use requests::{Forwarded, Question};
-use roll_call::RollCall;
-use snapshot_sender::SnapshotSender;
-use tree_news::Untold;
+use snapshots::frozen_states::FrozenStates;
+use snapshots::local_snapshots::LocalSnapshots;
+use snapshots::snapshot_sender::SnapshotSender;
 use upgrade::Raising;
+use voters::catch_up::CatchUp;
+use voters::known_nodes::{GossipMember, KnownNodes};
+use voters::reconcile::KnownMaster;
+use voters::roll_call::RollCall;
 
 /// Settings of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -267,7 +255,7 @@ impl Replica {
         }
         let mut unreadable = None;
         if let Some(snapshot) = &mut durable.snapshot {
-            match images::restored(&std::mem::take(&mut snapshot.chunks)) {
+            match snapshots::images::restored(&std::mem::take(&mut snapshot.chunks)) {
                 Ok(restored) => state = restored,
                 Err(why) => unreadable = Some(format!("the snapshot of {} cannot be read: {why}", snapshot.meta.last)),
             }
@@ -341,7 +329,7 @@ impl Replica {
                 if self.founding.genesis().is_some() {
                     self.monitor.hear(from, &message, effects);
                 }
-                let told = catch_up::commit_told(&message);
+                let told = voters::catch_up::commit_told(&message);
                 self.core(now, consensus::Input::Message { from, message }, effects);
                 self.note_goal(from, told);
             }

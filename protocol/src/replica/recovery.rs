@@ -19,8 +19,9 @@ use crate::image::{Done, Work};
 use crate::state::{State, Summary};
 use crate::types::{ClusterId, Epoch, Incarnation, Index, LogId, NodeId};
 
+use super::batch;
 use super::numbering::Numbering;
-use super::{batch, images};
+use super::snapshots::images;
 
 /// The identities of a recovered cluster and of its only voter. They are random and were never used before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

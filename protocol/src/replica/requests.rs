@@ -16,7 +16,7 @@ use crate::effects::{Effects, Local, Role};
 use crate::events::EventsAfter;
 use crate::master;
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::{MAX_RENEWED, check_parts, check_query};
+use crate::state::bounds::{MAX_RENEWED, check_parts, check_query};
 use crate::state::{Answer, ClaimState, ClientEnd, Command, NodeView, Operation, Query, Refused};
 use crate::types::{Nanos, NodeId, SessionId};
 

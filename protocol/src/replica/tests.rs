@@ -470,7 +470,7 @@ fn a_watch_from_before_the_history_is_told_so() {
     let answer = alone.ask(2, watch("", Revision(49)));
     assert_eq!(answer, Some(Answer::Refused(Refused::Compacted { oldest: Revision(50) })));
     assert_eq!(alone.ask(3, watch("", Revision(50))), None, "a node that is behind waits");
-    let long = watch(&"k".repeat(crate::state::limits::MAX_KEY + 1), Revision(50));
+    let long = watch(&"k".repeat(crate::state::bounds::MAX_KEY + 1), Revision(50));
     assert!(matches!(alone.ask(4, long), Some(Answer::Refused(Refused::TooLarge { .. }))));
 }
 

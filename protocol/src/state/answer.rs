@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::content::UnexpectedAnswer;
 use super::Offer;
-use super::limits::Quota;
+use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
     Agenda, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker, KeyPage,
@@ -255,7 +255,7 @@ pub enum Refused {
     /// The request or a part of it is too large.
     #[error("{len} bytes exceed the limit of {limit}")]
     TooLarge {
-        /// The actual size or count. [`unit_of`](super::limits::unit_of) tells which.
+        /// The actual size or count. [`unit_of`](super::bounds::unit_of) tells which.
         len: u64,
         /// The greatest allowed size or count.
         limit: u64,

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares, storable};
 use super::clients::Admission;
-use super::effects::Metadata;
 use super::keys::WriteContext;
-use super::limits::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares, storable};
-use super::schedules::Submitter;
+use super::tasks::effects::Metadata;
+use super::tasks::schedules::Submitter;
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, Offer, OpenSession, Operation,
     Outcome, Refused, ReleaseCause, RightOperation, RosterChange, State, Step, Submitted, Ticket, TreeChange,

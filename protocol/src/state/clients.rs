@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use imbl::OrdSet;
 
+use super::bounds::{LINE_BYTES, MAX_HOSTED, MAX_PAGE, MAX_REPLY_BYTES, MAX_SESSIONS, REPLY_BYTES, TASK_BYTES, WINDOW};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
-use super::limits::{LINE_BYTES, MAX_HOSTED, MAX_PAGE, MAX_REPLY_BYTES, MAX_SESSIONS, REPLY_BYTES, TASK_BYTES, WINDOW};
 use super::sessions::{Session, Sessions};
 use crate::mutants::{Bug, is_on};
 use crate::state::{About, Answer, Host, OpenSession, Refused, SessionView};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{MAX_BEGUN, MAX_KIND, Quota, cut};
+use super::bounds::{MAX_BEGUN, MAX_KIND, Quota, cut};
 #[cfg(doc)]
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};

@@ -3,7 +3,7 @@
 //! An addition can have a mark, which is the once key that the client chose. A second addition to the same counter with
 //! the same mark changes nothing and returns the result of the first one, for [`MARK_KEEP`]. Marks are never removed to
 //! make room. If there is no room for a new one, the addition is refused (F9). Marks have a share of the quota, so they
-//! leave room for other data (`Shares` in `limits`).
+//! leave room for other data (`Shares` in `bounds`).
 //!
 //! # Invariants
 //!
@@ -17,9 +17,9 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Step;
+use super::bounds::{COUNTER_BYTES, MARK_BYTES, Share, check_key, full};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
-use super::limits::{COUNTER_BYTES, MARK_BYTES, Share, check_key, full};
 use crate::state::{Answer, Refused};
 use crate::types::{ClusterTime, Revision};
 

@@ -22,7 +22,7 @@
 //!
 //! * Equal states have equal images, chunk by chunk. An image restores exactly the state that it was made from, or fails.
 //! * An image is made from a cheap copy of the state, with no more additional memory than one chunk.
-//! * Arbitrary input bytes never cause a panic, and never use more memory than a state may have (`limits`).
+//! * Arbitrary input bytes never cause a panic, and never use more memory than a state may have (`bounds`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,12 +31,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::State;
+use super::bounds::{MAX_KIND, MAX_NODES, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_offer, check_size};
 use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
-use super::limits::{MAX_KIND, MAX_NODES, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_offer, check_size};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
-use super::schedules::ScheduleRecord;
+use super::tasks::schedules::ScheduleRecord;
 use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Totals, Undoing, Window};
 use super::tokens::Token;
 use super::tree::Password;

@@ -18,9 +18,9 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use super::bounds::{MAX_JOIN_TOKENS, MAX_KIND, MAX_WORKERS, check_size};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
-use super::limits::{MAX_JOIN_TOKENS, MAX_KIND, MAX_WORKERS, check_size};
 use crate::state::Refused;
 use crate::types::{ClusterTime, NodeId};
 

@@ -11,29 +11,26 @@
 //! * A command that changes the content takes at least one revision. A command that takes none has changed nothing.
 //!   Every grant has a revision of its own (F5).
 //! * Equal content has an equal digest. Each part stores its hash, counts and indexes beside its records and updates them together.
-//! * `limits` bounds everything that clients and nodes can make grow.
+//! * `bounds` has a bound for everything that clients and nodes can make grow.
 
 mod answer;
 mod apply;
+pub mod bounds;
 mod change;
 mod clients;
 mod command;
 mod counters;
 mod digest;
-mod effects;
 mod figures;
 mod frozen;
 mod image;
 mod joins;
 mod keys;
-pub mod limits;
 mod nodes;
 mod owners;
-mod pauses;
 mod query;
 mod rights;
 mod roster;
-mod schedules;
 mod sessions;
 mod succession;
 mod tasks;
@@ -48,24 +45,27 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 pub use answer::*;
+pub use bounds as limits;
 pub use change::*;
 pub use command::*;
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
-pub use effects::TaskEffect;
-pub(crate) use effects::check_result;
 pub use figures::StateFigures;
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use image::{ImageError, Restore};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
 pub use owners::{About, Host, OpenSession, SessionView};
-pub use pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use query::Query;
 pub use rights::{
     Claim, ClaimState, Claimed, Grant, Holder, Item, Mode, RightChange, RightId, RightKind, RightLine, RightOperation,
     RightView,
 };
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
-pub use schedules::{Agenda, MAX_TICKS, Missed, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView, Timing};
+pub use tasks::effects::TaskEffect;
+pub(crate) use tasks::effects::check_result;
+pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
+pub use tasks::schedules::{
+    Agenda, MAX_TICKS, Missed, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView, Timing,
+};
 pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{
     AccessList, AccessRule, CONTAINER_GRACE, Caller, Connect, Connection, ImportedKey, Life, Network, PathEvent,
@@ -73,6 +73,7 @@ pub use tree::{
     TreeOperation, TreeResult, TreeResults, TreeStep, is_name, is_own, is_path, parent_of,
 };
 
+use self::bounds::{MAX_OWNED, Quota};
 use self::clients::Clients;
 use self::counters::Counters;
 use self::digest::{Tag, fingerprint};
@@ -82,11 +83,10 @@ pub use self::keys::{
     Changes, Condition, Delete, Expect, KeyChange, KeyEnd, KeyEvent, KeyOperation, KeyPage, KeyResult, List, Put,
     SEQUENCE_DIGITS, Transacted, Transaction, Value, Watch,
 };
-use self::limits::{MAX_OWNED, Quota};
 use self::nodes::Nodes;
 use self::rights::Rights;
-use self::schedules::Schedules;
 use self::tasks::Tasks;
+use self::tasks::schedules::Schedules;
 pub use self::tasks::{
     Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView, LimitWait, Need,
     Outcome, Place, PlanView, Purge, Rate, ReleaseCause, ReturnedTasks, Setbacks, Submitted, TaskFilter, TaskLimits,

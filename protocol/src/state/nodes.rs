@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 
+use super::bounds::{MAX_NODES, MAX_OFFERED, check_offer, check_ttl};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
-use super::limits::{MAX_NODES, MAX_OFFERED, check_offer, check_ttl};
 use super::sessions::{Session, Sessions};
 use crate::state::{NodeSession, NodeView, Offer, Refused};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};

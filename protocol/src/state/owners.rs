@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{MAX_KIND, check_size, check_ttl};
+use super::bounds::{MAX_KIND, check_size, check_ttl};
 use crate::state::Refused;
 use crate::types::{Incarnation, NodeId, SessionId};
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::bounds::{MAX_KEY, MAX_KIND, MAX_TOKENS, check_size};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
-use super::limits::{MAX_KEY, MAX_KIND, MAX_TOKENS, check_size};
 use crate::access::Access;
 use crate::state::{Answer, Refused, TokenHash};
 use crate::types::ClusterTime;

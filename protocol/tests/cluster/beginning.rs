@@ -8,7 +8,7 @@
 //! * A replaced node keeps its links and can connect to others, but no new connection to its address reaches it.
 //! * When the faults have ended, an operator has stopped the replaced node.
 
-use crate::check::Verdict;
+use crate::checks::check::Verdict;
 use crate::host::Host;
 use crate::options::{MS, Options, SECOND};
 use crate::world::{Happening, World};

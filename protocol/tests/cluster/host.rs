@@ -22,9 +22,9 @@ use protocol::{
     Attempt, ClusterId, Fence, Incarnation, LogId, Nanos, NodeId, Profile, SessionId, TaskId, client, replica, worker,
 };
 
-use crate::backlog::PARKED;
+use crate::calls::backlog::PARKED;
+use crate::calls::guards::Guards;
 use crate::gateway::Server;
-use crate::guards::Guards;
 use crate::travel::place;
 
 /// A state machine of a host, or another source of inputs for one.

@@ -6,7 +6,7 @@
 
 use protocol::version::Version;
 
-use crate::check::Verdict;
+use crate::checks::check::Verdict;
 use crate::dice::Dice;
 use crate::options::{MS, Options, SECOND};
 use crate::world::{Happening, World};

@@ -9,40 +9,27 @@
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 #![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
 
-mod backlog;
 mod beginning;
-mod book;
-mod check;
-mod claims;
+mod calls;
+mod checks;
 #[path = "../core/dice.rs"]
 mod dice;
 mod faults;
 mod gateway;
-mod guards;
 mod host;
-mod keys;
 mod load;
-mod locks;
 #[cfg(feature = "mutants")]
 mod mutants;
 #[path = "../../src/state/tests/naive_tree/mod.rs"]
 mod naive_tree;
 mod net;
 mod options;
-mod oracle;
-mod orders;
-mod plans;
 mod queue;
-mod rights;
 mod run;
 mod script;
-mod sessions;
 mod swarm;
 mod travel;
-mod undo;
 mod upgrades;
-mod witness;
-mod work;
 mod world;
 
 use options::Options;

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use protocol::{NodeId, Profile, Revision};
 
-use crate::check::Verdict;
+use crate::checks::check::Verdict;
 use crate::host::Host;
 use crate::options::{Options, SECOND};
 use crate::world::World;

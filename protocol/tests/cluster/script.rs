@@ -22,11 +22,11 @@ use protocol::types::{Attempt, NodeId, TaskId};
 use protocol::version::Version;
 use protocol::{Incarnation, Profile, founding, replica, worker};
 
+use crate::calls::work::value;
+use crate::checks::oracle::Decided;
 use crate::host::Part;
 use crate::options::{MS, Options, Replacement, SECOND};
-use crate::oracle::Decided;
 use crate::travel::place;
-use crate::work::value;
 use crate::world::{Seen, World};
 
 #[test]

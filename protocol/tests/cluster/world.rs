@@ -23,16 +23,16 @@ use protocol::{
 };
 
 use crate::beginning;
-use crate::check::{Checker, Verdict, mix};
+use crate::calls::work::History;
+use crate::checks::check::{Checker, Verdict, mix};
+use crate::checks::oracle::Decided;
 use crate::dice::Dice;
 use crate::gateway::{Clients, ToClient, ToServer, TreeRecord};
 use crate::host::{Host, Part, Setup, behaviour, result, target};
 use crate::net::Net;
 use crate::options::{MS, Options, SECOND};
-use crate::oracle::Decided;
 use crate::queue::Queue;
 use crate::travel::{are_compatible, identity, is_ordered, place};
-use crate::work::History;
 
 /// The cluster.
 pub struct World {

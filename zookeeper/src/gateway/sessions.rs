@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::client::Work;
-use protocol::state::limits::MAX_RENEWED;
+use protocol::state::bounds::MAX_RENEWED;
 use protocol::state::{self, Answer, Connect, Operation, TokenHash, TreeOperation};
 use protocol::{Nanos, SessionId};
 use sha2::{Digest as _, Sha256};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use protocol::state::limits::{MAX_ACCESS_RULES, MAX_TREE_STEPS};
+use protocol::state::bounds::{MAX_ACCESS_RULES, MAX_TREE_STEPS};
 
 use super::jute::{Malformed, Reader, Writer};
 

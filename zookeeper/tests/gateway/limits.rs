@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use protocol::state::Caller;
-use protocol::state::limits::{MAX_ACCESS_BYTES, MAX_ACCESS_RULES, MAX_TREE_STEPS};
+use protocol::state::bounds::{MAX_ACCESS_BYTES, MAX_ACCESS_RULES, MAX_TREE_STEPS};
 use zookeeper::wire::{Acl, Code, Create, Reply, Request};
 use zookeeper::{Config, Service, acl};
 

@@ -22,13 +22,13 @@ pub(super) use self::paths::Attributes;
 pub use self::types::*;
 
 use self::paths::Writing;
-use super::clients::Clients;
-use super::digest::{Sum, Tag, fingerprint};
-use super::image::Item;
-use super::limits::{
+use super::bounds::{
     KEY_BYTES, MAX_ACCESS_BYTES, MAX_IDLE, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE, MAX_PAGE_BYTES, MAX_PATH, TREE_OWNED,
     check_key, check_life, check_size, full,
 };
+use super::clients::Clients;
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::Item;
 use super::rights::Rights;
 use super::{ClusterChange, Life, Permissions, Refused, Step};
 use crate::mutants::{Bug, is_on};

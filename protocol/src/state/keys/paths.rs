@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Keys, Stored, Value};
 use crate::mutants::{Bug, is_on};
+use crate::state::bounds::ATTRIBUTE_BYTES;
 use crate::state::digest::{Tag, fingerprint};
-use crate::state::limits::ATTRIBUTE_BYTES;
 use crate::state::{
     AccessList, CONTAINER_GRACE, Caller, ClusterChange, Life, PathEvent, Permissions, Refused, Stat, TreeChange,
     is_name, is_own, is_path, parent_of,

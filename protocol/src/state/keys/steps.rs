@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::paths::{Attributes, Writing};
 use super::{KeyChange, KeyEnd, KeyEvent, Keys, Value, WriteContext, weight};
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::{MAX_ACCESS_BYTES, MAX_IDLE, MAX_PATH, TREE_OWNED};
+use crate::state::bounds::{MAX_ACCESS_BYTES, MAX_IDLE, MAX_PATH, TREE_OWNED};
 use crate::state::{
     AccessList, Caller, ClusterChange, ImportedKey, Life, Permissions, Refused, Stat, Step, Stepped, TreeFault,
     TreeResult, TreeStep, is_path, parent_of,

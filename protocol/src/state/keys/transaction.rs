@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::{Keys, WriteContext, expected};
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::{MAX_STEPS, MAX_TRANSACTION_READ, check_key, check_size};
+use crate::state::bounds::{MAX_STEPS, MAX_TRANSACTION_READ, check_key, check_size};
 use crate::state::{ClusterChange, Condition, KeyOperation, KeyResult, Refused, Step, Transacted, Transaction};
 use crate::types::Revision;
 use crate::wire::MAX_VALUE;

@@ -27,12 +27,12 @@ pub use self::types::*;
 pub(super) use self::record::{Head, ItemKey, Standing};
 use self::record::{Held, Record, item_weight};
 use super::Step;
-use super::digest::{Sum, Tag, fingerprint};
-use super::image::Item as Part;
-use super::limits::{
+use super::bounds::{
     MAX_CLAIM_VALUE, MAX_CLAIMS, MAX_FORGOTTEN, MAX_OUTCOME, MAX_OWNED, MAX_PAGE, MAX_PARTIES, check_key, check_size,
     full,
 };
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::Item as Part;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, ClusterChange, Refused};
 use crate::types::{ClaimId, Fence, Revision, SessionId};

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::types::{Holder, Mode, RightId, RightKind, RightLine, RightView};
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::{CLAIM_BYTES, ITEM_BYTES, MAX_PAGE, MAX_PAGE_BYTES, RIGHT_BYTES};
+use crate::state::bounds::{CLAIM_BYTES, ITEM_BYTES, MAX_PAGE, MAX_PAGE_BYTES, RIGHT_BYTES};
 use crate::state::{Grant, Item, Refused};
 use crate::types::{ClaimId, Fence, Revision, SessionId};
 

@@ -16,12 +16,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Tasks;
+use super::effects::{Metadata, check_result};
 use super::record::{Fate, Record, kept_line, kept_text};
 use super::undo::UNDO_PAUSE;
 use crate::mutants::{Bug, is_on};
+use crate::state::bounds::{MAX_BACKOFF, MAX_DEATHS};
 use crate::state::digest::{Tag, fingerprint};
-use crate::state::effects::{Metadata, check_result};
-use crate::state::limits::{MAX_BACKOFF, MAX_DEATHS};
 use crate::state::{
     Answer, Assigned, ClusterChange, Delivery, HistoryEvent, Outcome, Refused, ReleaseCause, Step, TaskState,
 };

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Tasks;
 use super::record::Record;
-use crate::state::limits::{MAX_FORGOTTEN, MAX_PAGE, MAX_PAGE_BYTES, check_size};
+use crate::state::bounds::{MAX_FORGOTTEN, MAX_PAGE, MAX_PAGE_BYTES, check_size};
 use crate::state::{Answer, Refused, TaskLimits, TaskSpec, TaskStage};
 use crate::types::TaskId;
 
@@ -32,7 +32,7 @@ pub struct Description {
     /// Attempts that failed or timed out. They count as used retries.
     pub failures: u32,
     /// Attempts whose worker died. They do not count as used retries. At
-    /// [`MAX_DEATHS`](crate::state::limits::MAX_DEATHS) the task fails.
+    /// [`MAX_DEATHS`](crate::state::bounds::MAX_DEATHS) the task fails.
     pub deaths: u32,
     /// The task that replays this one, if there is one.
     pub replay: Option<TaskId>,

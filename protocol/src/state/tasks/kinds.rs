@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
-use crate::state::limits::MAX_PAGE;
+use crate::state::bounds::MAX_PAGE;
 use crate::state::{KindPause, Pauses, TaskStage};
 use crate::types::{ClusterTime, TaskId};
 

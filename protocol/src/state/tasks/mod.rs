@@ -5,28 +5,30 @@
 //!
 //! The **backlog** consists of the tasks that have not ended, and of ended tasks that are stored only for the minimum
 //! time. It grows and shrinks with the load, and has a limit of its own, separate from that of the data that clients
-//! want to keep. All task records together have a share of the quota (`Shares` in `limits`).
+//! want to keep. All task records together have a share of the quota (`Shares` in `bounds`).
 //!
 //! This file contains the records and their indexes. `attempts` has the rules by which tasks change their state,
 //! `record` the content of one record, `stored_task` its form in memory, `waiting` the queues for the master,
-//! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `permits` and
-//! `admission` the limits by name, `undo` the tasks that undo an attempt, `kinds` the numbers of tasks of each kind, and
-//! `types` the types of requests and answers.
+//! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `limits` the
+//! limits by name, `schedules` the repeated submissions, `pauses` the orders to start nothing, `effects` the writes that
+//! come with a result, `undo` the tasks that undo an attempt, `kinds` the numbers of tasks of each kind, and `types` the
+//! types of requests and answers.
 //!
 //! # Invariants
 //!
 //! * Every change of a task's state goes through `transit`, so counts and indexes always agree with the records.
 //! * A once key exists as long as the record of its task. The record of a task that has not ended is never removed.
 
-mod admission;
 mod attempts;
 mod dead;
+pub(super) mod effects;
 mod kinds;
-mod limit;
-mod permits;
+mod limits;
+pub(super) mod pauses;
 mod plans;
 mod record;
 mod returned;
+pub(super) mod schedules;
 mod search;
 mod setbacks;
 mod stored_task;
@@ -48,9 +50,9 @@ pub(super) use self::attempts::backoff;
 pub use self::dead::{Description, replay_key, replayed_task};
 use self::kinds::KindCounts;
 pub use self::kinds::KindView;
-pub use self::limit::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
-use self::permits::Permits;
-pub(super) use self::permits::{LimitedTask, Window};
+use self::limits::permits::Permits;
+pub(super) use self::limits::permits::{LimitedTask, Window};
+pub use self::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
 pub(super) use self::plans::Conditions;
 use self::plans::Plans;
 pub use self::plans::{PlanView, TaskPlan, When};
@@ -68,12 +70,12 @@ use self::undo::Undo;
 pub(super) use self::undo::Undoing;
 pub use self::waiting::{Need, Place, WaitingTasks};
 use super::Step;
-use super::digest::{Sum, Tag, fingerprint};
-use super::image::{Entry, Item};
-use super::limits::{
+use super::bounds::{
     MAX_BACKLOG, MAX_KEY, MAX_PAGE, MAX_PAGE_BYTES, PACKED_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, Share,
     TASK_BYTES, check_batch, full,
 };
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::{Entry, Item};
 use crate::mutants::{Bug, is_on};
 use crate::state::{ClusterChange, LiveTask, Refused, Summary};
 use crate::types::{ClusterTime, SessionId, TaskId};

@@ -25,9 +25,9 @@ use serde::{Deserialize, Serialize};
 use super::Tasks;
 use super::record::{Fate, kept_line};
 use crate::mutants::{Bug, is_on};
+use crate::state::bounds::{MAX_AFTER, MAX_BATCH, MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, NEED_BYTES, PLAN_BYTES};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::limits::{MAX_AFTER, MAX_BATCH, MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, NEED_BYTES, PLAN_BYTES};
 use crate::state::{ClusterChange, HistoryEvent, Refused, Step, TaskLimits, TaskSpec, TaskStage, TaskState};
 use crate::types::{ClusterTime, TaskId, UnixTime};
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::state::bounds::{MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
 use crate::state::digest::{Sum, Tag, fingerprint};
-use crate::state::limits::{MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
 use crate::state::{Assigned, HistoryEvent, HistoryLine, LiveTask, Setbacks, TaskSpec, TaskState, TaskView};
 use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
 use crate::wire::MAX_VALUE;

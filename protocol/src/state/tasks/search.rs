@@ -14,7 +14,7 @@ use super::Tasks;
 use super::record::kept_text;
 use super::stored_task::StoredTask;
 use crate::mutants::{Bug, is_on};
-use crate::state::limits::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, check_size};
+use crate::state::bounds::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, check_size};
 use crate::state::{Answer, HistoryEvent, Refused, Step, TaskStage, TaskState, TaskView};
 use crate::types::{ClusterTime, TaskId};
 

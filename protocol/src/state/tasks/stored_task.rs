@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::record::{Record, spec_weight};
-use crate::state::limits::{MAX_PACKED, PACKED_BYTES, QUEUED_BYTES};
+use crate::state::bounds::{MAX_PACKED, PACKED_BYTES, QUEUED_BYTES};
 use crate::state::{TaskSpec, TaskStage};
 use crate::version::Version;
 use crate::wire;

@@ -28,9 +28,9 @@ pub struct TaskSpec {
     pub priority: i32,
     /// A key against duplicates. A second submission with the same key returns the task of the first one.
     pub once_key: Option<String>,
-    /// Time for which the record and its once key are stored after the task has ended; at least [`limits::MIN_KEEP`].
+    /// Time for which the record and its once key are stored after the task has ended; at least [`bounds::MIN_KEEP`].
     ///
-    /// [`limits::MIN_KEEP`]: crate::state::limits::MIN_KEEP
+    /// [`bounds::MIN_KEEP`]: crate::state::bounds::MIN_KEEP
     pub keep: Duration,
     /// Labels that a worker must have to run this task. No worker needs the labels [`Self::TENANT`] and
     /// [`Self::TRACE`].

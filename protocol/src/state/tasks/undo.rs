@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 use super::Tasks;
 use super::record::spec_weight;
 use crate::mutants::{Bug, is_on};
+use crate::state::bounds::{MAX_UNDO, PLAN_BYTES, check_spec, full};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::limits::{MAX_UNDO, PLAN_BYTES, check_spec, full};
 use crate::state::{Answer, ClusterChange, Need, Refused, Step, TaskPlan, TaskSpec, TaskStage, TaskState, When};
 use crate::types::{ClusterTime, Fence, TaskId};
 

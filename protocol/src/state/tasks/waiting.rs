@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::state::limits::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
+use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::{Offer, Pauses, TaskSpec};
 use crate::types::TaskId;
 

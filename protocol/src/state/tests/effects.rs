@@ -1,7 +1,7 @@
 //! Tests of the effects that tasks write together with their results.
 
 use super::*;
-use crate::state::effects::Metadata;
+use crate::state::tasks::effects::Metadata;
 use crate::types::{Fence, TaskId};
 
 fn effects(effects: Vec<TaskEffect>) -> Outcome {
@@ -97,8 +97,8 @@ fn an_effect_that_is_refused_fails_its_attempt_for_good_and_none_is_done() {
         (vec![add("full", 1)], "leaves the range"),
         (vec![set("twice", "1"), TaskEffect::Delete("twice".into())], "\"twice\" twice"),
         (vec![set("", "1")], "must not be empty"),
-        (vec![set(&"k".repeat(limits::MAX_KEY + 1), "1")], "513 bytes exceed"),
-        (vec![add("n", 1); limits::MAX_EFFECTS + 1], "131 effects"),
+        (vec![set(&"k".repeat(bounds::MAX_KEY + 1), "1")], "513 bytes exceed"),
+        (vec![add("n", 1); bounds::MAX_EFFECTS + 1], "131 effects"),
         (vec![TaskEffect::Put { key: "k".into(), value: vec![0; MAX_VALUE].into() }], "more than the limit of 1048576"),
     ];
     for (refused, words) in cases {
@@ -123,17 +123,17 @@ fn a_full_cluster_refuses_effects_that_would_grow_it() {
         |others, effect: &[TaskEffect]| {
             let State { time, revision, keys, counters, clients, rights, .. } = &mut state;
             let step = &mut Step { time: *time, revision, changes: &mut Vec::new() };
-            let quota = limits::Quota::default();
+            let quota = bounds::Quota::default();
             Metadata { keys, counters, clients, rights, quota, others }.perform(effect, step)
         },
-        limits::MAX_BYTES - 1_000,
+        bounds::MAX_BYTES - 1_000,
     );
     let [more, less] = [1_001, 100].map(|len| TaskEffect::Put { key: "k".into(), value: vec![7; len].into() });
     assert!(matches!(perform(room, &[more]), Err(Refused::Quota(_))));
-    assert!(matches!(perform(limits::MAX_BYTES, &[add("n", 1)]), Err(Refused::Quota(_))));
+    assert!(matches!(perform(bounds::MAX_BYTES, &[add("n", 1)]), Err(Refused::Quota(_))));
     assert_eq!(perform(room, &[less, add("n", 1)]), Ok(()));
     assert!(
-        matches!(perform(limits::MAX_BYTES, &[set("k", "longer"), add("n", 1)]), Ok(())),
+        matches!(perform(bounds::MAX_BYTES, &[set("k", "longer"), add("n", 1)]), Ok(())),
         "what is there may change"
     );
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::world::{World, done};
 use crate::access::{Access, ClientRole};
+use crate::state::bounds::{MAX_KIND, MAX_NODES, MAX_SESSIONS, WINDOW};
 use crate::state::image::Item;
-use crate::state::limits::{MAX_KIND, MAX_NODES, MAX_SESSIONS, WINDOW};
 use crate::state::*;
 use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Seq, SessionId, UnixTime};
 use crate::version::Version;

@@ -152,5 +152,5 @@ fn tokens_and_workers_are_in_snapshots_and_bounded() {
         NewJoinToken { hash: TokenHash(hash), ttl: TTL }
     };
     let fits = (0..).take_while(|&number| joins.create(token(number), ClusterTime(0)).is_ok()).count();
-    assert_eq!(fits, limits::MAX_JOIN_TOKENS);
+    assert_eq!(fits, bounds::MAX_JOIN_TOKENS);
 }

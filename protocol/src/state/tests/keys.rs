@@ -119,7 +119,7 @@ fn keys_and_values_have_a_limit() {
     let value = |len| Operation::Put(Put::new("a", vec![0; len]));
     written(world.client(value(MAX_VALUE)));
     assert!(matches!(world.client(value(MAX_VALUE + 1)), Answer::Refused(Refused::TooLarge { .. })));
-    let longest = "k".repeat(limits::MAX_KEY);
+    let longest = "k".repeat(bounds::MAX_KEY);
     written(world.client(put(&longest, "", Expect::Any)));
     let too_long = format!("{longest}k");
     assert!(matches!(world.client(put(&too_long, "", Expect::Any)), Answer::Refused(Refused::TooLarge { .. })));
@@ -206,8 +206,8 @@ fn a_session_owns_a_bounded_number_of_keys() {
     written(world.client(Operation::Put(of(session, "more"))));
 
     let long = world.register(LONG);
-    let key = |number: usize| format!("{number:0>width$}", width = limits::MAX_KEY);
-    let fit = limits::MAX_OWNED_BYTES / limits::MAX_KEY;
+    let key = |number: usize| format!("{number:0>width$}", width = bounds::MAX_KEY);
+    let fit = bounds::MAX_OWNED_BYTES / bounds::MAX_KEY;
     for number in 0..fit {
         written(world.client(Operation::Put(of(long, &key(number)))));
     }
@@ -236,7 +236,7 @@ fn a_key_with_a_time_to_live_goes_when_it_is_over_and_not_before() {
     world.expire();
     assert_eq!(gone(&world, KeyEnd::Expired), ["b"]);
     assert_eq!(page(&world, &list("", "", 9)).0, ["c"]);
-    for ttl in [Duration::ZERO, limits::MAX_KEEP + Duration::from_millis(1)] {
+    for ttl in [Duration::ZERO, bounds::MAX_KEEP + Duration::from_millis(1)] {
         let put = Operation::Put(Put { ttl: Some(ttl), ..Put::new("a", "v") });
         assert!(matches!(world.client(put), Answer::Refused(Refused::Invalid(_))));
     }
@@ -315,7 +315,7 @@ fn a_transaction_that_is_refused_at_one_step_does_nothing() {
         KeyOperation::Put(Put::new("b", "again")),
         KeyOperation::Delete(Delete { key: "b".into(), expect: Expect::Any }),
         KeyOperation::Delete(Delete { key: "a".into(), expect: Expect::Revision(Revision(1_000)) }),
-        KeyOperation::Put(Put { sequence: true, ..Put::new("k".repeat(limits::MAX_KEY), "v") }),
+        KeyOperation::Put(Put { sequence: true, ..Put::new("k".repeat(bounds::MAX_KEY), "v") }),
     ];
     for step in steps {
         let then = vec![KeyOperation::Put(Put::new("b", "2")), step.clone()];
@@ -344,14 +344,14 @@ fn a_transaction_has_bounds_in_every_direction() {
         assert!(matches!(answer, Answer::Refused(Refused::TooLarge { .. })), "{answer:?}");
     };
     let gets = |count| (0..count).map(|_| KeyOperation::Get("a".into())).collect::<Vec<_>>();
-    let many = gets(limits::MAX_STEPS + 1);
+    let many = gets(bounds::MAX_STEPS + 1);
     refused(&mut world, Transaction { then: many.clone(), ..Transaction::default() });
     refused(&mut world, Transaction { or_else: many, ..Transaction::default() });
-    let when = vec![Condition::Lives(SessionId(1)); limits::MAX_STEPS + 1];
+    let when = vec![Condition::Lives(SessionId(1)); bounds::MAX_STEPS + 1];
     refused(&mut world, Transaction { when, ..Transaction::default() });
     let halves = ["a", "b"].map(|key| KeyOperation::Put(Put::new(key, vec![0; MAX_VALUE / 2 + 1])));
     refused(&mut world, Transaction { or_else: halves.to_vec(), ..Transaction::default() });
-    written(world.client(Operation::Put(Put::new("a", vec![0; limits::MAX_TRANSACTION_READ]))));
+    written(world.client(Operation::Put(Put::new("a", vec![0; bounds::MAX_TRANSACTION_READ]))));
     transacted(world.client(Operation::Transact(Transaction { then: gets(1), ..Transaction::default() })));
     refused(&mut world, Transaction { then: gets(2), ..Transaction::default() });
 }

@@ -1,6 +1,6 @@
 //! Tests of the replicated state. Each one checks a rule that its name states.
 
-mod bounds;
+mod edges;
 mod effects;
 mod forms;
 mod image;
@@ -60,7 +60,7 @@ fn a_full_cluster_refuses_what_would_grow_it_and_takes_the_rest() {
     let big = Bytes::from(vec![7; MAX_VALUE]);
     let big = |key: u64| Operation::Put(Put::new(format!("{key}"), big.clone()));
     let fits = (0..).take_while(|&key| matches!(ask(big(key)), Answer::Written(_))).count() as u64;
-    assert_eq!(fits, limits::MAX_BYTES / MAX_VALUE as u64 - 1);
+    assert_eq!(fits, bounds::MAX_BYTES / MAX_VALUE as u64 - 1);
     assert!(matches!(ask(big(fits)), Answer::Refused(Refused::Quota(_))));
     let task = TaskSpec::new("a", vec![0; MAX_VALUE]);
     assert!(matches!(ask(Operation::Submit(vec![task])), Answer::Refused(Refused::Quota(_))));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::naive_rights::NaiveRights;
-use crate::state::limits::{check_batch, check_offer, check_ttl};
+use crate::state::bounds::{check_batch, check_offer, check_ttl};
 use crate::state::tasks::backoff;
 use crate::state::*;
 use crate::types::*;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::naive::Naive;
-use crate::state::limits::{check_key, check_size};
+use crate::state::bounds::{check_key, check_size};
 use crate::state::*;
 use crate::types::*;
 use crate::wire::MAX_VALUE;

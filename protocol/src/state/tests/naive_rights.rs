@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::naive::{Naive, Outcomes};
-use crate::state::limits::{MAX_CLAIM_VALUE, MAX_OUTCOME, check_key, check_size};
+use crate::state::bounds::{MAX_CLAIM_VALUE, MAX_OUTCOME, check_key, check_size};
 use crate::state::*;
 use crate::types::*;
 

@@ -129,7 +129,7 @@ fn the_number_of_pauses_is_limited() {
     assert!(matches!(world.client(Operation::Pause(pause(""))), Answer::Refused(Refused::Invalid(_))));
     // Nodes without a session give their places to others.
     let mut pauses = Pauses::default();
-    for node in 0..=limits::MAX_NODES as u64 {
+    for node in 0..=bounds::MAX_NODES as u64 {
         pauses.execute(&PauseOperation::DrainWorker(NodeId(node)), |node| node.0 < 10).unwrap();
     }
     assert_eq!(pauses.view().workers.len(), 11);

@@ -153,7 +153,7 @@ fn a_paused_kind_leaves_its_permits_to_others() {
 fn a_pause_of_very_many_tasks_takes_several_steps() {
     let mut world = World::with_worker();
     let plan = TaskPlan { limits: limits(&["unset"], None), ..TaskPlan::default() };
-    let count = limits::MAX_EXPIRED_AT_ONCE + 10;
+    let count = bounds::MAX_EXPIRED_AT_ONCE + 10;
     let plans = (0..count as u32).map(|place| (place, plan.clone())).collect();
     world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", ""); count], plans });
     let settle = |world: &mut World| {
@@ -290,8 +290,8 @@ fn limits_that_make_no_sense_are_refused() {
         let set = LimitOperation::Set { name: "a".into(), limit };
         assert!(matches!(world.client(Operation::Limit(set)), Answer::Refused(Refused::Invalid(_))), "{limit:?}");
     }
-    let many: Vec<String> = (0..=limits::MAX_TASK_LIMITS).map(|number| number.to_string()).collect();
-    let long = "x".repeat(limits::MAX_KIND + 1);
+    let many: Vec<String> = (0..=bounds::MAX_TASK_LIMITS).map(|number| number.to_string()).collect();
+    let long = "x".repeat(bounds::MAX_KIND + 1);
     for names in [many.iter().map(String::as_str).collect(), vec![""], vec![long.as_str()]] {
         let plan = TaskPlan { limits: limits(&names, None), ..TaskPlan::default() };
         assert!(matches!(try_submit(&mut world, TaskSpec::new("a", ""), plan), Answer::Refused(_)), "{names:?}");

@@ -178,7 +178,7 @@ fn ended_and_forgotten_tasks_hold_nothing_back() {
     let follower = after(&mut world, &[task], false);
     world.expire();
     assert!(is_ready(&world, follower));
-    pass(&mut world, limits::MIN_KEEP);
+    pass(&mut world, bounds::MIN_KEEP);
     assert_eq!(world.state.task_state(task), None);
     let late = after(&mut world, &[task], true);
     assert!(is_ready(&world, late));
@@ -218,7 +218,7 @@ fn plans_that_cannot_be_fulfilled_are_refused() {
     let next = TaskId(1);
     let itself = TaskPlan { after: [next].into(), any_end: true, ..TaskPlan::default() };
     assert!(why(try_planned(&mut world, itself)).contains("t1 does not exist"), "so there are no cycles");
-    let many = world.submit_all(vec![TaskSpec::new("a", ""); limits::MAX_AFTER + 1]);
+    let many = world.submit_all(vec![TaskSpec::new("a", ""); bounds::MAX_AFTER + 1]);
     let all: BTreeSet<TaskId> = many.iter().map(|submitted| submitted.task).collect();
     assert!(why(try_planned(&mut world, TaskPlan { after: all, ..TaskPlan::default() })).contains("1000 are allowed"));
     let (tasks, plans) = (vec![TaskSpec::new("a", "")], BTreeMap::from([(1, TaskPlan::default())]));
@@ -271,8 +271,8 @@ fn one_step_ends_fewer_tasks_if_each_waits_for_many() {
         let command = Command::Client { session: SessionId(1), seq, first_incomplete: seq, operation };
         state.apply(now, &command, &mut Vec::new())
     };
-    ask(&mut state, Operation::Submit(vec![TaskSpec::new("a", ""); limits::MAX_AFTER]));
-    let last = TaskId(limits::MAX_AFTER as u64);
+    ask(&mut state, Operation::Submit(vec![TaskSpec::new("a", ""); bounds::MAX_AFTER]));
+    let last = TaskId(bounds::MAX_AFTER as u64);
     let after = (1..=last.0).map(TaskId).collect();
     let plan = TaskPlan { deadline: Some(When::In(SECOND)), after, ..TaskPlan::default() };
     for _ in 0..3 {

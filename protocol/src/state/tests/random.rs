@@ -377,7 +377,7 @@ impl Run {
         let newest = self.seqs.entry(client.id).or_insert(0);
         let (seq, first_incomplete) = match self.chance.below(12) {
             0 => (Seq(newest.saturating_sub(3).max(1)), Seq(1)),
-            1 => (Seq(*newest + limits::WINDOW + 9), client.first_incomplete),
+            1 => (Seq(*newest + bounds::WINDOW + 9), client.first_incomplete),
             2 if *newest > 0 => (Seq(*newest), client.first_incomplete),
             _ => {
                 *newest += 1;

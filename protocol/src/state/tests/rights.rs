@@ -1,7 +1,7 @@
 //! Tests of rights and counters.
 
 use super::*;
-use crate::state::limits::MAX_FORGOTTEN;
+use crate::state::bounds::MAX_FORGOTTEN;
 use crate::types::{ClaimId, Fence};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -131,7 +131,7 @@ fn a_claim_ends_by_its_own_session_and_nobody_elses_word() {
     assert_eq!(world.right(release(a, first.claim)), Answer::Ok);
     assert_eq!(ask(&world, a), Answer::Ended(claims.clone()));
     assert_eq!(ask(&world, b), Answer::Ended(vec![first.claim]));
-    let many = Query::AwaitEnd { session: a, claims: vec![ClaimId(0); limits::MAX_OWNED + 1] };
+    let many = Query::AwaitEnd { session: a, claims: vec![ClaimId(0); bounds::MAX_OWNED + 1] };
     assert!(matches!(world.state.query(&many), Answer::Refused(Refused::TooLarge { .. })));
 }
 
@@ -353,7 +353,7 @@ fn claims_of_a_session_have_a_limit() {
         let command = Command::Client { session: SessionId(1), seq: Seq(seq), first_incomplete: Seq(seq), operation };
         state.apply(ClusterTime(1), &command, &mut vec![])
     };
-    for seq in 1..=limits::MAX_OWNED as u64 {
+    for seq in 1..=bounds::MAX_OWNED as u64 {
         assert!(matches!(ask(seq, claim(seq)), Answer::Claimed(_)));
     }
     assert!(matches!(ask(5_000, claim(5_000)), Answer::Refused(Refused::Quota(_))));

@@ -167,7 +167,7 @@ fn a_node_that_does_not_know_the_time_zone_leaves_a_tick_to_others() {
 #[test]
 fn ticks_without_room_remain_due() {
     let mut world = world(Overlap::Parallel, Missed::All);
-    world.client(Operation::SetQuota(limits::Quota(*limits::QUOTAS.start())));
+    world.client(Operation::SetQuota(bounds::Quota(*bounds::QUOTAS.start())));
     let task = TaskSpec::new("report", vec![0; MAX_VALUE]);
     set(&mut world, Schedule { task, ..schedule(Overlap::Parallel, Missed::All) }, FIRST);
     // The checks of `World` would read all tasks after each command.

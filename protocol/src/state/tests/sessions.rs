@@ -1,7 +1,7 @@
 //! Tests of client and node sessions.
 
 use super::*;
-use crate::state::limits::MAX_NODES;
+use crate::state::bounds::MAX_NODES;
 use crate::types::Fence;
 
 const EXPIRED: Answer = Answer::Refused(Refused::SessionExpired);
@@ -70,8 +70,8 @@ fn a_session_has_512_requests_under_way_and_no_answer_is_evicted() {
     let mut world = World::new();
     let session = world.register(Duration::from_secs(10));
     let answers: Vec<_> =
-        (1..=limits::WINDOW).map(|seq| world.request(session, Seq(seq), Seq(1), put("a", "1", Expect::Any))).collect();
-    let next = Seq(limits::WINDOW + 1);
+        (1..=bounds::WINDOW).map(|seq| world.request(session, Seq(seq), Seq(1), put("a", "1", Expect::Any))).collect();
+    let next = Seq(bounds::WINDOW + 1);
     assert_eq!(world.request(session, next, Seq(1), put("a", "2", Expect::Any)), Answer::Refused(Refused::Busy));
     assert_eq!(
         world.request(session, Seq(u64::MAX), Seq(1), put("a", "2", Expect::Any)),
@@ -211,14 +211,14 @@ fn sessions_over_the_limit_are_refused_and_replace_none() {
         assert!(matches!(register(), Answer::Registered(_)));
     }
     assert!(matches!(register(), Answer::Refused(Refused::Quota(_))));
-    assert_eq!(state.clients.sessions().len(), limits::MAX_SESSIONS);
+    assert_eq!(state.clients.sessions().len(), bounds::MAX_SESSIONS);
 }
 
 #[test]
 fn requests_are_put_off_while_there_is_no_room_for_their_answers() {
     let mut state = State::default();
     let mut ask = |command| state.apply(ClusterTime(1), &command, &mut vec![]);
-    let specs = vec![TaskSpec { once_key: Some("k".into()), ..TaskSpec::new("a", "") }; limits::MAX_BATCH];
+    let specs = vec![TaskSpec { once_key: Some("k".into()), ..TaskSpec::new("a", "") }; bounds::MAX_BATCH];
     let request = |session, seq, first_incomplete| {
         let operation = Operation::Submit(specs.clone());
         Command::Client { session, seq: Seq(seq), first_incomplete: Seq(first_incomplete), operation }
@@ -229,7 +229,7 @@ fn requests_are_put_off_while_there_is_no_room_for_their_answers() {
             panic!("full")
         };
         sessions.push(session);
-        for seq in 1..=limits::WINDOW {
+        for seq in 1..=bounds::WINDOW {
             match ask(request(session, seq, 1)) {
                 Answer::Submitted(_) => {}
                 Answer::Refused(Refused::Busy) => break 'full,
@@ -239,8 +239,8 @@ fn requests_are_put_off_while_there_is_no_room_for_their_answers() {
     }
     // The next request reports that the first client has all of its replies. This makes room for all clients.
     let (first, last) = (sessions[0], *sessions.last().unwrap());
-    assert!(matches!(ask(request(first, limits::WINDOW + 1, limits::WINDOW + 1)), Answer::Submitted(_)));
-    assert!(matches!(ask(request(last, limits::WINDOW, 1)), Answer::Submitted(_)));
+    assert!(matches!(ask(request(first, bounds::WINDOW + 1, bounds::WINDOW + 1)), Answer::Submitted(_)));
+    assert!(matches!(ask(request(last, bounds::WINDOW, 1)), Answer::Submitted(_)));
 }
 
 #[test]
@@ -272,12 +272,12 @@ fn a_client_that_asks_for_nothing_more_takes_no_room_for_answers_that_it_has() {
 fn one_expire_ends_a_bounded_number_and_the_master_hears_that_there_is_more() {
     let mut state = State::default();
     let mut changes = Vec::new();
-    for _ in 0..=limits::MAX_EXPIRED_AT_ONCE {
+    for _ in 0..=bounds::MAX_EXPIRED_AT_ONCE {
         state.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_millis(1) }, &mut changes);
     }
     changes.clear();
     state.apply(ClusterTime(9), &Command::Expire { before: ClusterTime(9) }, &mut changes);
-    assert_eq!(changes.len(), limits::MAX_EXPIRED_AT_ONCE + 1);
+    assert_eq!(changes.len(), bounds::MAX_EXPIRED_AT_ONCE + 1);
     assert_eq!(changes.last(), Some(&ClusterChange::NextExpiry(ClusterTime(2))));
     assert_eq!(state.clients.sessions().len(), 1);
     state.apply(ClusterTime(9), &Command::Expire { before: ClusterTime(9) }, &mut changes);
@@ -293,7 +293,7 @@ fn one_expire_ends_the_more_sessions_the_less_they_own() {
         other => panic!("no session: {other:?}"),
     });
     for session in owners {
-        for number in 1..=limits::MAX_OWNED as u64 {
+        for number in 1..=bounds::MAX_OWNED as u64 {
             let seq = Seq(number);
             let operation = Operation::Put(Put { owner: Some(session), ..Put::new(format!("{session}/{number}"), "") });
             let put = Command::Client { session, seq, first_incomplete: seq, operation };
@@ -523,7 +523,7 @@ fn a_node_hosts_a_bounded_number_of_sessions() {
         let seq = Seq(seq);
         apply(Command::Client { session: client, seq, first_incomplete: seq, operation: hosted(1, false) })
     };
-    let count = limits::MAX_HOSTED as u64;
+    let count = bounds::MAX_HOSTED as u64;
     assert!((1..=count).all(|seq| matches!(open(seq), Answer::Registered(_))));
     assert!(matches!(open(count + 1), Answer::Refused(Refused::Quota(_))));
 }

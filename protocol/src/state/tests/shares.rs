@@ -1,7 +1,7 @@
 //! Tests of the shares of the quota: data that is stored only for a time leaves room for other data.
 
 use super::*;
-use crate::state::limits::{MAX_KEY, PLAN_BYTES, QUOTAS};
+use crate::state::bounds::{MAX_KEY, PLAN_BYTES, QUOTAS};
 use crate::types::UnixTime;
 
 /// The date on which the tests of schedules begin.

@@ -64,14 +64,14 @@ fn a_task_that_makes_no_sense_is_refused() {
     let spec = || TaskSpec::new("a", "");
     let day = Duration::from_secs(24 * 3600);
     let wrong = [
-        TaskSpec { kind: "k".repeat(limits::MAX_KIND + 1), ..spec() },
+        TaskSpec { kind: "k".repeat(bounds::MAX_KIND + 1), ..spec() },
         TaskSpec { payload: Bytes::from(vec![0; MAX_VALUE + 1]), ..spec() },
         TaskSpec { delivery: Delivery::AtMostOnce, retries: 1, ..spec() },
         TaskSpec { keep: 31 * day, ..spec() },
         TaskSpec { timeout: 31 * day, ..spec() },
         TaskSpec { backoff: Duration::MAX, ..spec() },
         TaskSpec { once_key: Some(String::new()), ..spec() },
-        TaskSpec { once_key: Some("k".repeat(limits::MAX_KEY + 1)), ..spec() },
+        TaskSpec { once_key: Some("k".repeat(bounds::MAX_KEY + 1)), ..spec() },
         TaskSpec { needs: (0..65).map(|n| (n.to_string(), String::new())).collect(), ..spec() },
         TaskSpec { needs: BTreeMap::from([("zone".into(), "z".repeat(300))]), ..spec() },
     ];
@@ -82,7 +82,7 @@ fn a_task_that_makes_no_sense_is_refused() {
             "{answer:?}: {spec:?}"
         );
     }
-    let too_many = vec![spec(); limits::MAX_BATCH + 1];
+    let too_many = vec![spec(); bounds::MAX_BATCH + 1];
     assert!(matches!(world.client(Operation::Submit(too_many)), Answer::Refused(Refused::TooLarge { .. })));
 }
 
@@ -118,7 +118,7 @@ fn a_record_that_nobody_wants_kept_stays_long_enough_to_be_seen() {
     world.finish(task, fence, done("out"));
     world.expire();
     assert!(world.view(task).state.is_final());
-    world.advance(limits::MIN_KEEP);
+    world.advance(bounds::MIN_KEEP);
     world.expire();
     assert_eq!(world.state.task_state(task), None);
 }
@@ -322,7 +322,7 @@ fn cancelled_tasks_are_counted_apart_as_long_as_they_are_kept() {
     let fence = world.assign(tasks[1], 1);
     world.finish(tasks[1], fence, Outcome::Failed { message: "no".into(), output: Bytes::new(), retry: false });
     assert_eq!(cancelled(&world), (Answer::Count(1), 2));
-    world.advance(limits::MAX_KEEP);
+    world.advance(bounds::MAX_KEEP);
     world.expire();
     assert_eq!(cancelled(&world), (Answer::Count(0), 0));
 }
@@ -349,14 +349,14 @@ fn an_attempt_handed_back_or_not_held_counts_against_nothing() {
         assert_eq!(not_before(&world, task), world.now);
     }
     let view = world.view(task);
-    assert_eq!((view.attempts, view.history.len()), (50, limits::MAX_HISTORY));
+    assert_eq!((view.attempts, view.history.len()), (50, bounds::MAX_HISTORY));
 }
 
 #[test]
 fn a_task_that_kills_three_workers_is_not_given_to_a_fourth() {
     let mut world = World::with_worker();
     let (killer, neighbour) = (world.submit(TaskSpec::new("a", "")), world.submit(TaskSpec::new("b", "")));
-    for number in 1..=limits::MAX_DEATHS {
+    for number in 1..=bounds::MAX_DEATHS {
         let fence = world.assign(killer, number);
         if number == 1 {
             world.release(killer, fence, ReleaseCause::Evidence);
@@ -401,7 +401,7 @@ fn a_result_that_is_too_large_fails_its_attempt_for_good() {
     let message = "ü".repeat(5_000);
     world.finish(failed, fence, Outcome::Failed { message, retry: false, output });
     let TaskState::Failed { message, output, .. } = world.view(failed).state else { panic!("it failed") };
-    assert_eq!((message.len(), output.len()), (limits::MAX_TEXT, MAX_VALUE));
+    assert_eq!((message.len(), output.len()), (bounds::MAX_TEXT, MAX_VALUE));
 }
 
 #[test]
@@ -456,7 +456,7 @@ fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_
     while !world.state.is_crowded(&Operation::Submit(vec![big.clone()])) {
         tasks.push(world.submit(big.clone()));
     }
-    assert_eq!(tasks.len() as u64, limits::MAX_BACKLOG / MAX_VALUE as u64 - 1);
+    assert_eq!(tasks.len() as u64, bounds::MAX_BACKLOG / MAX_VALUE as u64 - 1);
     let (first, next) = (Seq(1_000), Seq(1_001));
     let ask = |world: &mut World, seq, operation| world.request(world.client, seq, first, operation);
     let more = || Operation::Submit(vec![big.clone()]);
@@ -477,7 +477,7 @@ fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_
     let fence = world.assign(tasks[1], 1);
     world.finish(tasks[1], fence, Outcome::done(vec![0; MAX_VALUE]));
     assert!(world.state.is_crowded(&more()));
-    world.advance(limits::MIN_KEEP);
+    world.advance(bounds::MIN_KEEP);
     world.apply(Command::Renew { sessions: vec![world.client, world.worker] });
     world.expire();
     assert!(!world.state.is_crowded(&more()));
@@ -486,7 +486,7 @@ fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_
 #[test]
 fn what_somebody_wants_kept_leaves_the_backlog_when_it_has_ended() {
     let mut world = World::with_worker();
-    let spec = TaskSpec { keep: limits::MIN_KEEP + Duration::from_millis(1), ..TaskSpec::new("a", vec![0; MAX_VALUE]) };
+    let spec = TaskSpec { keep: bounds::MIN_KEEP + Duration::from_millis(1), ..TaskSpec::new("a", vec![0; MAX_VALUE]) };
     let more = Operation::Submit(vec![TaskSpec::new("a", vec![0; MAX_VALUE])]);
     for _ in 0..limits::MAX_BACKLOG / MAX_VALUE as u64 {
         let task = world.submit(spec.clone());
@@ -499,7 +499,7 @@ fn what_somebody_wants_kept_leaves_the_backlog_when_it_has_ended() {
 #[test]
 fn a_task_that_has_ended_counts_for_little_with_its_once_key_and_is_shown_as_it_was() {
     let mut world = World::with_worker();
-    let once_key = Some("k".repeat(limits::MAX_KEY));
+    let once_key = Some("k".repeat(bounds::MAX_KEY));
     let tasks =
         world.submit_all(vec![TaskSpec::new("tenure.noop", ""), TaskSpec { once_key, ..TaskSpec::new("a", "") }]);
     let mut counted = Vec::new();
@@ -513,7 +513,7 @@ fn a_task_that_has_ended_counts_for_little_with_its_once_key_and_is_shown_as_it_
         counted.push(before.0 - world.state.tasks.bytes());
     }
     assert!(counted.iter().all(|freed| *freed > 550), "{counted:?}");
-    assert!(world.state.tasks.bytes() < 400 + 2 * limits::MAX_KEY as u64);
+    assert!(world.state.tasks.bytes() < 400 + 2 * bounds::MAX_KEY as u64);
 }
 
 #[test]
@@ -550,7 +550,7 @@ fn a_dead_task_is_replayed_once_and_forgotten_only_when_it_is_dead() {
     assert_eq!((world.state.task_state(dead), world.summary().failed), (None, 0));
     assert!(world.state.task_state(task).is_some());
     assert!(world.submit(spec()) > task, "its once key is free");
-    let too_many = vec![dead; limits::MAX_FORGOTTEN + 1];
+    let too_many = vec![dead; bounds::MAX_FORGOTTEN + 1];
     assert!(matches!(world.client(Operation::ForgetTasks(too_many)), Answer::Refused(Refused::TooLarge { .. })));
 }
 

@@ -59,10 +59,10 @@ fn an_expired_token_is_invalid_and_gives_its_name_back() {
 #[test]
 fn the_number_of_tokens_and_their_texts_are_limited() {
     let mut world = World::new();
-    let long = "x".repeat(limits::MAX_KIND + 1);
+    let long = "x".repeat(bounds::MAX_KIND + 1);
     assert!(matches!(world.client(create(&long, 0, None)), Answer::Refused(Refused::TooLarge { .. })));
     assert!(matches!(world.client(create("", 0, None)), Answer::Refused(Refused::Invalid(_))));
-    let count = u16::try_from(limits::MAX_TOKENS).unwrap();
+    let count = u16::try_from(bounds::MAX_TOKENS).unwrap();
     for number in 0..count {
         assert_eq!(world.client(create(&number.to_string(), number, None)), OK);
     }

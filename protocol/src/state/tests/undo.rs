@@ -185,7 +185,7 @@ fn undo_records_are_checked_limited_and_added_once() {
         assert_eq!(add(&mut world, task, fence, numbered(number)), Answer::Ok);
     }
     let with_key = TaskSpec { once_key: Some("key".into()), ..TaskSpec::new("undo", "") };
-    for spec in [numbered(limits::MAX_UNDO), TaskSpec::new("", ""), with_key] {
+    for spec in [numbered(bounds::MAX_UNDO), TaskSpec::new("", ""), with_key] {
         let refused = add(&mut world, task, fence, spec);
         assert!(matches!(refused, Answer::Refused(Refused::Invalid(_))), "{refused:?}");
     }

@@ -27,8 +27,8 @@ pub use self::path::{is_name, is_own, is_path, parent_of};
 pub use self::types::*;
 pub use self::view::Tree;
 
+use super::bounds::MAX_IMPORTED_REVISION;
 use super::keys::WriteContext;
-use super::limits::MAX_IMPORTED_REVISION;
 use super::{About, Answer, ClientEnd, ClusterChange, OpenSession, Refused, State, Step};
 use crate::mutants::{Bug, is_on};
 use crate::types::{Revision, SessionId, UnixTime};

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AccessList, Caller};
 use crate::state::TokenHash;
-use crate::state::limits::{MAX_IMPORTED_PARENTS, MAX_PATH, check_size};
+use crate::state::bounds::{MAX_IMPORTED_PARENTS, MAX_PATH, check_size};
 use crate::state::{Refused, is_path};
 use crate::text::{MAX_QUOTE, abridged};
 use crate::types::{Revision, SessionId, UnixTime};

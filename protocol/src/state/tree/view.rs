@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{AccessList, Connection, Passwords, PathView, Permissions, ReadPath, Stat, TreeFault};
+use crate::state::bounds::MAX_CHILDREN_BYTES;
 use crate::state::keys::Keys;
-use crate::state::limits::MAX_CHILDREN_BYTES;
 use crate::state::{Answer, Refused, TokenHash};
 use crate::types::{Revision, SessionId};
 

@@ -16,7 +16,7 @@ use zookeeper::ConnectionId;
 use zookeeper::wire::{AUTH_XID, FRAME_MAX, Hello, PING_XID, Password, Request, Watches, Welcome, take_frame};
 
 use super::ToServer;
-use crate::check::Verdict;
+use crate::checks::check::Verdict;
 use crate::options::{MS, SECOND};
 use crate::world::{Happening, Seen, World};
 

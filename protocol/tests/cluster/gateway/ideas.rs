@@ -14,7 +14,7 @@ use zookeeper::wire::{Acl, Create, Request, op};
 
 use super::client::USER;
 use super::{PLAIN_CALL, PREFIX};
-use crate::check::Verdict;
+use crate::checks::check::Verdict;
 use crate::options::SECOND;
 use crate::world::World;
 

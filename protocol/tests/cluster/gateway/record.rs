@@ -11,7 +11,7 @@ use zookeeper::ConnectionId;
 use zookeeper::wire::EventKind;
 
 use super::peer_of;
-use crate::check::Verdict;
+use crate::checks::check::Verdict;
 use crate::naive_tree::{Applied, NaiveTree};
 
 /// The beginning of all keys that ZooKeeper's clients use. Other clients leave them alone.

@@ -16,7 +16,7 @@ use super::client::{Client, Link, Session, USER, Watch};
 use super::ideas::{BOX, LOCK};
 use super::record::TreeRecord;
 use super::script::in_words;
-use crate::check::Verdict;
+use crate::checks::check::Verdict;
 use crate::naive_tree::NaiveTree;
 use crate::world::World;
 

@@ -1,0 +1,251 @@
+//! Events: this replica derives them from the entries that it applies, adds what it observes itself, and tells clients.
+//!
+//! # Invariants
+//!
+//! * No entry is written for an event, and a successful task makes none.
+//! * An event about a task, a schedule or a kind has its name as the scope. So clients with another prefix do not see
+//!   it.
+
+use std::collections::BTreeSet;
+
+use super::event_history::Fact;
+use crate::durable::Entry;
+use crate::effects::Effects;
+use crate::events::EventsAfter;
+use crate::replica::Replica;
+use crate::replica::batch::Waiter;
+use crate::replica::blocking_queries::{BlockingQuery, Subject};
+use crate::state::{
+    Answer, ClientEnd, ClusterChange, Command, HistoryEvent, MasterCommand, Operation, PauseOperation, Query,
+    ReleaseCause, RosterChange, ScheduleOperation, TaskStage, TaskState, TaskView,
+};
+use crate::types::{Attempt, Fence, NodeId, Revision, TaskId};
+use crate::version::Version;
+
+impl Replica {
+    /// Answers with the events after one. If there are none and the client waits, it is answered later.
+    pub(in crate::replica) fn answer_events(&mut self, waiter: Waiter, query: &EventsAfter, effects: &mut Effects) {
+        match self.find_events(query) {
+            Ok(answer) => self.respond(waiter, Ok(answer), effects),
+            Err(later) => self.wait(Subject::Events, waiter, Query::Events(later), effects),
+        }
+    }
+
+    /// Answers the clients that wait for events, if this step had any.
+    pub(in crate::replica) fn tell_events(&mut self, effects: &mut Effects) {
+        if !self.event_history.take_news() {
+            return;
+        }
+        for BlockingQuery { waiter, query, until } in self.blocking_queries.take(&Subject::Events) {
+            let Query::Events(query) = query else { continue };
+            match self.find_events(&query) {
+                Ok(answer) => self.respond(waiter, Ok(answer), effects),
+                // Events that the client may not see do not prolong its wait. Otherwise the client would take this
+                // node for dead, and the query would stay for as long as there are such events.
+                Err(later) => {
+                    let blocked = BlockingQuery { waiter, query: Query::Events(later), until };
+                    let has_room = self.blocking_queries.insert(Subject::Events, blocked);
+                    debug_assert!(has_room, "it was taken out above");
+                }
+            }
+        }
+    }
+
+    /// Returns the answer to a query, or the query that waits for the next event.
+    fn find_events(&self, query: &EventsAfter) -> Result<Answer, EventsAfter> {
+        let page = self.event_history.page(query, self.now, self.state.time());
+        if query.waits && page.events.is_empty() && page.missing_up_to.is_none() {
+            // The next look can skip the events that were searched already.
+            return Err(EventsAfter { after: page.next, ..query.clone() });
+        }
+        Ok(Answer::Events(Box::new(page)))
+    }
+
+    /// Records the election of a master. Its first entry does not name it, so only nodes that have heard it know it.
+    pub(in crate::replica) fn note_master(&mut self, entry: &Entry) {
+        let epoch = entry.id.epoch;
+        // This node may apply the entry after the epoch has ended.
+        let leader = || self.consensus.leader().filter(|_| epoch == self.consensus.epoch());
+        let master = self.monitor.master_of(epoch).or_else(leader);
+        self.record(entry, Fact::rare("master.elected", format!("was elected master in epoch {epoch}")).node(master));
+    }
+
+    /// Records the differences between the voters before an entry and those after it.
+    pub(in crate::replica) fn note_voters(&mut self, entry: &Entry, before: &BTreeSet<NodeId>) {
+        let now = self.state.roster().voters.clone();
+        for &node in now.difference(before) {
+            self.record(entry, Fact::rare("voter.added", "has a vote from now on").node(node));
+        }
+        for &node in before.difference(&now) {
+            self.record(entry, Fact::rare("voter.removed", "no longer has a vote").node(node));
+        }
+    }
+
+    /// Records the events of a command that was just applied. `changes` are its changes, and the last argument has the
+    /// revision and the cluster version before it.
+    pub(in crate::replica) fn note_command(
+        &mut self,
+        entry: &Entry,
+        command: &Command,
+        answer: &Answer,
+        changes: &[ClusterChange],
+        (revision, version): (Revision, Version),
+    ) {
+        for change in changes {
+            let fact = match change {
+                // The id of a session is the revision at which it was opened. An older one was only updated.
+                ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => {
+                    Some(Fact::rare("node.joined", "joined the cluster").node(opened.node))
+                }
+                ClusterChange::NodeEnded { node, .. } => Some(node_end(command).node(*node)),
+                ClusterChange::ClientEnded { session, cause } => {
+                    session_end(*cause).map(|why| Fact::frequent("session.ended", why).subject(session))
+                }
+                ClusterChange::Ended { task, fence, .. } => self.task_end(*task, fence.map(|(node, ..)| node)),
+                ClusterChange::Pending { attempt, .. } => {
+                    self.task(attempt.task).and_then(|task| retry(*attempt, &task))
+                }
+                _ => None,
+            };
+            if let Some(fact) = fact {
+                self.record(entry, fact);
+            }
+        }
+        if let Some(fact) = order(command, answer) {
+            self.record(entry, fact);
+        }
+        let risen = self.state.version();
+        if risen > version {
+            let fact = Fact::rare("cluster.upgraded", format!("has version {risen} from now on"));
+            self.record(entry, fact.subject("the cluster"));
+        }
+    }
+
+    pub(in crate::replica) fn observe_suspicion(&mut self, node: NodeId) {
+        self.observe(Fact::observed("node.suspected", "does not answer, so it is suspected to have failed").node(node));
+    }
+
+    /// Records that the link to a node broke. Links to other processes come and go.
+    pub(in crate::replica) fn observe_broken_link(&mut self, node: NodeId) {
+        if self.state.session_run(node).is_some() {
+            self.observe(Fact::observed("link.lost", "is no longer linked to the node that reports this").node(node));
+        }
+    }
+
+    /// Records that this node no longer knows a master. `leader` is the new one, if there is one already.
+    pub(in crate::replica) fn observe_lost_master(&mut self, leader: Option<NodeId>) {
+        if let (Some(lost), None) = (self.leader, leader) {
+            self.observe(Fact::observed("master.lost", "is no longer heard as the master").node(lost));
+        }
+    }
+
+    fn observe(&mut self, fact: Fact) {
+        self.event_history.record(self.now, self.state.time(), fact);
+    }
+
+    fn record(&mut self, entry: &Entry, fact: Fact) {
+        self.event_history.record(self.now, entry.time, fact);
+    }
+
+    fn task(&self, task: TaskId) -> Option<Box<TaskView>> {
+        match self.state.query(&Query::Task(task)) {
+            Answer::Task(view) => Some(view),
+            _ => None,
+        }
+    }
+
+    /// Returns the event for the end of a task that has no result.
+    fn task_end(&self, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
+        // This look is cheap, because most tasks succeed.
+        if !matches!(self.state.task_stage(id)?, TaskStage::Failed | TaskStage::Lost) {
+            return None;
+        }
+        let task = self.task(id)?;
+        let fact = match &task.state {
+            TaskState::Failed { message, .. } => {
+                Fact::frequent("task.failed", format!("({}) failed: {}", task.kind, line(message)))
+            }
+            _ => Fact::frequent("task.lost", format!("({}) may have run, and its worker is gone", task.kind)),
+        };
+        Some(fact.subject(id).scope(&task.kind).node(node))
+    }
+}
+
+/// Returns the event for the end of a node's session.
+fn node_end(command: &Command) -> Fact {
+    match command {
+        // Only a proof of death concerns all attempts.
+        Command::Master(MasterCommand::EndNode { begun, .. }) if begun.through < Fence(u64::MAX) => {
+            Fact::rare("node.left", "left the cluster")
+        }
+        Command::Client { operation: Operation::Roster(RosterChange::Remove(_)), .. } => {
+            Fact::rare("node.left", "was removed by an operator")
+        }
+        Command::Master(MasterCommand::EndNode { .. }) => Fact::rare("node.lost", "was lost: its process has ended"),
+        Command::Master(MasterCommand::OpenNode { .. }) => {
+            Fact::rare("node.lost", "was lost: a new process has taken its place")
+        }
+        _ => Fact::rare("node.lost", "was lost: it did not renew its session in time"),
+    }
+}
+
+/// Returns the end of a session in words, or `None` if its client closed it.
+fn session_end(cause: ClientEnd) -> Option<&'static str> {
+    match cause {
+        ClientEnd::Closed => None,
+        ClientEnd::Expired => Some("ended: its client did not renew it in time"),
+        ClientEnd::Killed => Some("ended: another client ended it"),
+        ClientEnd::Proven => Some("ended: the process of its client has ended"),
+        ClientEnd::Evidence => Some("ended: the node of its client is probably dead"),
+    }
+}
+
+/// Returns the event for an attempt after which the task runs again. There is none if the attempt never started.
+fn retry(attempt: Attempt, task: &TaskView) -> Option<Fact> {
+    let why = match &task.history.last()?.what {
+        HistoryEvent::Failed(message) => format!("failed: {}", line(message)),
+        HistoryEvent::Released(cause) => match cause {
+            ReleaseCause::HandedBack => return None,
+            ReleaseCause::TimedOut => "ran longer than it may".to_owned(),
+            ReleaseCause::Evidence | ReleaseCause::SessionEnded => "lost its worker".to_owned(),
+            ReleaseCause::NotHeld => "was given up by its worker".to_owned(),
+        },
+        _ => return None,
+    };
+    let node = task.history.iter().rev().find_map(|line| match line.what {
+        HistoryEvent::Assigned(node) => Some(node),
+        _ => None,
+    });
+    let fact = Fact::frequent("task.retried", format!("({}) runs again: attempt {} {why}", task.kind, attempt.number));
+    Some(fact.subject(attempt.task).scope(&task.kind).node(node))
+}
+
+/// Returns the event for an order of an operator, or for dates that a schedule has missed.
+fn order(command: &Command, answer: &Answer) -> Option<Fact> {
+    let Command::Client { operation, .. } = command else { return None };
+    match (operation, answer) {
+        (Operation::Schedule(ScheduleOperation::Tick { name, expected, ticks, next }), Answer::Submitted(_))
+            if next > expected && ticks.first() != Some(expected) =>
+        {
+            let fact = Fact::frequent("schedule.missed", "submitted no task for a date that came too late");
+            Some(fact.subject(format!("schedule {name}")).scope(name))
+        }
+        (Operation::Pause(order), Answer::Ok) => Some(match order {
+            PauseOperation::PauseKind(kind) => of_kind(kind, "kind.paused", "is paused: no attempts start"),
+            PauseOperation::DrainKind(kind) => of_kind(kind, "kind.draining", "accepts no new tasks"),
+            PauseOperation::ResumeKind(kind) => of_kind(kind, "kind.resumed", "runs again"),
+            PauseOperation::DrainWorker(node) => Fact::rare("worker.drained", "gets no more tasks").node(*node),
+            PauseOperation::ResumeWorker(node) => Fact::rare("worker.resumed", "gets tasks again").node(*node),
+        }),
+        _ => None,
+    }
+}
+
+fn of_kind(kind: &str, name: &'static str, predicate: &str) -> Fact {
+    Fact::rare(name, predicate).subject(format!("kind {kind}")).scope(kind)
+}
+
+/// Returns the first line of a message.
+fn line(message: &str) -> &str {
+    message.lines().next().unwrap_or_default()
+}

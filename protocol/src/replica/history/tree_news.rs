@@ -1,0 +1,94 @@
+//! News of the tree, for a server in the same process that answers reads from its own copy.
+//!
+//! The copy and the changes that led to it come together. So the server can report each change before any read shows it.
+//!
+//! # Invariants
+//!
+//! * The changes are complete and in order, unless the news says that some are missing.
+//! * The news of a step must reach the server before the messages of that step leave the node. Otherwise a write could
+//!   be acknowledged while the lease still vouches for an older copy (K6 in `docs/internals/rules.md`).
+
+use crate::replica::Replica;
+use crate::state::{ClusterChange, Tree, TreeChange};
+use crate::types::{Nanos, Revision};
+
+/// The news of the tree since they were last taken.
+#[derive(Clone, Debug, Default)]
+pub struct TreeNews {
+    /// The tree after the changes, if its revision is new.
+    pub tree: Option<Tree>,
+    /// The changes, oldest first.
+    pub changes: Vec<TreeChange>,
+    /// True if changes are missing: the node has installed a snapshot, or the server was too slow.
+    pub has_gap: bool,
+    /// The time until which no newer tree can exist without further news. It is the end of the leader's lease, and zero
+    /// on other nodes.
+    pub current_until: Nanos,
+}
+
+/// The changes that the replica has not handed over yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct Untold {
+    changes: Vec<TreeChange>,
+    has_gap: bool,
+    /// The revision of the last tree that was handed over.
+    revision: Option<Revision>,
+    pub(in crate::replica) is_eager: bool,
+}
+
+impl Replica {
+    /// Begins to collect the changes of the tree. The caller must take them after every step. With `is_eager`, the
+    /// leader is asked to report each commit at once (R9).
+    pub fn follow_tree(&mut self, is_eager: bool) {
+        self.untold.get_or_insert_default().is_eager = is_eager;
+    }
+
+    /// Returns the news of the tree, if it is followed.
+    pub fn take_tree_news(&mut self, now: Nanos) -> Option<TreeNews> {
+        let revision = self.state.revision();
+        let untold = self.untold.as_mut()?;
+        let untold = std::mem::replace(
+            untold,
+            Untold { revision: Some(revision), is_eager: untold.is_eager, ..Untold::default() },
+        );
+        let is_applied = self.consensus.applied() >= self.consensus.commit() && !self.is_broken;
+        Some(TreeNews {
+            tree: (untold.revision != Some(revision)).then(|| self.state.tree()),
+            changes: untold.changes,
+            has_gap: untold.has_gap,
+            current_until: self.consensus.lease_until(now).filter(|_| is_applied).unwrap_or_default(),
+        })
+    }
+
+    /// Takes the changes of the tree out of those of an entry.
+    pub(in crate::replica) fn note_tree_changes(&mut self, changes: &mut Vec<ClusterChange>) {
+        for change in changes.extract_if(.., |change| matches!(change, ClusterChange::Tree(_))) {
+            if let (ClusterChange::Tree(change), Some(untold)) = (change, &mut self.untold) {
+                untold.changes.push(change);
+            }
+        }
+    }
+
+    /// Records that the state was replaced by a snapshot.
+    pub(in crate::replica) fn note_tree_gap(&mut self) {
+        if let Some(untold) = &mut self.untold {
+            untold.has_gap = true;
+        }
+    }
+}
+
+impl TreeNews {
+    /// Adds later news to these. If too many changes wait, they are dropped and leave a gap.
+    pub fn append(&mut self, mut later: Self) {
+        self.changes.append(&mut later.changes);
+        self.has_gap |= later.has_gap || self.changes.len() > CHANGES_MAX;
+        if self.has_gap {
+            self.changes = Vec::new();
+        }
+        self.tree = later.tree.or(self.tree.take());
+        self.current_until = later.current_until;
+    }
+}
+
+/// The number of changes that may wait for the server.
+const CHANGES_MAX: usize = 256 * 1024;

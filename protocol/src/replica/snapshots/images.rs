@@ -1,0 +1,143 @@
+//! Images in the replica: it saves its own state, sends chunks of it, and installs the state of another node.
+//!
+//! # Invariants
+//!
+//! * The state and the applied index change together. The state of an image is installed in the step that makes it
+//!   durable.
+//! * If an image skips a part of the log, clients that wait for an entry in this part are told that the outcome is
+//!   unknown.
+
+use bytes::Bytes;
+
+use crate::client::Denied;
+use crate::durable::{Entry, SnapMeta};
+use crate::effects::{Effects, Event};
+use crate::replica::Replica;
+use crate::replica::batch::Placed;
+use crate::replica::blocking_queries::BlockingQuery;
+use crate::replica::history::change_history::ChangeHistory;
+use crate::replica::upgrade;
+use crate::state::{ImageError, Restore, State};
+use crate::types::{Index, Nanos, NodeId};
+use crate::{consensus, image};
+
+impl Replica {
+    pub(in crate::replica) fn on_image(
+        &mut self,
+        now: Nanos,
+        from: NodeId,
+        message: image::Message,
+        effects: &mut Effects,
+    ) {
+        if let image::Message::Want { last, place } = message {
+            return self.snapshot_sender.wanted(from, last, place, effects);
+        }
+        if let Err(why) = self.local_snapshots.chunk(now, from, message, effects) {
+            effects.note(why);
+        }
+    }
+
+    pub(in crate::replica) fn on_image_done(&mut self, now: Nanos, done: image::Done, effects: &mut Effects) {
+        match done {
+            image::Done::Saved { last } => {
+                if let Some(meta) = self.local_snapshots.saved(last) {
+                    self.on_saved(now, meta, effects);
+                }
+            }
+            image::Done::Read { to, last, place, found } => {
+                self.snapshot_sender.read(now, to, (last, place), found, effects)
+            }
+            image::Done::Staged { turn, .. } => {
+                if let Err(why) = self.local_snapshots.staged(now, turn, effects) {
+                    effects.note(why);
+                }
+            }
+        }
+    }
+
+    /// Shortens the log after a snapshot has become durable. The log keeps the entries that trail this snapshot, and
+    /// all after the images that other nodes still fetch.
+    fn on_saved(&mut self, now: Nanos, meta: SnapMeta, effects: &mut Effects) {
+        let fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
+        let behind = fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
+        let trailing = self.trailing(meta.last.index) + behind;
+        self.core(now, consensus::Input::Saved { meta, trailing }, effects);
+    }
+
+    /// Returns how many entries up to this one stay in the log. Long entries reduce the number.
+    fn trailing(&self, last: Index) -> u64 {
+        let first = Index(last.0.saturating_sub(self.compaction.trailing) + 1);
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            bytes += entry.payload.command_bytes() as u64;
+            bytes <= self.compaction.bytes / 2
+        };
+        self.consensus.entries(first..=last).iter().rev().take_while(fits).count() as u64
+    }
+
+    /// Installs a received image as soon as no snapshot of this node is being written.
+    pub(in crate::replica) fn install(&mut self, now: Nanos, effects: &mut Effects) {
+        let Some(meta) = self.local_snapshots.ready().filter(|_| !self.consensus.is_installing()).cloned() else {
+            return;
+        };
+        self.core(now, consensus::Input::Staged { meta }, effects);
+        if self.consensus.is_installing() {
+            self.local_snapshots.installing();
+        } else {
+            self.local_snapshots.forget_up_to(self.consensus.commit());
+        }
+    }
+
+    /// Writes a snapshot when enough has been applied since the last one.
+    pub(in crate::replica) fn save(&mut self, now: Nanos, effects: &mut Effects) {
+        let compaction = self.compaction.for_image(self.state.image_bytes());
+        let compaction = if self.snapshot_sender.is_busy(now) { compaction.while_served() } else { compaction };
+        if !self.local_snapshots.should_save(compaction) || self.consensus.is_installing() || self.is_broken {
+            return;
+        }
+        if let Some(meta) = self.consensus.snap_meta() {
+            self.local_snapshots.save(meta, &self.state, effects);
+        }
+    }
+
+    /// Replaces the state with that of an image. Clients that wait for an entry in the skipped part of the log are told
+    /// that the outcome is unknown.
+    pub(in crate::replica) fn installed(&mut self, meta: &SnapMeta, effects: &mut Effects) {
+        let Some(state) = self.local_snapshots.install(meta) else {
+            self.is_broken = true;
+            effects
+                .publish
+                .push(Event::Fatal(format!("the state of the installed snapshot at {} is missing", meta.last)));
+            return;
+        };
+        if state.version() > self.speaks {
+            return self.stop(upgrade::too_old(state.version(), self.speaks), effects);
+        }
+        self.state = state;
+        self.snapshot_sender.installed();
+        self.change_history = ChangeHistory::from(self.state.revision());
+        self.note_tree_gap();
+        self.event_history.skip_to(meta.last.index.next());
+        self.monitor.skip_to(self.state.revision(), effects);
+        effects.note(format!("installed a snapshot of the state at {}", meta.last));
+        let later = self.placed.split_off(&meta.last.index.next());
+        for (_, (_, waiters)) in std::mem::replace(&mut self.placed, later) {
+            for Placed { waiter, .. } in waiters {
+                self.respond(waiter, Err(Denied::Unknown), effects);
+            }
+        }
+        for BlockingQuery { waiter, query, .. } in self.blocking_queries.take_all() {
+            self.answer(waiter, &query, effects);
+        }
+    }
+}
+
+/// Restores the state from the chunks of a snapshot.
+pub(in crate::replica) fn restored(chunks: &[Bytes]) -> Result<State, ImageError> {
+    let mut restore = Restore::default();
+    chunks.iter().try_for_each(|chunk| restore.take(chunk))?;
+    restore.finish()
+}
+
+#[cfg(test)]
+mod tests;

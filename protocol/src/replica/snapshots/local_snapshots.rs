@@ -1,0 +1,283 @@
+//! Images that this node saves as its own snapshot or receives from a leader. [`super::snapshot_sender`] has those
+//! that it sends.
+//!
+//! The receiver asks for a few chunks at a time. It gives each chunk to its store and to a restoration, so it holds the
+//! whole state when the last chunk is staged. Lost chunks are requested again. While chunks arrive, the receiver
+//! continues with the image that it has begun, even if newer ones are named. Otherwise, it might never complete one.
+//!
+//! # Invariants
+//!
+//! * One image is received at a time, from one source. Chunks of two images are never mixed (F23).
+//! * At most [`WANTED_MAX`] chunks are requested and not staged.
+//! * This node begins no snapshot of its own while it receives an image, and installs no image while it writes a
+//!   snapshot.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::durable::SnapMeta;
+use crate::effects::Effects;
+use crate::image::{Message, WANTED_MAX, Work};
+use crate::state::{Restore, State};
+use crate::types::{Index, LogId, Nanos, NodeId};
+
+use crate::replica::{Compaction, Fetching};
+
+/// The node's own snapshot, and the image that it receives.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct LocalSnapshots {
+    /// The time to wait for an answer.
+    patience: Duration,
+    fetch: Option<Fetch>,
+    /// The number of fetches so far.
+    turns: u64,
+    /// A complete and readable image that waits for its installation.
+    ready: Option<(SnapMeta, Box<State>)>,
+    /// An image that consensus is installing. It becomes the state when the batch is durable.
+    installing: Option<(SnapMeta, Box<State>)>,
+    /// The node's own snapshot that the store is writing.
+    saving: Option<SnapMeta>,
+    /// Entries and bytes that were applied since the last snapshot.
+    since: (u64, u64),
+}
+
+/// An image that is being received.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Fetch {
+    from: NodeId,
+    meta: SnapMeta,
+    /// A newer snapshot that the same source has named since.
+    newer: Option<SnapMeta>,
+    /// The number of this fetch. It distinguishes the chunks in the store from those of the previous fetch.
+    turn: u64,
+    /// The number of chunks, known from the first one.
+    count: Option<u32>,
+    /// The number of chunks that were requested.
+    asked: u32,
+    /// The number of chunks that were given to the store.
+    taken: u32,
+    /// The number of chunks that are staged.
+    staged: u32,
+    /// Chunks that arrived before their turn.
+    early: BTreeMap<u32, Bytes>,
+    restore: Restore,
+    /// The time at which missing chunks are requested again.
+    ask_at: Nanos,
+    /// The number of times in a row that no chunk arrived in time.
+    silences: u32,
+}
+
+impl LocalSnapshots {
+    pub(in crate::replica) fn new(patience: Duration) -> Self {
+        Self { patience, fetch: None, turns: 0, ready: None, installing: None, saving: None, since: (0, 0) }
+    }
+
+    // ---- the node's own snapshot ----
+
+    /// Counts an entry that was applied.
+    pub(in crate::replica) fn note_applied(&mut self, bytes: usize) {
+        self.since.0 += 1;
+        self.since.1 += bytes as u64;
+    }
+
+    /// Returns true if a snapshot should be written now.
+    pub(in crate::replica) fn should_save(&self, compaction: Compaction) -> bool {
+        let is_due = self.since.0 >= compaction.entries || self.since.1 >= compaction.bytes;
+        is_due && self.saving.is_none() && self.fetch.is_none() && self.ready.is_none()
+    }
+
+    /// Records that consensus has put the received image into a batch. It becomes the state when that batch is durable.
+    pub(in crate::replica) fn installing(&mut self) {
+        self.installing = self.ready.take();
+    }
+
+    /// Gives a frozen copy of the state to the store, which writes it as a snapshot.
+    pub(in crate::replica) fn save(&mut self, meta: SnapMeta, state: &State, effects: &mut Effects) {
+        self.since = (0, 0);
+        self.saving = Some(meta.clone());
+        effects.images.push(Work::Save { meta, state: Box::new(state.clone()) });
+    }
+
+    /// Returns the description of the snapshot that the store has written.
+    pub(in crate::replica) fn saved(&mut self, last: LogId) -> Option<SnapMeta> {
+        self.saving.take_if(|meta| meta.last == last)
+    }
+
+    // ---- the received image ----
+
+    /// Asks for a snapshot that a leader has named. If an image from this leader is arriving, it only remembers the newer
+    /// one. If a complete image waits for its installation, it does nothing.
+    pub(in crate::replica) fn named(&mut self, now: Nanos, from: NodeId, meta: SnapMeta, effects: &mut Effects) {
+        if self.ready.is_some() || self.installing.is_some() {
+            return; // It is named again if it is needed after that.
+        }
+        if let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == from) {
+            if meta.last.index <= fetch.meta.last.index {
+                return;
+            }
+            if fetch.silences == 0 {
+                fetch.newer = Some(meta);
+                return;
+            }
+        }
+        self.begin(now, from, meta, effects);
+    }
+
+    fn begin(&mut self, now: Nanos, from: NodeId, meta: SnapMeta, effects: &mut Effects) {
+        self.turns += 1;
+        self.fetch = Some(Fetch::new(from, meta, self.turns, now));
+        self.ask(now, effects);
+    }
+
+    /// Handles a message from the source of the image. Returns an error text if the image cannot be used.
+    pub(in crate::replica) fn chunk(
+        &mut self,
+        now: Nanos,
+        from: NodeId,
+        message: Message,
+        effects: &mut Effects,
+    ) -> Result<(), String> {
+        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == from) else { return Ok(()) };
+        match message {
+            Message::Gone { last } if last == fetch.meta.last => {
+                if let Some(newer) = self.fetch.take().and_then(|fetch| fetch.newer) {
+                    self.begin(now, from, newer, effects);
+                }
+            }
+            Message::Chunk { last, place, count, crc, chunk } if last == fetch.meta.last => {
+                let is_wanted = place >= fetch.taken && place < fetch.asked;
+                let is_whole = crc32c::crc32c(&chunk) == crc && place < count;
+                if !is_wanted || !is_whole || fetch.count.is_some_and(|known| known != count) {
+                    return Ok(()); // It is asked for again if it is still wanted.
+                }
+                fetch.count = Some(count);
+                fetch.early.insert(place, chunk);
+                fetch.ask_at = now + self.patience;
+                fetch.silences = 0;
+                if let Err(why) = fetch.take(effects) {
+                    self.fetch = None;
+                    return Err(format!("the snapshot at {last} from {from} cannot be used: {why}"));
+                }
+                self.ask(now, effects);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Records that the store has staged a chunk. Chunks of an earlier fetch are ignored, even if they belong to the
+    /// same image. The store has dropped them, or does so with the first chunk of this fetch.
+    pub(in crate::replica) fn staged(&mut self, now: Nanos, turn: u64, effects: &mut Effects) -> Result<(), String> {
+        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.turn == turn) else { return Ok(()) };
+        fetch.staged += 1;
+        assert!(fetch.staged <= fetch.taken, "staged what was not taken");
+        if fetch.count != Some(fetch.staged) {
+            self.ask(now, effects);
+            return Ok(());
+        }
+        let Fetch { meta, restore, from, .. } = self.fetch.take().expect("seen above");
+        let unfit = |why| format!("the snapshot at {} from {from} cannot be used: {why}", meta.last);
+        let state = restore.finish().map_err(unfit)?;
+        self.ready = Some((meta, Box::new(state)));
+        Ok(())
+    }
+
+    /// Returns the description of the image that may be installed now, if there is one.
+    pub(in crate::replica) fn ready(&self) -> Option<&SnapMeta> {
+        self.ready.as_ref().filter(|_| self.saving.is_none()).map(|(meta, _)| meta)
+    }
+
+    /// Returns the state of the image that was installed.
+    pub(in crate::replica) fn install(&mut self, meta: &SnapMeta) -> Option<State> {
+        self.since = (0, 0);
+        self.installing.take().filter(|(held, _)| held == meta).map(|(_, state)| *state)
+    }
+
+    /// Drops images that end at or before this entry, because the log is committed up to there.
+    pub(in crate::replica) fn forget_up_to(&mut self, commit: Index) {
+        self.fetch.take_if(|fetch| fetch.meta.last.index <= commit);
+        self.ready.take_if(|(meta, _)| meta.last.index <= commit);
+    }
+
+    /// Repeats the requests that were lost with the previous link.
+    pub(in crate::replica) fn link_up(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
+        if let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == node) {
+            fetch.asked = fetch.taken;
+            self.ask(now, effects);
+        }
+    }
+
+    /// Requests missing chunks again, and gives up a source that has not answered for long.
+    pub(in crate::replica) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
+        let Some(fetch) = self.fetch.as_mut().filter(|fetch| now >= fetch.ask_at) else { return };
+        if fetch.asked == fetch.taken {
+            fetch.ask_at = now + self.patience;
+            return; // The source has sent all that was requested. The disk of this node is slow.
+        }
+        fetch.silences += 1;
+        if fetch.silences > SILENCES_MAX {
+            self.fetch = None;
+            return;
+        }
+        fetch.asked = fetch.taken;
+        self.ask(now, effects);
+    }
+
+    /// Returns the progress of the image that is being received.
+    pub(in crate::replica) fn fetching(&self) -> Option<Fetching> {
+        let Fetch { from, meta, staged, count, .. } = self.fetch.as_ref()?;
+        Some(Fetching { from: *from, last: meta.last.index.0, staged: *staged, count: count.unwrap_or(0) })
+    }
+
+    /// Returns the time at which [`LocalSnapshots::tick`] has something to do.
+    pub(in crate::replica) fn next_deadline(&self) -> Nanos {
+        self.fetch.as_ref().map_or(Nanos::NEVER, |fetch| fetch.ask_at)
+    }
+
+    fn ask(&mut self, now: Nanos, effects: &mut Effects) {
+        let Some(fetch) = &mut self.fetch else { return };
+        let end = fetch.count.map_or(1, |count| count.min(fetch.staged + WANTED_MAX));
+        for place in fetch.asked..end {
+            if !fetch.early.contains_key(&place) {
+                effects.send(fetch.from, Message::Want { last: fetch.meta.last, place });
+            }
+        }
+        fetch.asked = fetch.asked.max(end);
+        fetch.ask_at = now + self.patience;
+    }
+}
+
+impl Fetch {
+    fn new(from: NodeId, meta: SnapMeta, turn: u64, now: Nanos) -> Self {
+        Self {
+            from,
+            meta,
+            newer: None,
+            turn,
+            count: None,
+            asked: 0,
+            taken: 0,
+            staged: 0,
+            early: BTreeMap::new(),
+            restore: Restore::default(),
+            ask_at: now,
+            silences: 0,
+        }
+    }
+
+    /// Gives the chunks in their order to the restoration and to the store.
+    fn take(&mut self, effects: &mut Effects) -> Result<(), crate::state::ImageError> {
+        while let Some(chunk) = self.early.remove(&self.taken) {
+            self.restore.take(&chunk)?;
+            effects.images.push(Work::Stage { last: self.meta.last, turn: self.turn, place: self.taken, chunk });
+            self.taken += 1;
+        }
+        Ok(())
+    }
+}
+
+/// The number of times in a row that a source may not answer before its image is given up. The leader names it again if
+/// it is still needed.
+const SILENCES_MAX: u32 = 10;

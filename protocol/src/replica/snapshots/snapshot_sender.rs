@@ -1,0 +1,139 @@
+//! Images that this node sends to others, and how long it keeps them.
+//!
+//! The sender answers requests for chunks. It records how many chunks its store is reading for each peer, and which
+//! image each peer received a chunk of last. An image is useless to a peer if the log after it was removed. So the log
+//! waits for active fetches. The store also keeps an image that is being fetched when a newer one replaces it.
+//!
+//! # Invariants
+//!
+//! * At most twice [`WANTED_MAX`] chunks are read for one peer, for at most [`PEERS_MAX`] peers.
+//! * No peer can hold up the log or the disk for ever. Only the present snapshot and the one before it count, so the
+//!   second snapshot after the fetched one ends its protection. While any peer fetches, a snapshot is due as
+//!   [`Compaction::while_served`] says.
+//!
+//! [`Compaction::while_served`]: crate::replica::Compaction::while_served
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::effects::Effects;
+use crate::image::{Message, WANTED_MAX, Work};
+use crate::types::{Index, LogId, Nanos, NodeId};
+
+/// The peers that fetch images of this node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct SnapshotSender {
+    /// The time for which a fetch counts as active after its last chunk. The peer asks for the log after the image
+    /// within that time, too.
+    patience: Duration,
+    /// The number of chunks that the store is reading for each peer.
+    reading: BTreeMap<NodeId, u32>,
+    /// The image of which each peer received a chunk last, and the time.
+    served: BTreeMap<NodeId, (LogId, Nanos)>,
+    /// The previous snapshot, which the store keeps until it is told to drop it.
+    former: Option<LogId>,
+}
+
+impl SnapshotSender {
+    pub(in crate::replica) fn new(patience: Duration) -> Self {
+        Self { patience, reading: BTreeMap::new(), served: BTreeMap::new(), former: None }
+    }
+
+    /// Handles a peer's request for a chunk.
+    pub(in crate::replica) fn wanted(&mut self, from: NodeId, last: LogId, place: u32, effects: &mut Effects) {
+        let under_way = self.reading.get(&from).copied().unwrap_or(0);
+        if under_way >= 2 * WANTED_MAX || (under_way == 0 && self.reading.len() >= PEERS_MAX) {
+            return; // It asks again.
+        }
+        self.reading.insert(from, under_way + 1);
+        effects.images.push(Work::Read { to: from, last, place });
+    }
+
+    /// Sends a chunk that the store has read, or reports that the image is gone.
+    pub(in crate::replica) fn read(
+        &mut self,
+        now: Nanos,
+        to: NodeId,
+        (last, place): (LogId, u32),
+        found: Option<(u32, Bytes)>,
+        effects: &mut Effects,
+    ) {
+        if let Some(under_way) = self.reading.get_mut(&to) {
+            *under_way -= 1;
+            if *under_way == 0 {
+                self.reading.remove(&to);
+            }
+        }
+        let message = match found {
+            Some((count, chunk)) => {
+                self.note_served(now, to, last);
+                Message::Chunk { last, place, count, crc: crc32c::crc32c(&chunk), chunk }
+            }
+            None => Message::Gone { last },
+        };
+        effects.send(to, message);
+    }
+
+    fn note_served(&mut self, now: Nanos, to: NodeId, last: LogId) {
+        self.forget_stale(now);
+        if self.served.len() < PEERS_MAX || self.served.contains_key(&to) {
+            self.served.insert(to, (last, now));
+        }
+    }
+
+    /// Returns true if any peer fetches an image of this node.
+    pub(in crate::replica) fn is_busy(&self, now: Nanos) -> bool {
+        self.served.values().any(|(_, at)| now < *at + self.patience)
+    }
+
+    /// Returns true if this peer fetches an image of this node.
+    pub(in crate::replica) fn serves(&self, now: Nanos, peer: NodeId) -> bool {
+        self.served.get(&peer).is_some_and(|(_, at)| now < *at + self.patience)
+    }
+
+    /// Records that a new snapshot is durable and that the store keeps the previous one. Returns the last entry of the
+    /// oldest image that a peer still fetches.
+    pub(in crate::replica) fn replaced(
+        &mut self,
+        now: Nanos,
+        former: Option<LogId>,
+        effects: &mut Effects,
+    ) -> Option<Index> {
+        self.former = former;
+        // A peer that fetches an even older image will be told that it is gone.
+        self.served.retain(|_, (last, _)| Some(*last) == former);
+        self.tick(now, effects);
+        self.served.values().map(|(last, _)| last.index).min()
+    }
+
+    /// Records that an image of another node has replaced all snapshots in the store.
+    pub(in crate::replica) fn installed(&mut self) {
+        self.former = None;
+        self.served.clear();
+    }
+
+    /// Drops the previous snapshot when no peer fetches it any more.
+    pub(in crate::replica) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
+        self.forget_stale(now);
+        if let Some(last) = self.former.take_if(|former| !self.served.values().any(|(last, _)| last == former)) {
+            effects.images.push(Work::Forget { last });
+        }
+    }
+
+    /// Returns the time at which [`SnapshotSender::tick`] has something to do.
+    pub(in crate::replica) fn next_deadline(&self) -> Nanos {
+        let Some(former) = self.former else { return Nanos::NEVER };
+        let fetches = self.served.values().filter(|(last, _)| *last == former);
+        fetches.map(|(_, at)| *at + self.patience).max().unwrap_or(Nanos(0))
+    }
+
+    fn forget_stale(&mut self, now: Nanos) {
+        let patience = self.patience;
+        self.served.retain(|_, (_, at)| now < *at + patience);
+    }
+}
+
+/// The number of peers for which the store reads at the same time, and for whose fetches the log waits.
+const PEERS_MAX: usize = 16;

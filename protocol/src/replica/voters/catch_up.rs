@@ -1,0 +1,66 @@
+//! Catch-up of this node: it shows whether the node holds what the cluster has committed. An operator may replace the
+//! next machine only then.
+//!
+//! The first append of a leader names its commit index. A follower has caught up when it has applied the log up to
+//! there, and also an entry of the leader's own epoch, and has all of that on its disk. The second condition is
+//! necessary because a new leader may know a lower commit index than its predecessor did.
+//!
+//! # Invariants
+//!
+//! * A node that has caught up once stays so until its process ends, even if it is some entries behind later.
+
+use crate::consensus::Message;
+use crate::effects::{Part, Role};
+use crate::replica::Replica;
+use crate::types::{Epoch, Index, NodeId};
+
+/// The progress of this process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::replica) enum CatchUp {
+    /// No leader has named its commit index yet.
+    #[default]
+    Unknown,
+    /// The log must be applied up to this entry, and on the disk.
+    Until(Index),
+    /// The node has caught up.
+    Done,
+}
+
+/// Returns the sender's epoch and commit index, if the message is an append.
+pub(in crate::replica) fn commit_told(message: &Message) -> Option<(Epoch, Index)> {
+    match message {
+        Message::Append(append) => Some((append.epoch, append.commit)),
+        _ => None,
+    }
+}
+
+impl Replica {
+    /// Records the commit index of a leader, if this node follows it.
+    pub(in crate::replica) fn note_goal(&mut self, from: NodeId, told: Option<(Epoch, Index)>) {
+        if let (CatchUp::Unknown, Some((epoch, commit))) = (self.catch_up, told)
+            && self.consensus.leader() == Some(from)
+            && self.consensus.epoch() == epoch
+        {
+            self.catch_up = CatchUp::Until(commit);
+        }
+    }
+
+    /// Checks whether this node has caught up.
+    pub(in crate::replica) fn tend_catch_up(&mut self) {
+        let has_all = match self.catch_up {
+            CatchUp::Done => return,
+            _ if self.consensus.role() == Role::Leader => self.consensus.is_at_work(),
+            CatchUp::Until(goal) => self.consensus.holds(goal),
+            CatchUp::Unknown => false,
+        };
+        if has_all {
+            self.catch_up = CatchUp::Done;
+        }
+    }
+
+    /// Returns true if this node has a vote by the last complete change of the voters, and has caught up.
+    pub(in crate::replica) fn is_seated(&self) -> bool {
+        let votes = self.part() == Part::Voter && self.state.roster().voters.contains(&self.node);
+        votes && self.catch_up == CatchUp::Done
+    }
+}

@@ -1,0 +1,383 @@
+//! Nodes that are known from gossip and links, and how long they were silent. The leader asks the policy for voters
+//! with these facts.
+//!
+//! Gossip names the members and their addresses. Links show which nodes can be reached. Acknowledgements show which
+//! voters are alive. Every node records the first two, so that a new leader knows them at once. The leader measures
+//! silences from the start of its leadership.
+//!
+//! # Invariants
+//!
+//! * The voters change only after a majority of the old and of the new ones has answered a message that was sent after
+//!   the decision. Earlier answers may be an election timeout old, and the change would never end if a node had died
+//!   since.
+//! * Gossip and links only find candidates and their addresses. Acknowledgements decide whether a voter is alive. Only
+//!   those of entries show that its disk works, because heartbeats are answered without the disk.
+//! * Nothing here is replicated or durable. Losing it costs only time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::policy::{self, Next};
+use crate::consensus::{Consensus, Follower};
+use crate::mutants::{Bug, is_on};
+use crate::profile::Profile;
+use crate::replica::Config;
+use crate::replica::snapshots::snapshot_sender::SnapshotSender;
+use crate::state::{Roster, Seat, State};
+use crate::types::{Incarnation, Nanos, NodeId};
+use crate::version::Version;
+
+/// The known nodes, as this node sees them.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct KnownNodes {
+    node: NodeId,
+    profile: Profile,
+    /// The time after which a voter that does not answer or keep up is given up.
+    replace_after: Duration,
+    /// True if this node is ephemeral: it loses its data when it restarts.
+    is_forgetful: bool,
+    members: BTreeMap<NodeId, GossipMember>,
+    /// The time at which this node first heard of each member.
+    met: BTreeMap<NodeId, Nanos>,
+    /// The incarnation of each node to which a link is up.
+    links: BTreeMap<NodeId, Incarnation>,
+    /// The time at which the link to a member broke, while there is no new one.
+    parted: BTreeMap<NodeId, Nanos>,
+    /// The time since which each voter and learner has not answered or not kept up, as far as this leader knows.
+    silent: BTreeMap<NodeId, Nanos>,
+    /// The voters of the next change, and the time of that decision.
+    decided: Option<(Nanos, BTreeSet<NodeId>)>,
+    /// The time of the next check.
+    look_at: Nanos,
+    /// True if this leadership was offered to a transfer target.
+    has_offered: bool,
+    /// The condition that the next step waits for, as text.
+    waits_for: Option<String>,
+}
+
+/// A member as gossip describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct GossipMember {
+    pub(in crate::replica) address: SocketAddr,
+    /// A hash of its name. It is equal for two members with the same name.
+    pub(in crate::replica) name: u64,
+    pub(in crate::replica) is_alive: bool,
+    /// True if the member is ephemeral: it loses its data when it restarts.
+    pub(in crate::replica) is_forgetful: bool,
+}
+
+/// All voters, learners and candidates, as the leader sees them.
+#[derive(Default)]
+struct Picture {
+    voters: BTreeSet<NodeId>,
+    learners: BTreeSet<NodeId>,
+    /// Nodes that answer.
+    answering: BTreeSet<NodeId>,
+    /// Nodes that answer and accept what they are sent.
+    heard: BTreeSet<NodeId>,
+    caught_up: BTreeSet<NodeId>,
+    /// The sending time of the latest message that each node has answered.
+    acked: BTreeMap<NodeId, Nanos>,
+    candidates: BTreeSet<NodeId>,
+    /// Ephemeral nodes that become voters only if an operator promotes them.
+    unfit: BTreeSet<NodeId>,
+}
+
+impl KnownNodes {
+    pub(in crate::replica) fn new(config: &Config) -> Self {
+        Self {
+            node: config.node,
+            profile: config.profile,
+            replace_after: config.replace_after,
+            is_forgetful: config.is_forgetful,
+            members: BTreeMap::new(),
+            met: BTreeMap::new(),
+            links: BTreeMap::new(),
+            parted: BTreeMap::new(),
+            silent: BTreeMap::new(),
+            decided: None,
+            look_at: Nanos(0),
+            has_offered: false,
+            waits_for: None,
+        }
+    }
+
+    /// Records a member that gossip reports. The address of a dead member stays known, because its successor may appear
+    /// there.
+    pub(in crate::replica) fn note_member(&mut self, now: Nanos, node: NodeId, member: GossipMember) {
+        if !self.members.contains_key(&node) && self.members.len() >= MEMBERS_MAX {
+            let dead = self.members.iter().find(|(_, known)| !known.is_alive).map(|(&node, _)| node);
+            let Some(dead) = dead else { return };
+            self.members.remove(&dead);
+            self.met.remove(&dead);
+            self.parted.remove(&dead);
+        }
+        self.members.insert(node, member);
+        self.met.entry(node).or_insert(now);
+    }
+
+    pub(in crate::replica) fn link_up(&mut self, node: NodeId, incarnation: Incarnation) {
+        self.links.insert(node, incarnation);
+        self.parted.remove(&node);
+    }
+
+    /// Returns the nodes to which a link is up.
+    pub(in crate::replica) fn links(&self) -> impl Iterator<Item = &NodeId> {
+        self.links.keys()
+    }
+
+    /// Returns the incarnation of a node to which a link is up.
+    pub(in crate::replica) fn linked_run(&self, node: NodeId) -> Option<Incarnation> {
+        self.links.get(&node).copied()
+    }
+
+    pub(in crate::replica) fn link_down(&mut self, now: Nanos, node: NodeId) {
+        if self.links.remove(&node).is_some() && self.members.contains_key(&node) {
+            self.parted.insert(node, now);
+        }
+    }
+
+    /// Schedules a check for the next tick, because something has changed.
+    pub(in crate::replica) fn stir(&mut self) {
+        self.look_at = Nanos(0);
+    }
+
+    /// Starts a leadership. The silences that an earlier one measured are too old.
+    pub(in crate::replica) fn begin(&mut self) {
+        self.silent.clear();
+        self.decided = None;
+        self.has_offered = false;
+        self.stir();
+    }
+
+    /// Returns the next step towards the roster, if this node leads and a check is due.
+    pub(in crate::replica) fn look(
+        &mut self,
+        now: Nanos,
+        consensus: &Consensus,
+        snapshot_sender: &SnapshotSender,
+        (state, version): (&State, Version),
+    ) -> Next {
+        if now < self.look_at || !consensus.may_begin_change() {
+            return Next::Nothing;
+        }
+        self.look_at = now + self.profile.election_timeout / 2;
+        let picture = self.picture(now, consensus, snapshot_sender, (state, version));
+        let lost = self.lost(now, &picture, state.roster());
+        let roster = &self.inherited(state.roster());
+        let next = policy::next(&policy::View {
+            leader: self.node,
+            roster,
+            voters: &picture.voters,
+            learners: &picture.learners,
+            heard: &picture.heard,
+            caught_up: &picture.caught_up,
+            lost: &lost,
+            candidates: &picture.candidates,
+            unfit: &picture.unfit,
+        });
+        self.waits_for = match &next {
+            Next::Wait(what) => Some(what.clone()),
+            _ => None,
+        };
+        match &next {
+            Next::Change { voters, .. } | Next::HandOver { voters, .. }
+                if *voters != picture.voters && !self.is_confirmed(now, voters, &picture) =>
+            {
+                self.look_at = now + self.profile.heartbeat;
+                Next::Nothing
+            }
+            _ => next,
+        }
+    }
+
+    /// Returns true if a majority of the old and of the new voters has answered a message that was sent after this
+    /// change was decided.
+    fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, picture: &Picture) -> bool {
+        let is_recent =
+            |(since, decided): &(Nanos, _)| decided == voters && now < *since + self.profile.election_timeout;
+        let Some((since, _)) = self.decided.as_ref().filter(|decided| is_recent(decided)) else {
+            self.decided = Some((now, voters.clone()));
+            return false;
+        };
+        let answered = picture.heard_since(*since);
+        let has_majority = |set: &BTreeSet<NodeId>| set.intersection(&answered).count() > set.len() / 2;
+        let is_confirmed = has_majority(&picture.voters) && has_majority(voters);
+        self.decided.take_if(|_| is_confirmed);
+        is_confirmed
+    }
+
+    /// Returns the node to which leadership should be transferred before this node loses its vote to `voters`. Returns
+    /// a node only once per leadership.
+    pub(in crate::replica) fn heir(
+        &mut self,
+        now: Nanos,
+        consensus: &Consensus,
+        voters: &BTreeSet<NodeId>,
+    ) -> Option<NodeId> {
+        if std::mem::replace(&mut self.has_offered, true) {
+            return None;
+        }
+        let is_heir = |follower: &Follower| follower.keeps_up && voters.contains(&follower.node);
+        consensus.followers(now).find(is_heir).map(|follower| follower.node)
+    }
+
+    /// Returns the seats for operators and the condition that the next step waits for, on the leader. Voters and
+    /// learners are present if they answered a message that was sent after `since`.
+    pub(in crate::replica) fn seats(
+        &self,
+        now: Nanos,
+        since: Nanos,
+        consensus: &Consensus,
+        snapshot_sender: &SnapshotSender,
+        (state, version): (&State, Version),
+    ) -> (Vec<Seat>, Option<String>) {
+        let picture = self.picture(now, consensus, snapshot_sender, (state, version));
+        let heard = picture.heard_since(since);
+        let all = picture.voters.union(&picture.learners).chain(&picture.candidates);
+        let seat = |&node: &NodeId| Seat {
+            node,
+            is_here: heard.contains(&node) || picture.candidates.contains(&node),
+            is_caught_up: picture.caught_up.contains(&node),
+        };
+        (all.map(seat).collect(), self.waits_for.clone())
+    }
+
+    fn picture(
+        &self,
+        now: Nanos,
+        consensus: &Consensus,
+        snapshot_sender: &SnapshotSender,
+        (state, version): (&State, Version),
+    ) -> Picture {
+        let Some(conf) = consensus.conf() else { return Picture::default() };
+        let mut picture = Picture {
+            voters: conf.voters.iter().copied().collect(),
+            learners: conf.learners.iter().copied().collect(),
+            heard: BTreeSet::from([self.node]),
+            acked: BTreeMap::from([(self.node, Nanos::NEVER)]),
+            ..Picture::default()
+        };
+        for follower in consensus.followers(now) {
+            picture.acked.insert(follower.node, follower.acked);
+            if follower.is_heard {
+                picture.answering.insert(follower.node);
+            }
+            // A node that fetches an image accepts no entries in the meantime.
+            if follower.keeps_up || (follower.is_heard && snapshot_sender.serves(now, follower.node)) {
+                picture.heard.insert(follower.node);
+            }
+            if follower.is_caught_up {
+                picture.caught_up.insert(follower.node);
+            }
+        }
+        let is_new = |node: &NodeId| !picture.voters.contains(node) && !picture.learners.contains(node);
+        let is_alive = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_alive);
+        // The session of an earlier process does not tell which build runs there now.
+        let is_same = |node: &NodeId| state.session_run(*node) == self.linked_run(*node);
+        let may_read = |node: &NodeId| {
+            let speaks = state.does_speak(*node, version) && is_same(node);
+            version == Version::FIRST || speaks || is_on(Bug::AdmitsOldBuilds)
+        };
+        let may_hold = |node: &NodeId| is_new(node) && may_read(node) && !state.is_worker(*node);
+        picture.candidates = self.links().filter(|node| is_alive(node) && may_hold(node)).copied().collect();
+        picture.unfit = self.unfit(&picture.voters);
+        picture
+    }
+
+    /// Returns the ephemeral nodes, or none if one of them is a voter already. If all voters keep their data, a cluster
+    /// that is restarted must not depend on ephemeral nodes.
+    fn unfit(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let forgetful = self.members.iter().filter(|(_, known)| known.is_forgetful).map(|(&node, _)| node);
+        let forgetful: BTreeSet<NodeId> = forgetful.collect();
+        if self.is_forgetful || !forgetful.is_disjoint(voters) { BTreeSet::new() } else { forgetful }
+    }
+
+    /// Returns the nodes that are given up. They did not answer or keep up for too long, or another node has taken
+    /// their place (F27).
+    fn lost(&mut self, now: Nanos, picture: &Picture, roster: &Roster) -> BTreeSet<NodeId> {
+        let members: BTreeSet<NodeId> = picture.voters.union(&picture.learners).copied().collect();
+        self.silent.retain(|node, _| members.contains(node) && !picture.heard.contains(node));
+        let mut lost = BTreeSet::new();
+        for &node in members.difference(&picture.heard) {
+            let since = *self.silent.entry(node).or_insert(now);
+            // A learner that is dropped too early can become one again. A voter gets more time, and so does a node with
+            // a slow disk.
+            let is_worth_more = picture.voters.contains(&node) || picture.answering.contains(&node);
+            let is_silent = !picture.answering.contains(&node);
+            let is_short = !is_worth_more || is_silent && self.has_newcomer(node, since, picture, roster);
+            let patience = if is_short { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
+            if now >= since + patience || self.is_displaced(node, &picture.voters) {
+                lost.insert(node);
+            }
+        }
+        lost
+    }
+
+    /// Returns true if there is a node that may vote and was unknown when this voter fell silent. An operator who
+    /// replaces one machine after another has started it for this seat, and waits until it has the seat before the next
+    /// voter is removed. A node that restarts with its data is not new, so a voter that only reboots keeps its seat.
+    fn has_newcomer(&self, node: NodeId, silent_since: Nanos, picture: &Picture, roster: &Roster) -> bool {
+        let parted = self.parted.get(&node).copied().unwrap_or(silent_since).min(silent_since);
+        let may_come = |other: &&NodeId| !picture.unfit.contains(other) && !roster.excluded.contains(other);
+        picture.candidates.iter().chain(&picture.learners).filter(may_come).any(|other| self.is_newer(*other, parted))
+    }
+
+    /// Returns true if this node was first heard of after that time.
+    fn is_newer(&self, node: NodeId, than: Nanos) -> bool {
+        self.met.get(&node).is_some_and(|met| *met > than)
+    }
+
+    /// Returns true if another node has taken the place of this one, which has no link.
+    fn is_displaced(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+        self.successor(node, voters).is_some()
+    }
+
+    /// Returns the node that has taken the place of this one, which has no link. It has the same address. Or it has the
+    /// same name and was unknown when the link to this one broke, because machines are rebuilt under their old names.
+    /// Two nodes that are present together may have the same name, and neither is the other's successor.
+    ///
+    /// A voter at the same address counts only if it was met after this node. Otherwise, it may have moved to this
+    /// address while the node that was there is moving to another one.
+    fn successor(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let known = self.members.get(&node).filter(|_| !self.links.contains_key(&node))?;
+        let parted = self.parted.get(&node);
+        let follows = |(other, at): &(&NodeId, &GossipMember)| {
+            let has_name = at.name == known.name && parted.is_some_and(|parted| self.is_newer(**other, *parted));
+            let is_there = at.is_alive && self.links.contains_key(other);
+            let is_new =
+                || !voters.contains(other) || self.met.get(&node).is_some_and(|met| self.is_newer(**other, *met));
+            **other != node && is_there && (has_name || at.address == known.address && is_new())
+        };
+        self.members.iter().find(follows).map(|(&other, _)| other)
+    }
+
+    /// Returns the roster with promised seats passed on: the seat of a node that is gone belongs to its successor.
+    pub(in crate::replica) fn inherited(&self, roster: &Roster) -> Roster {
+        let mut inherited = roster.clone();
+        for &node in &roster.preferred {
+            let Some(successor) = self.successor(node, &roster.voters) else { continue };
+            inherited.preferred.remove(&node);
+            if roster.voters.contains(&successor) {
+                // The successor has a seat already, so the promised seat is one too many.
+                inherited.target = inherited.target.saturating_sub(1);
+            } else if !roster.excluded.contains(&successor) {
+                inherited.preferred.insert(successor);
+            }
+        }
+        inherited
+    }
+}
+
+impl Picture {
+    /// Returns the voters and learners that keep up and have answered a message that was sent after this time. The
+    /// leader is one of them.
+    fn heard_since(&self, since: Nanos) -> BTreeSet<NodeId> {
+        let has_answered = |node: &&NodeId| self.acked.get(node).is_some_and(|acked| *acked > since);
+        self.heard.iter().filter(has_answered).copied().collect()
+    }
+}
+
+/// The number of members that are remembered. Gossip names the forgotten ones again.
+const MEMBERS_MAX: usize = 8192;

@@ -1,0 +1,7 @@
+//! Voters: the nodes that a leader knows, the policy that chooses among them, and the changes of the configuration.
+
+pub(super) mod catch_up;
+pub(super) mod known_nodes;
+pub(super) mod policy;
+pub(super) mod reconcile;
+pub(super) mod roll_call;

@@ -1,0 +1,207 @@
+//! The policy for voters: a pure function that returns the next change of the configuration.
+//!
+//! It depends on the roster and on what the leader knows of the nodes. The leader asks it again and again, and gets one
+//! step each time. The following step depends on the facts at that later time. So no operation has to be stored, and a
+//! failover between two steps loses nothing.
+//!
+//! # Invariants
+//!
+//! * The voters change only if a majority of the old ones **and** of the new ones was heard (F27).
+//! * A new voter was a learner that has caught up. A lost or excluded voter keeps a wanted seat until a learner is ready
+//!   to take it. If no other node can come, an excluded voter leaves at once.
+//! * If a cluster wants three voters or more, the second voter is not added alone, unless an operator named it (D4).
+//! * A voter that was silent for a while, or is only suspected, keeps its seat. The caller decides which nodes are
+//!   `lost`.
+//! * If no voter is missing and none has to leave, there are no learners. Other members hold no log.
+
+use std::collections::BTreeSet;
+
+use crate::state::Roster;
+use crate::types::NodeId;
+
+/// The facts that the leader knows between two changes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct View<'a> {
+    /// The leader, which is this node.
+    pub(in crate::replica) leader: NodeId,
+    /// The wanted number of voters, and the excluded and preferred nodes.
+    pub(in crate::replica) roster: &'a Roster,
+    /// The voters.
+    pub(in crate::replica) voters: &'a BTreeSet<NodeId>,
+    /// The learners.
+    pub(in crate::replica) learners: &'a BTreeSet<NodeId>,
+    /// Voters and learners that answered lately and accept what they are sent, including the leader.
+    pub(in crate::replica) heard: &'a BTreeSet<NodeId>,
+    /// Learners that hold all but the newest entries.
+    pub(in crate::replica) caught_up: &'a BTreeSet<NodeId>,
+    /// Voters and learners that are given up. They were silent for too long, or another node has their address.
+    pub(in crate::replica) lost: &'a BTreeSet<NodeId>,
+    /// Members that are present and are neither voters nor learners.
+    pub(in crate::replica) candidates: &'a BTreeSet<NodeId>,
+    /// Ephemeral nodes that become voters only if an operator promotes them. Empty if an ephemeral node is a voter
+    /// already.
+    pub(in crate::replica) unfit: &'a BTreeSet<NodeId>,
+}
+
+/// The next step towards the roster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Next {
+    /// The configuration is as wanted.
+    Nothing,
+    /// No step is possible yet. The text names what is missing.
+    Wait(String),
+    /// Like `Change`, but this node is to lose its vote. Leadership should be transferred first.
+    HandOver {
+        /// The voters.
+        voters: BTreeSet<NodeId>,
+        /// The learners.
+        learners: BTreeSet<NodeId>,
+    },
+    /// Change the configuration to these voters and learners.
+    Change {
+        /// The voters.
+        voters: BTreeSet<NodeId>,
+        /// The learners.
+        learners: BTreeSet<NodeId>,
+    },
+}
+
+/// Returns the next step towards the roster.
+pub(in crate::replica) fn next(view: &View<'_>) -> Next {
+    let seats = Seats::of(view);
+    let voters = seats.voters(view);
+    let learners = seats.learners(&voters);
+    let moves_votes = voters != *view.voters;
+    if moves_votes && has_majority(view, view.voters) && has_majority(view, &voters) {
+        // If no present voter keeps its seat, there is no transfer target, and the leader leaves last.
+        let has_heir = view.voters.intersection(&voters).any(|node| view.heard.contains(node));
+        let goes = !voters.contains(&view.leader) && has_heir;
+        return if goes { Next::HandOver { voters, learners } } else { Next::Change { voters, learners } };
+    }
+    // The learners may change in the meantime.
+    let learners = if moves_votes { seats.learners(view.voters) } else { learners };
+    if learners != *view.learners && has_majority(view, view.voters) {
+        return Next::Change { voters: view.voters.clone(), learners };
+    }
+    match seats.obstacle(view, moves_votes) {
+        Some(obstacle) => Next::Wait(obstacle),
+        None => Next::Nothing,
+    }
+}
+
+/// Returns true if a majority of `voters` was heard.
+pub(in crate::replica) fn has_majority(view: &View<'_>, voters: &BTreeSet<NodeId>) -> bool {
+    voters.intersection(view.heard).count() > voters.len() / 2
+}
+
+/// The seats of the voters, and the nodes that can take them.
+struct Seats {
+    /// Voters that keep their seats.
+    staying: BTreeSet<NodeId>,
+    /// The number of seats to fill.
+    missing: usize,
+    /// Learners that take a seat in this step.
+    ready: BTreeSet<NodeId>,
+    /// Learners that take a seat when they have caught up.
+    coming: BTreeSet<NodeId>,
+    /// Members that become learners, so that they can take a seat later.
+    called: BTreeSet<NodeId>,
+}
+
+impl Seats {
+    fn of(view: &View<'_>) -> Self {
+        let roster = view.roster;
+        let is_out = |node: &NodeId| view.lost.contains(node) || roster.excluded.contains(node);
+        let may_come = |node: &NodeId| !is_out(node) && (!view.unfit.contains(node) || roster.preferred.contains(node));
+        let staying: BTreeSet<NodeId> = view.voters.iter().filter(|node| !is_out(node)).copied().collect();
+        let missing = usize::from(roster.target).saturating_sub(staying.len());
+
+        // Seats that operators promised to certain nodes are not free for others.
+        let free = missing.saturating_sub(roster.preferred.len());
+        let (wanted, others): (Vec<NodeId>, Vec<NodeId>) =
+            view.learners.iter().filter(|node| may_come(node)).partition(|node| roster.preferred.contains(node));
+        // Learners that have caught up take the free seats first.
+        let (fast, slow): (Vec<NodeId>, Vec<NodeId>) = others.into_iter().partition(|node| is_ready(view, *node));
+        let takers = wanted.iter().chain(fast.iter().chain(&slow).take(free)).take(missing);
+        let (ready, coming): (BTreeSet<NodeId>, BTreeSet<NodeId>) = takers.partition(|node| is_ready(view, **node));
+
+        let filled = ready.union(&coming).filter(|node| !roster.preferred.contains(node)).count();
+        let (wanted, others): (Vec<NodeId>, Vec<NodeId>) =
+            view.candidates.iter().filter(|node| may_come(node)).partition(|node| roster.preferred.contains(node));
+        let room = missing - ready.len() - coming.len();
+        let called =
+            wanted.into_iter().chain(others.into_iter().take(free.saturating_sub(filled))).take(room).collect();
+
+        let mut seats = Self { staying, missing, ready, coming, called };
+        if seats.waits_for_company(view) {
+            seats.coming.append(&mut seats.ready);
+        }
+        seats
+    }
+
+    /// Returns true if the ready learners should wait for another one. Two voters need both for a majority, and four
+    /// need three. So an even number is not worth a change while one more learner is coming. If more than two voters
+    /// are wanted, the second one is added alone only if an operator named it. If it then died with its disk, the first
+    /// voter could never continue, but alone it can.
+    fn waits_for_company(&self, view: &View<'_>) -> bool {
+        let count = self.staying.len() + self.ready.len();
+        let is_growth = self.staying.len() == view.voters.len() && !self.ready.is_empty();
+        let comes = self.coming.iter().any(|node| view.heard.contains(node));
+        let is_trap = count == 2 && view.roster.target > 2 && self.ready.is_disjoint(&view.roster.preferred);
+        is_growth && (is_trap || comes && count.is_multiple_of(2))
+    }
+
+    /// Returns the voters after the next change.
+    fn voters(&self, view: &View<'_>) -> BTreeSet<NodeId> {
+        let mut voters: BTreeSet<NodeId> = self.staying.union(&self.ready).copied().collect();
+        let leaving_later = (view.voters.len() - self.staying.len()).saturating_sub(self.ready.len());
+        let mut unfilled = usize::from(view.roster.target).saturating_sub(voters.len()).min(leaving_later);
+        let comes = !self.coming.is_empty() || !self.called.is_empty();
+        let excluded = |node: &NodeId| view.roster.excluded.contains(node);
+        let mut leaving: Vec<NodeId> = view.voters.difference(&self.staying).copied().collect();
+        // Voters that can still answer keep their seats first.
+        leaving.sort_by_key(|node| (view.lost.contains(node), excluded(node)));
+        for node in leaving {
+            // Without a successor, a lost voter keeps its seat, because it may return. An excluded one leaves.
+            if unfilled > 0 && (comes || !excluded(&node)) {
+                voters.insert(node);
+                unfilled -= 1;
+            }
+        }
+        if voters.is_empty() { view.voters.clone() } else { voters }
+    }
+
+    /// Returns the learners in addition to these voters.
+    fn learners(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let all = self.ready.iter().chain(&self.coming).chain(&self.called);
+        all.filter(|node| !voters.contains(node)).copied().collect()
+    }
+
+    /// Returns the reason why no step is possible although the configuration is not as wanted.
+    fn obstacle(&self, view: &View<'_>, moves_votes: bool) -> Option<String> {
+        if moves_votes {
+            return Some("a majority of the voters, old and new".into());
+        }
+        if let Some(node) = self.coming.iter().find(|node| !is_ready(view, **node)) {
+            return Some(format!("{node} to catch up"));
+        }
+        if self.missing == 0 {
+            return None;
+        }
+        let absent = view.roster.preferred.iter().find(|node| !view.candidates.contains(node));
+        Some(match absent {
+            Some(node) => format!("{node} to become reachable"),
+            None => format!(
+                "{} more members that may vote",
+                self.missing.saturating_sub(self.called.len() + self.coming.len())
+            ),
+        })
+    }
+}
+
+fn is_ready(view: &View<'_>, node: NodeId) -> bool {
+    view.caught_up.contains(&node) && view.heard.contains(&node)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,188 @@
+//! Changes of the voters on the leader, and the work of nodes that have no place in the log.
+//!
+//! A node learns here that an operator has removed it: the master repeats the message (`say_leads`), and the node
+//! believes it after a renewal period (`on_removed`).
+//!
+//! # Invariants
+//!
+//! * The leader makes one change at a time, and derives each one anew from the current facts. Only the leader asks the
+//!   policy.
+//! * A node without a place in the log answers nothing from its own state. It forwards requests to the master, which
+//!   tells all such nodes that it leads.
+
+use std::time::Duration;
+
+use super::policy::Next;
+use crate::consensus::{self, Target};
+use crate::effects::{Effects, Event, Part, Role};
+use crate::founding;
+use crate::replica::Replica;
+use crate::types::{Epoch, Nanos, NodeId};
+
+/// A master that has announced itself to this node, and the time of its last announcement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct KnownMaster {
+    pub(in crate::replica) node: NodeId,
+    pub(in crate::replica) epoch: Epoch,
+    at: Nanos,
+}
+
+impl Replica {
+    /// Starts the next step towards the roster, if this node leads and there is one.
+    pub(in crate::replica) fn reconcile_voters(&mut self, now: Nanos, effects: &mut Effects) {
+        let (voters, learners) = match self.known_nodes.look(
+            now,
+            &self.consensus,
+            &self.snapshot_sender,
+            (&self.state, self.needed_version()),
+        ) {
+            Next::Nothing | Next::Wait(_) => return,
+            Next::Change { voters, learners } => (voters, learners),
+            Next::HandOver { voters, learners } => match self.known_nodes.heir(now, &self.consensus, &voters) {
+                Some(to) => return self.on_transfer(now, Some(to), effects),
+                // There is no transfer target, or a transfer has failed before. This node leads until the change that
+                // removes it is committed.
+                None => (voters, learners),
+            },
+        };
+        effects.note(format!("the voters change to {} with {} learners", named(&voters), learners.len()));
+        let target = Target { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };
+        let (context, epoch) = (self.context(), self.consensus.epoch());
+        self.core(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
+    }
+
+    /// Tells every linked node without a place in the log that this node is the master, or that the other node was
+    /// removed. With `only`, tells just that node.
+    pub(in crate::replica) fn say_leads(&self, only: Option<NodeId>, effects: &mut Effects) {
+        if !self.consensus.is_at_work() {
+            return;
+        }
+        let Some(conf) = self.consensus.conf() else { return };
+        let epoch = self.consensus.epoch();
+        let holds =
+            |node: &NodeId| [&conf.voters, &conf.outgoing, &conf.learners].iter().any(|list| list.contains(node));
+        for &node in self.known_nodes.links().filter(|node| only.is_none_or(|only| only == **node) && !holds(node)) {
+            let is_removed = self.state.roster().removed.contains(&node);
+            let message = if is_removed { founding::Message::Removed } else { founding::Message::Leads { epoch } };
+            effects.send(node, message);
+            // The node may still take itself for a learner, because no leader sends it the entry that removed it.
+            if let Some(dismissal) = self.consensus.dismissal(node) {
+                effects.send(node, dismissal);
+            }
+        }
+    }
+
+    pub(in crate::replica) fn say_leads_again(&mut self, now: Nanos, effects: &mut Effects) {
+        if now >= self.leads_at {
+            self.leads_at = now + self.profile.renewal;
+            self.say_leads(None, effects);
+        }
+    }
+
+    /// Records that a master has announced itself. A node without a place in the log learns of the master in no other
+    /// way.
+    pub(in crate::replica) fn on_master_heard(
+        &mut self,
+        now: Nanos,
+        node: NodeId,
+        epoch: Epoch,
+        effects: &mut Effects,
+    ) {
+        let is_outranked = |master: KnownMaster| master.epoch > epoch && self.is_heard(master, now);
+        if epoch > consensus::EPOCH_MAX || self.known_master.is_some_and(is_outranked) {
+            return;
+        }
+        self.removed_since = None;
+        let is_news = self.known_master.is_none_or(|master| master.node != node);
+        self.known_master = Some(KnownMaster { node, epoch, at: now });
+        if is_news && self.is_outside() {
+            self.give_back_forwarded(|forwarded| forwarded.to != node, effects);
+        }
+    }
+
+    /// Handles a master's message that this node was removed. A process that was frozen may read an old message after
+    /// the removal was revoked. So the removal counts only if it is repeated after a renewal period, and no leader sent
+    /// entries meanwhile.
+    pub(in crate::replica) fn on_removed(&mut self, now: Nanos, effects: &mut Effects) {
+        // If the earlier messages were long ago, that removal was revoked.
+        let is_going_on = |(_, last): &(Nanos, Nanos)| now < *last + self.profile.renewal * 4;
+        let since = self.removed_since.filter(is_going_on).map_or(now, |(since, _)| since);
+        self.removed_since = (!self.consensus.is_fresh(now)).then_some((since, now));
+        if self.removed_since.is_some() && now >= since + self.profile.renewal {
+            effects.publish.push(Event::Removed);
+        }
+    }
+
+    /// Returns the leader, as far as this node knows.
+    pub(in crate::replica) fn leader(&self) -> Option<NodeId> {
+        match self.known_master {
+            Some(master) if self.is_outside() => Some(master.node),
+            _ => self.consensus.leader(),
+        }
+    }
+
+    /// Returns the epoch of that leader.
+    pub(in crate::replica) fn leader_epoch(&self) -> Epoch {
+        self.known_master.filter(|_| self.is_outside()).map_or(self.consensus.epoch(), |master| master.epoch)
+    }
+
+    /// Returns true if that leader works as master, as far as this node can know.
+    pub(in crate::replica) fn is_master_fresh(&self, now: Nanos) -> bool {
+        if self.consensus.role() == Role::Leader {
+            return self.consensus.has_authority(now);
+        }
+        match self.known_master {
+            Some(master) if self.is_outside() => self.is_heard(master, now),
+            _ => self.consensus.is_fresh(now),
+        }
+    }
+
+    /// Returns true if this node belongs to a cluster but has no place in the log. Its own state is then empty or old.
+    pub(in crate::replica) fn is_outside(&self) -> bool {
+        // The announcement of a master counts only while it is repeated and no leader sends entries to this node.
+        let leads = |master: KnownMaster| master.epoch > self.consensus.epoch() && self.is_heard(master, self.now);
+        let is_overtaken = || !self.consensus.is_fresh(self.now) && self.known_master.is_some_and(leads);
+        self.consensus.is_founded() && (self.part() == Part::Outside || is_overtaken())
+    }
+
+    /// Returns true if this master has announced itself recently. It does so once in every renewal period.
+    fn is_heard(&self, master: KnownMaster, now: Nanos) -> bool {
+        now < master.at + self.profile.renewal * 2 + self.profile.election_timeout
+    }
+
+    /// Returns the part of this node in the log.
+    pub(in crate::replica) fn part(&self) -> Part {
+        let Some(conf) = self.consensus.conf().filter(|_| !self.consensus.is_dismissed()) else { return Part::Outside };
+        if conf.voters.contains(&self.node) || conf.outgoing.contains(&self.node) {
+            Part::Voter
+        } else if conf.learners.contains(&self.node) {
+            Part::Learner
+        } else {
+            Part::Outside
+        }
+    }
+
+    /// Publishes the part of this node in the log if it has changed.
+    pub(in crate::replica) fn tell_part(&mut self, effects: &mut Effects) {
+        let part = self.part();
+        if part != self.told_part {
+            self.told_part = part;
+            effects.publish.push(Event::Part(part));
+        }
+    }
+
+    /// Forgets the master if the link to it broke, because requests no longer reach it.
+    pub(in crate::replica) fn forget_known_master(&mut self, node: NodeId) {
+        self.known_master = self.known_master.filter(|master| master.node != node);
+    }
+}
+
+fn named(nodes: &std::collections::BTreeSet<NodeId>) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The default time after which the leader replaces a voter that does not answer or keep up.
+pub const REPLACE_AFTER: Duration = Duration::from_secs(300);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,79 @@
+//! Queries about the roster. The leader answers them only after it has heard from the voters again.
+//!
+//! An operator asks for the roster before the next voter is removed or its machine is replaced. The leader's knowledge
+//! may be an election timeout old, so a voter that has just died would still count as present. So a query waits until
+//! every voter and learner has answered a message that was sent after the query arrived. After half an election
+//! timeout, the leader answers without the missing ones.
+//!
+//! # Invariants
+//!
+//! * At most [`QUESTIONS_MAX`] queries wait, each for half an election timeout at most.
+
+use crate::client::Denied;
+use crate::effects::{Effects, Role};
+use crate::replica::Replica;
+use crate::replica::batch::Waiter;
+use crate::state::{Answer, RosterView};
+use crate::types::Nanos;
+
+/// A query about the roster that waits for the voters.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) struct RollCall {
+    waiter: Waiter,
+    view: RosterView,
+    /// The time at which the query arrived.
+    since: Nanos,
+}
+
+impl Replica {
+    /// Answers a query about the roster. Only the leader adds which nodes are present.
+    pub(in crate::replica) fn answer_roster(&mut self, waiter: Waiter, view: RosterView, effects: &mut Effects) {
+        if self.consensus.role() != Role::Leader {
+            return self.respond(waiter, Ok(Answer::Roster(Box::new(view))), effects);
+        }
+        if self.roll_calls.len() >= QUESTIONS_MAX {
+            return self.respond(waiter, Err(Denied::Busy), effects);
+        }
+        self.roll_calls.push(RollCall { waiter, view, since: self.now });
+    }
+
+    /// Answers the queries for which all nodes were heard or the time has ended.
+    pub(in crate::replica) fn end_roll_calls(&mut self, now: Nanos, effects: &mut Effects) {
+        if self.roll_calls.is_empty() {
+            return;
+        }
+        let patience = self.profile.election_timeout / 2;
+        let oldest_answer = self.consensus.followers(now).map(|follower| follower.acked).min();
+        let is_over =
+            |call: &mut RollCall| now >= call.since + patience || oldest_answer.is_none_or(|acked| acked > call.since);
+        let over: Vec<RollCall> = self.roll_calls.extract_if(.., is_over).collect();
+        for RollCall { waiter, mut view, since } in over {
+            // The node that asks whether a seat waits for it may be the successor of the node to which the seat was
+            // promised.
+            view.roster.preferred = self.known_nodes.inherited(&view.roster).preferred;
+            (view.seats, view.waits_for) = self.known_nodes.seats(
+                now,
+                since,
+                &self.consensus,
+                &self.snapshot_sender,
+                (&self.state, self.needed_version()),
+            );
+            self.respond(waiter, Ok(Answer::Roster(Box::new(view))), effects);
+        }
+    }
+
+    /// Refuses all waiting queries, because this node no longer leads.
+    pub(in crate::replica) fn give_up_roll_calls(&mut self, effects: &mut Effects) {
+        for RollCall { waiter, .. } in std::mem::take(&mut self.roll_calls) {
+            self.respond(waiter, Err(Denied::NotMaster), effects);
+        }
+    }
+
+    /// Returns the time at which the next query is answered even if a node is missing.
+    pub(in crate::replica) fn roll_call_deadline(&self) -> Nanos {
+        self.roll_calls.first().map_or(Nanos::NEVER, |call| call.since + self.profile.election_timeout / 2)
+    }
+}
+
+/// The number of queries that may wait. Operators and starting nodes ask for the roster a few times per second.
+const QUESTIONS_MAX: usize = 1024;

@@ -1,0 +1,535 @@
+//! Bounds on everything that clients and nodes can put into the state, and the checks of these bounds.
+//!
+//! # Invariants
+//!
+//! * Everything that passes these checks can be stored. Nothing else bounds the memory of a replica.
+//! * Sizes are computed from the content and not from the allocator, so all replicas refuse the same commands.
+//! * Every record of the state and every answer fits into a message between nodes, and so into a snapshot.
+//! * Replicas of all releases give the same answer to an entry of the log, because the answer is a part of the state.
+//!   So a check that earlier releases lack is made before the log ([`check_operation`]).
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::{
+    Delivery, MAX_TICKS, Offer, Operation, Query, Refused, ScheduleOperation, TaskSpec, TaskStage, TreeOperation,
+};
+use crate::text::{MAX_REFUSAL, abridged};
+use crate::types::Revision;
+use crate::version::Version;
+use crate::wire::{MAX_COMMAND, MAX_MESSAGE, MAX_VALUE};
+
+/// The greatest number of requests in flight per client session.
+pub const WINDOW: u64 = 512;
+/// The greatest number of live client sessions.
+pub const MAX_SESSIONS: usize = 16_384;
+/// The greatest number of live client sessions in the processes of one node. All of them end in one step when a newer
+/// process proves that the older one is dead.
+pub const MAX_HOSTED: usize = 4_096;
+/// The greatest number of sessions that one request can renew.
+pub const MAX_RENEWED: usize = 1_024;
+/// The greatest number of live node sessions.
+pub const MAX_NODES: usize = 4_096;
+/// The greatest number of join tokens that are valid at the same time.
+pub const MAX_JOIN_TOKENS: usize = 1_024;
+/// The greatest number of workers that have joined with a token. Removed ones are forgotten if there is no room.
+pub const MAX_WORKERS: usize = 4_096;
+/// The greatest total size of what all nodes offer, in bytes. The list of all nodes must fit into one message.
+pub const MAX_OFFERED: usize = 1024 * 1024;
+/// The greatest number of labels that a node can have or a task can require.
+pub const MAX_LABELS: usize = 64;
+/// The greatest number of task kinds that a node can have handlers for.
+pub const MAX_KINDS: usize = 1_024;
+/// The greatest total size of tasks, keys, rights and counters, in bytes, unless an operator sets another [`Quota`].
+/// Above it, operations that add data are refused.
+pub const MAX_BYTES: u64 = 512 * 1024 * 1024;
+/// The greatest total size of the backlog before cluster version [`Version::V3`], in bytes. From then on,
+/// [`Quota::for_backlog`] is the limit.
+///
+/// The backlog consists of the tasks that have not ended, and of ended tasks that are stored only for [`MIN_KEEP`]. A
+/// submission that finds no room must wait until some tasks have ended or their records have expired.
+pub const MAX_BACKLOG: u64 = 26 * 1024 * 1024;
+/// The smallest and the greatest quota, in bytes.
+pub const QUOTAS: std::ops::RangeInclusive<u64> = 64 * 1024 * 1024..=1024 * 1024 * 1024 * 1024;
+/// The greatest length of the name of a task kind, in bytes. It also applies to the names and values of labels.
+pub const MAX_KIND: usize = 256;
+/// The greatest number of claims on one right, granted or waiting. One step may have to grant all of them (F28).
+pub const MAX_CLAIMS: usize = 16_384;
+/// The greatest number of queue items, or of dead tasks, that one step removes (F28).
+pub const MAX_FORGOTTEN: usize = 1_024;
+/// The greatest number of parties of a barrier.
+pub const MAX_PARTIES: u32 = 4_096;
+/// The greatest size of the value of a claim, in bytes.
+pub const MAX_CLAIM_VALUE: usize = 64 * 1024;
+/// The greatest size of the outcome of a once, in bytes.
+pub const MAX_OUTCOME: usize = 64 * 1024;
+/// The greatest length of a key, in bytes. It also applies to once keys and to the names of rights and counters.
+pub const MAX_KEY: usize = 512;
+/// The greatest number of tasks in one submission, and of tasks that they wait for.
+pub const MAX_BATCH: usize = 8_192;
+/// The greatest number of tasks that one task can wait for.
+pub const MAX_AFTER: usize = 1_000;
+/// The greatest number of limits that a task can name.
+pub const MAX_TASK_LIMITS: usize = 16;
+/// The longest time for which a task's record can be kept after the task has ended.
+pub const MAX_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The shortest time for which a task's record is kept after the task has ended, even if the submitter asked for less.
+///
+/// In this time, clients that wait for the task see its end, and a worker that missed the acknowledgement of its result can ask again.
+pub const MIN_KEEP: Duration = Duration::from_secs(10);
+/// The greatest number of keys that one session can own, and the greatest number of claims.
+pub const MAX_OWNED: usize = 4_096;
+/// The greatest total length of the names of all keys that one session owns, in bytes. They are reported together when
+/// the session ends.
+pub const MAX_OWNED_BYTES: usize = 512 * 1024;
+/// The greatest number of keys that one session can own through the tree, and the greatest total length of their names.
+pub const TREE_OWNED: (usize, usize) = (16_384, 1024 * 1024);
+/// The greatest length of a key that is created through the tree, in bytes.
+pub const MAX_PATH: usize = 4_096;
+/// The greatest [size](crate::state::AccessList::size) of an access list, in bytes.
+pub const MAX_ACCESS_BYTES: usize = 64 * 1024;
+/// The longest time for which a key of the tree can be idle. ZooKeeper has the same limit, about 35 years.
+pub const MAX_IDLE: Duration = Duration::from_millis((1 << 40) - 1);
+/// The greatest revision above which an import can continue. JSON numbers are exact up to twice this.
+pub const MAX_IMPORTED_REVISION: Revision = Revision(1 << 52);
+/// The greatest number of steps in a transaction of the tree, and of keys in an import. More never fit into a command.
+pub const MAX_TREE_STEPS: usize = MAX_COMMAND / 112;
+/// The greatest number of rules in an access list. More never fit into [`MAX_ACCESS_BYTES`].
+pub const MAX_ACCESS_RULES: usize = MAX_ACCESS_BYTES / 48;
+/// The greatest total length of the paths above the keys of an import, in bytes. Each new one is reported as a change.
+pub const MAX_IMPORTED_PARENTS: usize = 32 * 1024 * 1024;
+/// The greatest number of conditions in a transaction, and of operations in each of its branches.
+pub const MAX_STEPS: usize = 128;
+/// The greatest total size of the values that one transaction reads, in bytes. They are stored with the reply until the
+/// client has received it.
+pub const MAX_TRANSACTION_READ: usize = 256 * 1024;
+/// The greatest number of effects of one task result.
+pub const MAX_EFFECTS: usize = 128;
+/// The greatest number of undo records of one attempt.
+pub const MAX_UNDO: u32 = 64;
+/// The greatest number of attempts that a leave message lists one by one.
+pub const MAX_BEGUN: usize = 8_192;
+/// The greatest number of lines in a task's history. Older lines are removed.
+pub const MAX_HISTORY: usize = 32;
+/// The number of attempts with a dead worker after which a task fails, because it probably kills its workers.
+pub const MAX_DEATHS: u32 = 3;
+
+/// Size of a command in the log in addition to its content, in bytes.
+pub(crate) const COMMAND_BYTES: usize = 64;
+/// The greatest encoded size of an answer, in bytes. It leaves room for the other fields of a message or of a snapshot.
+pub(crate) const MAX_ANSWER: usize = MAX_MESSAGE - 256;
+/// The greatest number of sessions, and of records of each kind, that one `Expire` ends. The next one ends the rest. A
+/// longer step would delay heartbeats (F28).
+pub(super) const MAX_EXPIRED_AT_ONCE: usize = 2_048;
+/// The number of changes (keys, claims and attempts of the ended sessions) after which an `Expire` ends no further sessions.
+/// Also the number of tasks that ended ones have waited for, after which a step ends no further tasks.
+pub(super) const MAX_ENDED_AT_ONCE: usize = 4 * MAX_EXPIRED_AT_ONCE;
+/// The number of attempts of a task whose fences are stored. Older ones are removed.
+pub(super) const MAX_PAST: usize = 16;
+/// The greatest length of the message of a failure or the reason of a cancellation, in bytes. Longer texts are cut.
+pub(super) const MAX_TEXT: usize = 4_096;
+/// The greatest length of a text in a line of a task's history, in bytes. Longer texts are cut.
+pub(super) const MAX_LINE: usize = 256;
+/// The limit up to which the wait between two attempts doubles.
+pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(3600);
+/// Memory of an unpacked task record in addition to its content, in bytes. It includes the master's copy of the task.
+pub(super) const TASK_BYTES: u64 = 1024;
+/// Memory of the packed record of a waiting task in addition to its encoding, in bytes. It includes its place in a queue.
+pub(super) const QUEUED_BYTES: u64 = 192;
+/// Memory of the master's copy of a pending task that has had an attempt, in bytes.
+pub(super) const RETURNED_BYTES: u64 = TASK_BYTES - QUEUED_BYTES;
+/// Memory of a queue of waiting tasks in addition to the names and labels that its tasks need, in bytes.
+pub(super) const QUEUE_BYTES: u64 = 1024;
+/// Memory of one label that the tasks of a queue need, in addition to its name and value, in bytes.
+pub(super) const LABEL_BYTES: u64 = 128;
+/// Memory of the plan of a task, without the tasks that it waits for, in bytes.
+pub(super) const PLAN_BYTES: u64 = 192;
+/// Memory for each task that another one waits for, in bytes.
+pub(super) const NEED_BYTES: u64 = 96;
+/// Memory of the limits that a task names, without the names, in bytes.
+pub(super) const LIMITED_BYTES: u64 = 256;
+/// Memory for each limit that a task names, and for its key, in addition to the name, in bytes.
+pub(super) const PERMIT_BYTES: u64 = 96;
+/// Memory of a limit in addition to its name, in bytes.
+pub(super) const LIMIT_BYTES: u64 = 256;
+/// Memory of a schedule in addition to its content, in bytes.
+pub(super) const SCHEDULE_BYTES: u64 = 384;
+/// Memory of a packed task record in addition to its encoding, in bytes.
+pub(super) const PACKED_BYTES: u64 = 96;
+/// The greatest total size of input and outcome for which the record of an ended task is packed, in bytes.
+pub(super) const MAX_PACKED: usize = 4 * 1024;
+/// Memory of a key in addition to its content, in bytes.
+pub(super) const KEY_BYTES: u64 = 128;
+/// Memory of the attributes of a key, without its access list, in bytes.
+pub(super) const ATTRIBUTE_BYTES: u64 = 128;
+/// The greatest total size of the names on one page of children, in bytes.
+pub(super) const MAX_CHILDREN_BYTES: usize = 256 * 1024;
+/// Memory of a right in addition to its name, claims and items, in bytes.
+pub(super) const RIGHT_BYTES: u64 = 384;
+/// Memory of a claim in addition to its value, in bytes.
+pub(super) const CLAIM_BYTES: u64 = 320;
+/// Memory of a queue item in addition to its content, in bytes.
+pub(super) const ITEM_BYTES: u64 = 160;
+/// Memory of a counter in addition to its name, in bytes.
+pub(super) const COUNTER_BYTES: u64 = 96;
+/// Memory of the mark of an addition in addition to its names, in bytes.
+pub(super) const MARK_BYTES: u64 = 192;
+/// Memory of a stored reply in addition to its content, in bytes.
+pub(super) const REPLY_BYTES: u64 = 160;
+/// Approximate memory of one line of task history in a stored reply, in bytes.
+pub(super) const LINE_BYTES: u64 = 96;
+/// The greatest number of kinds of task that are paused or draining.
+pub const MAX_PAUSED: usize = 1_024;
+/// The greatest number of tokens.
+pub const MAX_TOKENS: usize = 1_024;
+/// The total size of all stored replies, in bytes, above which new requests are refused as busy.
+pub const MAX_REPLY_BYTES: u64 = 64 * 1024 * 1024;
+/// The greatest number of records on one page of a list.
+pub(super) const MAX_PAGE: usize = 1_000;
+/// The greatest total size of results or values on one page, in bytes. A page always shows at least one record.
+pub(super) const MAX_PAGE_BYTES: usize = MAX_VALUE;
+
+/// The greatest total size of tasks, keys, rights and counters, in bytes. It is a part of the replicated state, so all
+/// replicas refuse the same operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Quota(pub u64);
+
+impl Quota {
+    /// Returns the part that tasks may take, and so the backlog, too. Keys, rights and results always have room beside
+    /// it.
+    #[must_use]
+    pub fn for_backlog(self) -> u64 {
+        self.0 / 8 * 7
+    }
+
+    /// Returns the total size of all task records above which task results are not stored. Results of accepted work may
+    /// exceed the quota.
+    pub(super) fn with_results(self) -> u64 {
+        self.0.saturating_mul(2)
+    }
+
+    /// Returns the same quota, or refuses one that is too small or too large.
+    pub(super) fn checked(self) -> Result<Self, Refused> {
+        if QUOTAS.contains(&self.0) {
+            return Ok(self);
+        }
+        let (least, most) = (QUOTAS.start() >> 20, QUOTAS.end() >> 20);
+        Err(Refused::Invalid(format!("a quota is between {least} MiB and {most} MiB, not {} bytes", self.0)))
+    }
+
+    /// Returns the bytes that may be added if so many are taken.
+    pub(super) fn left(self, taken: u64) -> u64 {
+        self.0.saturating_sub(taken)
+    }
+
+    /// Puts the size of this quota into a refusal by [`full`].
+    pub(super) fn named_in(self, refused: Refused) -> Refused {
+        if self != Self::default() && refused == full() { self.full() } else { refused }
+    }
+
+    fn full(self) -> Refused {
+        Refused::Quota(format!("the cluster is full: all that is kept may take {} MiB together", self.0 >> 20))
+    }
+}
+
+impl Default for Quota {
+    fn default() -> Self {
+        Self(MAX_BYTES)
+    }
+}
+
+/// The parts of the quota for data that is stored only for a time. A client can create such data without end, for
+/// example with a new once key for each call. These limits leave room for keys, rights and counters.
+///
+/// Tasks, together with the once keys of counters, may take seven eighths of the quota. Once keys may take half of what
+/// tasks leave. So neither can fill the last sixteenth.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shares {
+    /// The share of all task records, and of the once keys of counters.
+    pub(super) tasks: Share,
+    /// The share of the once keys of counters.
+    pub(super) marks: Share,
+}
+
+/// A part of the quota.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Share {
+    taken: u64,
+    limit: u64,
+}
+
+impl Shares {
+    /// Returns the shares in this cluster version, if tasks and the once keys of counters take so many bytes.
+    pub(super) fn of(quota: Quota, version: Version, tasks: u64, marks: u64) -> Self {
+        if version < Version::V3 {
+            let all = Share { taken: 0, limit: u64::MAX };
+            return Self { tasks: all, marks: all };
+        }
+        Self {
+            tasks: Share { taken: tasks + marks, limit: quota.for_backlog() },
+            marks: Share { taken: marks, limit: quota.left(tasks) / 2 },
+        }
+    }
+}
+
+impl Share {
+    /// Returns true if so many bytes can be added.
+    pub(super) fn has_room(self, bytes: u64) -> bool {
+        bytes <= self.limit.saturating_sub(self.taken)
+    }
+
+    /// Returns the share after so many bytes were added.
+    pub(super) fn with(self, bytes: u64) -> Self {
+        Self { taken: self.taken.saturating_add(bytes), ..self }
+    }
+
+    /// Returns the present and the greatest size for a refusal: `56 of 56 MiB`.
+    pub(super) fn in_words(self) -> String {
+        let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
+        format!("{} of {} MiB", mib(self.taken), mib(self.limit))
+    }
+}
+
+/// The longest life of a session without a renewal.
+pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
+const MAX_SPAN: Duration = MAX_KEEP;
+const STAGES: usize = TaskStage::ALL.len();
+
+/// Refuses a task description that is invalid or exceeds a limit.
+pub(super) fn check_spec(spec: &TaskSpec) -> Result<(), Refused> {
+    if spec.kind.is_empty() {
+        return invalid("a task needs a kind");
+    }
+    check_size(spec.kind.len(), MAX_KIND)?;
+    check_size(spec.payload.len(), MAX_VALUE)?;
+    if let Some(key) = &spec.once_key {
+        check_key(key)?;
+    }
+    check_labels(spec.needs.iter())?;
+    if spec.delivery == Delivery::AtMostOnce && spec.retries > 0 {
+        return invalid("a task that runs at most once cannot be retried");
+    }
+    if spec.keep > MAX_KEEP {
+        return invalid("a task is kept for 30 days at most");
+    }
+    if spec.backoff > MAX_SPAN || spec.timeout > MAX_SPAN {
+        return invalid("a time of a task is 30 days at most");
+    }
+    Ok(())
+}
+
+/// Refuses a key that is empty or too long.
+pub(super) fn check_key(key: &str) -> Result<(), Refused> {
+    if key.is_empty() {
+        return invalid("a key must not be empty");
+    }
+    check_size(key.len(), MAX_KEY)
+}
+
+/// Refuses a time to live of a key that is shorter than a millisecond or longer than 30 days.
+pub(super) fn check_life(ttl: Duration) -> Result<(), Refused> {
+    if ttl < Duration::from_millis(1) || ttl > MAX_KEEP {
+        return invalid("a key with a time to live lives between a millisecond and 30 days");
+    }
+    Ok(())
+}
+
+/// Refuses a size that exceeds its limit.
+pub(super) fn check_size(len: usize, limit: usize) -> Result<(), Refused> {
+    if len > limit {
+        return Err(Refused::TooLarge { len: len as u64, limit: limit as u64 });
+    }
+    Ok(())
+}
+
+/// Refuses tasks if one of them is invalid or exceeds a limit.
+///
+/// # Errors
+///
+/// The error of the first such task.
+pub fn check_tasks(tasks: &[TaskSpec]) -> Result<(), Refused> {
+    tasks.iter().try_for_each(check_spec)
+}
+
+/// Returns the number of these tasks, counted from the first, that fit into one submission in this cluster version. It
+/// is at least one if there are any tasks.
+#[must_use]
+pub fn fitting(tasks: &[TaskSpec], version: Version) -> usize {
+    let mut bytes = COMMAND_BYTES;
+    let fits = |task: &&TaskSpec| {
+        bytes += task.size();
+        bytes <= version.max_command()
+    };
+    let count = tasks.iter().take(MAX_BATCH).take_while(fits).count();
+    count.max(tasks.len().min(1))
+}
+
+/// Refuses an operation that must not reach the log: it is too large, or its answer or its changes would be.
+///
+/// # Errors
+///
+/// [`Refused::TooLarge`], or [`Refused::Invalid`] for a key that cannot be imported.
+pub fn check_operation(operation: &Operation) -> Result<(), Refused> {
+    check_size(operation.size() + COMMAND_BYTES, MAX_COMMAND)?;
+    check_parts(operation)
+}
+
+/// Refuses an operation with a part that the state would quote in full, or that [`Operation::size`] does not count.
+pub(crate) fn check_parts(operation: &Operation) -> Result<(), Refused> {
+    match operation {
+        Operation::Tree(TreeOperation::Import(import)) => import.check(),
+        Operation::Schedule(ScheduleOperation::Tick { ticks, .. }) => check_size(ticks.len(), MAX_TICKS),
+        Operation::Purge(purge) => check_size(purge.filter.stages.len(), STAGES),
+        _ => Ok(()),
+    }
+}
+
+/// Returns a refusal in a size that a snapshot can hold.
+///
+/// Only a leader of release 0.3.0 lets an operation with so long a refusal into the log. Its replicas store the whole
+/// text, and the digest includes it. So the text is cut only if these replicas cannot write a snapshot with it.
+pub(super) fn storable(refused: Refused) -> Refused {
+    let cut = |text: String| if text.len() > MAX_ANSWER { abridged(&text, MAX_REFUSAL).into_owned() } else { text };
+    match refused {
+        Refused::Invalid(text) => Refused::Invalid(cut(text)),
+        Refused::Quota(text) => Refused::Quota(cut(text)),
+        other => other,
+    }
+}
+
+/// Returns the unit of the numbers in a [`Refused::TooLarge`] with this limit, for example `labels`.
+///
+/// The refusal has only numbers. So no limit on a count may have the same value as a limit on bytes.
+#[must_use]
+pub fn unit_of(limit: u64) -> &'static str {
+    const _: () = assert!(MAX_FORGOTTEN == MAX_KINDS && MAX_RENEWED == MAX_KINDS);
+    match usize::try_from(limit) {
+        Ok(MAX_KEY) => "bytes of a key or name",
+        Ok(MAX_KIND) => "bytes of a kind, name or label",
+        Ok(MAX_PATH) => "bytes of a path",
+        Ok(MAX_TRANSACTION_READ) => "bytes that a transaction reads",
+        Ok(MAX_IMPORTED_PARENTS) => "bytes of the paths above the imported keys",
+        Ok(MAX_STEPS) => "conditions or steps of a transaction",
+        Ok(MAX_LABELS) => "labels",
+        Ok(MAX_BATCH) => "tasks in one submission",
+        Ok(MAX_TASK_LIMITS) => "names of limits for one task",
+        Ok(MAX_PAGE) => "tasks in one query",
+        Ok(MAX_KINDS) => "tasks, sessions or kinds of task in one request",
+        Ok(MAX_TICKS) => "ticks of a schedule",
+        Ok(STAGES) => "states of tasks",
+        _ => "bytes",
+    }
+}
+
+/// Refuses a query about more claims than a session can have. [`MAX_OWNED`] has the same value as a limit on bytes.
+fn check_claims(count: usize) -> Result<(), Refused> {
+    if count > MAX_OWNED {
+        return invalid(&format!("a query names {count} claims, and a session has {MAX_OWNED} at most"));
+    }
+    Ok(())
+}
+
+/// Refuses a query with names or lists that exceed the limits, because a waiting query stays in memory.
+///
+/// # Errors
+///
+/// [`Refused::TooLarge`], or [`Refused::Invalid`] for too many claims.
+pub fn check_query(query: &Query) -> Result<(), Refused> {
+    match query {
+        Query::Get(key) => check_size(key.len(), MAX_KEY),
+        // A page may end with a key of the tree, which can be longer than others.
+        Query::List(list) => check_size(list.prefix.len(), MAX_KEY).and(check_size(list.after.len(), MAX_PATH)),
+        Query::Path(read) => check_size(read.key.len().max(read.after.len()), MAX_PATH)
+            .and(check_size(read.caller.size(), MAX_ACCESS_BYTES)),
+        Query::Watch(watch) => check_size(watch.prefix.len(), MAX_KEY),
+        Query::Events(events) => check_size(events.prefix.len(), MAX_KEY),
+        Query::Counter(name) => check_size(name.len(), MAX_KEY),
+        Query::Schedule(name) | Query::Limit(name) => check_size(name.len(), MAX_KIND),
+        Query::Schedules { after, .. } | Query::Limits { after, .. } | Query::Kinds { after, .. } => {
+            check_size(after.as_ref().map_or(0, String::len), MAX_KIND)
+        }
+        Query::Right { right, .. }
+        | Query::Waiters(right)
+        | Query::AwaitRight { right, .. }
+        | Query::AwaitClaim { right, .. }
+        | Query::Claim { right, .. } => check_size(right.name.len(), MAX_KEY),
+        Query::Rights { after, .. } => check_size(after.as_ref().map_or(0, |right| right.name.len()), MAX_KEY),
+        Query::AwaitEnd { claims, .. } => check_claims(claims.len()),
+        Query::Describe { tasks, .. } => check_size(tasks.len(), MAX_PAGE),
+        Query::FindTasks { filter, .. } => check_size(filter.stages.len(), STAGES)
+            .and(check_size(filter.kind.as_ref().map_or(0, String::len), MAX_KIND)),
+        Query::Task(_)
+        | Query::Await(_)
+        | Query::Tasks { .. }
+        | Query::NewestTasks { .. }
+        | Query::Nodes
+        | Query::AwaitNodes { .. }
+        | Query::Sessions { .. }
+        | Query::Summary
+        | Query::Cancelled
+        | Query::Room
+        | Query::Freeze { .. }
+        | Query::FrozenChunk { .. }
+        | Query::Workers
+        | Query::Tokens { .. }
+        | Query::Plan(_)
+        | Query::LimitWait(_)
+        | Query::Agenda
+        | Query::Pauses
+        | Query::Roster => Ok(()),
+    }
+}
+
+/// Refuses a time to live of a session that is shorter than a millisecond or longer than a day.
+pub(super) fn check_ttl(ttl: Duration) -> Result<(), Refused> {
+    if ttl < Duration::from_millis(1) || ttl > MAX_TTL {
+        return invalid("a session lives between a millisecond and a day without a renewal");
+    }
+    Ok(())
+}
+
+/// Refuses an offer that exceeds a limit.
+///
+/// # Errors
+///
+/// [`Refused::TooLarge`] if there are more than [`MAX_LABELS`] labels or [`MAX_KINDS`] kinds, or if one text has more
+/// than [`MAX_KIND`] bytes.
+pub fn check_offer(offer: &Offer) -> Result<(), Refused> {
+    check_size(offer.label.len(), MAX_KIND)?;
+    check_size(offer.kinds.len(), MAX_KINDS)?;
+    for kind in &offer.kinds {
+        check_size(kind.len(), MAX_KIND)?;
+    }
+    check_labels(offer.labels.iter())
+}
+
+/// Refuses a submission with too many tasks, or with an invalid one.
+pub(super) fn check_batch(specs: &[TaskSpec]) -> Result<(), Refused> {
+    check_size(specs.len(), MAX_BATCH)?;
+    check_tasks(specs)
+}
+
+/// Cuts a text to at most `limit` bytes, at a character boundary.
+pub(super) fn cut(text: &str, limit: usize) -> &str {
+    &text[..text.floor_char_boundary(limit)]
+}
+
+/// Returns the refusal of an operation for which the cluster has no room. [`Quota::named_in`] puts in another quota than
+/// the standard one.
+pub(super) fn full() -> Refused {
+    Quota::default().full()
+}
+
+fn check_labels<'a>(labels: impl ExactSizeIterator<Item = (&'a String, &'a String)>) -> Result<(), Refused> {
+    check_size(labels.len(), MAX_LABELS)?;
+    for (name, value) in labels {
+        check_size(name.len(), MAX_KIND)?;
+        check_size(value.len(), MAX_KIND)?;
+    }
+    Ok(())
+}
+
+fn invalid(why: &str) -> Result<(), Refused> {
+    Err(Refused::Invalid(why.into()))
+}

@@ -1,0 +1,146 @@
+//! Effects: changes of keys and counters that a task makes together with its result.
+//!
+//! An attempt reports its effects with its result. Both are judged only by task and fence (F13). The effects are
+//! applied in the step that records the result. That happens at most once per task, so the effects are applied once
+//! even if several attempts ran to completion. If one effect is refused, none is applied and the task fails without a
+//! retry, because another attempt would produce the same effects (F9).
+//!
+//! # Invariants
+//!
+//! * All effects of a result are applied under one revision, or none. They are never applied without the result.
+//! * Repeated and late results, and results of replaced attempts, change no key and no counter.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::state::bounds::{MAX_EFFECTS, Quota, check_key};
+use crate::state::clients::Clients;
+use crate::state::counters::Counters;
+use crate::state::keys::{Keys, WriteContext};
+use crate::state::rights::Rights;
+use crate::state::{Delete, Expect, Put, Refused, Step};
+use crate::wire::MAX_VALUE;
+
+/// One change that a task makes together with its result.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TaskEffect {
+    /// Sets a key without an expiry, whatever its present value is. Refused if the key belongs to a session.
+    Put {
+        /// The key.
+        key: String,
+        /// The value.
+        value: Bytes,
+    },
+    /// Removes a key, if it exists. Refused if the key belongs to a session.
+    Delete(String),
+    /// Adds to a counter. Refused if the sum leaves the range of 64-bit integers.
+    Add {
+        /// The counter's name.
+        counter: Arc<str>,
+        /// The number to add, which may be negative.
+        by: i64,
+    },
+}
+
+impl TaskEffect {
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        20 + match self {
+            Self::Put { key, value } => key.len() + value.len(),
+            Self::Delete(key) => key.len(),
+            Self::Add { counter, .. } => counter.len(),
+        }
+    }
+
+    /// Returns the key that it sets or removes.
+    #[must_use]
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            Self::Put { key, .. } | Self::Delete(key) => Some(key),
+            Self::Add { .. } => None,
+        }
+    }
+
+    /// Returns the name of the key or counter that it changes.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Add { counter, .. } => counter,
+            Self::Put { key, .. } | Self::Delete(key) => key,
+        }
+    }
+}
+
+/// Refuses a result that can never be recorded: one that is too large, has too many effects or an invalid name, or
+/// writes a key twice. The error is a message for people.
+pub(crate) fn check_result(output: &[u8], effects: &[TaskEffect]) -> Result<(), String> {
+    let bytes = output.len() + effects.iter().map(TaskEffect::size).sum::<usize>();
+    if bytes > MAX_VALUE {
+        let what = if effects.is_empty() { "the result has" } else { "the result and its effects have" };
+        return Err(format!("{what} {bytes} bytes, more than the limit of {MAX_VALUE}"));
+    }
+    if effects.len() > MAX_EFFECTS {
+        return Err(format!("the result has {} effects, more than the limit of {MAX_EFFECTS}", effects.len()));
+    }
+    let mut written = BTreeSet::new();
+    for effect in effects {
+        check_key(effect.name()).map_err(|why| format!("an effect was refused: {why}"))?;
+        if let Some(key) = effect.key().filter(|key| !written.insert(*key)) {
+            return Err(format!("its effects write the key {key:?} twice"));
+        }
+    }
+    Ok(())
+}
+
+/// The keys and counters that effects change, and the data that they are checked against.
+pub(in crate::state) struct Metadata<'a> {
+    pub(in crate::state) keys: &'a mut Keys,
+    pub(in crate::state) counters: &'a mut Counters,
+    pub(in crate::state) clients: &'a Clients,
+    pub(in crate::state) rights: &'a Rights,
+    pub(in crate::state) quota: Quota,
+    /// Size of everything except keys and counters, in bytes.
+    pub(in crate::state) others: u64,
+}
+
+impl Metadata<'_> {
+    /// Applies all effects or none. The caller has checked them with [`check_result`].
+    pub(in crate::state) fn perform(&mut self, effects: &[TaskEffect], step: &mut Step<'_>) -> Result<(), Refused> {
+        if effects.is_empty() {
+            return Ok(());
+        }
+        // Copies are cheap. They replace the originals if no effect is refused.
+        let (mut keys, mut counters) = (self.keys.clone(), self.counters.clone());
+        let (revision, mut changes) = (step.upcoming(), Vec::new());
+        for effect in effects {
+            let limit = self.quota.left(self.others + counters.bytes());
+            let context = WriteContext { time: step.time, limit, clients: self.clients, rights: self.rights };
+            match effect {
+                TaskEffect::Put { key, value } => {
+                    keys.require_unowned(key)?;
+                    keys.put(&Put::new(key.as_str(), value.clone()), revision, &context, &mut changes)?;
+                }
+                TaskEffect::Delete(key) => {
+                    keys.require_unowned(key)?;
+                    let delete = Delete { key: key.clone(), expect: Expect::Any };
+                    match keys.delete(&delete, revision, &context, &mut changes) {
+                        Ok(()) | Err(Refused::NotFound) => {}
+                        Err(refused) => return Err(refused),
+                    }
+                }
+                TaskEffect::Add { counter, by } => {
+                    counters.increase(counter, *by, limit.saturating_sub(keys.bytes()), revision)?;
+                }
+            }
+        }
+        // The record of the result changes too, so everything is under this revision.
+        step.grant();
+        (*self.keys, *self.counters) = (keys, counters);
+        step.changes.append(&mut changes);
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! Admission of tasks under limits: the effect of `permits` on the queues of the master.
+//!
+//! A task that names limits is held back until it has its permits, like one with a start time. The master learns of it
+//! only then, so it takes no slot before. Permits that become free are given away in the same log entry.
+
+use super::permits::{LimitedTask, Stage, Window};
+use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
+use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
+use crate::state::tasks::Tasks;
+use crate::state::{ClusterChange, Refused, Step, TaskStage};
+use crate::types::{ClusterTime, TaskId};
+
+impl Tasks {
+    /// Sets or removes a limit. `room` is the number of bytes that may be added.
+    pub(in crate::state) fn change_limit(&mut self, operation: &LimitOperation, room: u64) -> Result<(), Refused> {
+        match operation {
+            LimitOperation::Set { name, limit } => {
+                check_name(name)?;
+                limit.check()?;
+                if self.permits.limit(name).is_none() && LIMIT_BYTES + name.len() as u64 > room {
+                    return Err(full());
+                }
+                self.permits.set(name, Some(*limit));
+            }
+            LimitOperation::Remove(name) if self.permits.limit(name).is_none() => return Err(Refused::NotFound),
+            LimitOperation::Remove(name) => {
+                self.permits.set(name, None);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a page of limits after this name, in the order of their names.
+    pub(in crate::state) fn limits(&self, after: Option<&str>, limit: u32, now: ClusterTime) -> Vec<LimitView> {
+        self.permits.page(after, limit, now)
+    }
+
+    /// Returns the limit with this name, if it is set or tasks name it.
+    pub(in crate::state) fn limit(&self, name: &str, now: ClusterTime) -> Option<LimitView> {
+        self.permits.view(name, now)
+    }
+
+    /// Returns the limits for which a task waits, if it waits for nothing else.
+    pub(in crate::state) fn limit_wait(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
+        self.permits.wait_of(id, now)
+    }
+
+    /// Records whether a kind of task is paused. Tasks of a paused kind have no permits, unless a worker runs them.
+    pub(in crate::state) fn pause_kind(&mut self, kind: &str, is_paused: bool) {
+        self.permits.pause(kind, is_paused);
+    }
+
+    /// Gives permits to the first tasks in line, and adds these tasks to the queues of the master. Takes permits back
+    /// from tasks that must not keep them. Each call handles a limited number.
+    pub(in crate::state) fn admit(&mut self, step: &mut Step<'_>) {
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            if self.permits.advance(step.time) {
+                continue;
+            }
+            if let Some(id) = self.permits.recall_next() {
+                if self.leave_queues(id) {
+                    step.changes.push(ClusterChange::HeldBack(id));
+                }
+                continue;
+            }
+            let Some(id) = self.permits.admit_next() else { break };
+            let record = self.records.get(&id).expect("only recorded tasks are in line").record();
+            if record.attempts > 0 {
+                self.returned.insert(id);
+                step.changes.push(ClusterChange::Readmitted(Box::new(record.for_master())));
+            } else {
+                self.waiting.release(record.spec(), id);
+                step.changes.push(ClusterChange::Due(id));
+            }
+        }
+    }
+
+    /// Holds a new task back until it has the permits that it needs. Its plan was added before.
+    pub(in crate::state::tasks) fn add_limits(&mut self, id: TaskId, limits: &TaskLimits, priority: i32) {
+        if limits.is_empty() {
+            return;
+        }
+        let stage = if self.plans.holds_back(id) { Stage::Planned } else { Stage::InLine };
+        self.add_limited(id, LimitedTask::new(limits, priority, stage));
+    }
+
+    /// Adds a limit from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(in crate::state) fn restore_limit(&mut self, name: &str, limit: Limit, window: Option<Window>) -> bool {
+        let is_sound =
+            self.permits.limit(name).is_none() && limit.check().is_ok() && !name.is_empty() && name.len() <= MAX_KIND;
+        self.permits.restore_limit(name, limit, window);
+        is_sound
+    }
+
+    /// Adds the limits of a task from a snapshot image. Returns false if they are invalid or a duplicate.
+    pub(in crate::state) fn restore_limited(&mut self, id: TaskId, task: LimitedTask) -> bool {
+        let is_planned = self.plans.holds_back(id);
+        let fits = match (self.stage(id), task.stage) {
+            (Some(TaskStage::Pending), Stage::Planned) => is_planned,
+            (Some(TaskStage::Pending), Stage::Later(_) | Stage::InLine | Stage::Admitted | Stage::Paused) => {
+                !is_planned
+            }
+            (Some(TaskStage::Assigned), Stage::Running) => true,
+            (Some(stage), Stage::Dead) => stage.is_dead(),
+            _ => false,
+        };
+        let is_sound = fits && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
+        if is_sound {
+            self.add_limited(id, task);
+        }
+        is_sound
+    }
+
+    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask) {
+        if let Some(stored) = self.records.get(&id) {
+            task.kind = self.kinds.name(&stored.record().spec().kind);
+        }
+        self.permits.insert(id, task);
+        if self.permits.holds_back(id) {
+            // In a snapshot image, the task may have had an attempt.
+            self.leave_queues(id);
+        }
+    }
+
+    /// Takes a task out of the queues of the master. Returns true if the task has had an attempt.
+    fn leave_queues(&mut self, id: TaskId) -> bool {
+        let is_returned = self.returned.remove(&id).is_some();
+        if !is_returned && let Some(stored) = self.records.get(&id) {
+            self.waiting.hold_back(stored.record().spec(), id);
+        }
+        is_returned
+    }
+}

@@ -1,0 +1,573 @@
+//! Schedules: tasks that the cluster submits again and again, at the times of a cron expression or at an interval.
+//!
+//! The dates of a schedule are its **ticks**. Each tick submits one task. The state holds the next tick of each schedule.
+//! The node of the master knows the date and the time zones, and proposes the ticks that are due together with the one
+//! after them ([`NextTick::due`]). A proposal names the tick that the state expects.
+//!
+//! # Invariants
+//!
+//! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick than
+//!   the expected one changes nothing.
+//! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`].
+//! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::Tasks;
+use crate::mutants::{Bug, is_on};
+use crate::state::Step;
+use crate::state::bounds::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, SCHEDULE_BYTES, Share, check_size, check_spec, full};
+use crate::state::digest::{Sum, Tag, fingerprint};
+use crate::state::image::Item;
+use crate::state::{Answer, Pauses, Refused, Submitted, TaskLimits, TaskPlan, TaskSpec};
+use crate::types::{Revision, TaskId, UnixTime};
+
+/// A task and the dates on which it is submitted.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Schedule {
+    /// The dates.
+    pub timing: Timing,
+    /// The task. Each tick submits it with a once key of its own.
+    pub task: TaskSpec,
+    /// The effect of a tick while the task of an earlier one has not ended.
+    pub overlap: Overlap,
+    /// The effect of ticks that come late, because the cluster had no master or no quorum.
+    pub missed: Missed,
+    /// The limits under which the task runs.
+    pub limits: TaskLimits,
+}
+
+/// The dates of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Timing {
+    /// The dates that match a cron expression.
+    Cron {
+        /// Minute, hour, day of the month, month and day of the week.
+        expression: String,
+        /// The name of the time zone.
+        zone: String,
+    },
+    /// One date after the other, with this time between them.
+    Every(Duration),
+}
+
+/// The effect of a tick while the task of an earlier one has not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Overlap {
+    /// The tick submits no task. Missed ticks that are made up for together run one after the other.
+    #[default]
+    Skip,
+    /// The task starts when the earlier one has ended.
+    Queue,
+    /// The task runs beside the earlier one.
+    Parallel,
+}
+
+/// The effect of ticks that come late.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Missed {
+    /// The last one of them submits a task.
+    #[default]
+    Once,
+    /// None of them submits a task if the last one is more than a minute late.
+    Skip,
+    /// Each of them submits a task, but only the last [`MAX_TICKS`], and none that is more than a week late.
+    All,
+}
+
+/// An operation on a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ScheduleOperation {
+    /// Adds a schedule, or replaces the one with this name. Answered with [`Answer::Ok`].
+    Set {
+        /// The name.
+        name: String,
+        /// The schedule.
+        schedule: Box<Schedule>,
+        /// Its first tick.
+        next: UnixTime,
+    },
+    /// Removes a schedule. Its tasks continue. Answered with [`Answer::Ok`].
+    Remove(String),
+    /// Lets a schedule submit no tasks. Answered with [`Answer::Ok`].
+    Pause(String),
+    /// Lets a paused schedule continue. Answered with [`Answer::Ok`].
+    Resume {
+        /// The name.
+        name: String,
+        /// Its next tick.
+        next: UnixTime,
+    },
+    /// Submits the task of a schedule at once. It runs beside no other one, unless the schedule allows that. Answered
+    /// with [`Answer::Submitted`].
+    Run(String),
+    /// Submits the tasks of ticks that are due. Answered with [`Answer::Submitted`], or with [`Refused::Conflict`] if the
+    /// schedule expects another tick.
+    Tick {
+        /// The name.
+        name: String,
+        /// The tick that the schedule expects.
+        expected: UnixTime,
+        /// The ticks that submit a task, oldest first.
+        ticks: Vec<UnixTime>,
+        /// The first tick in the future.
+        next: UnixTime,
+    },
+}
+
+/// A schedule, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ScheduleView {
+    /// The name.
+    pub name: String,
+    /// The schedule.
+    pub schedule: Schedule,
+    /// True if it submits no tasks until it is resumed.
+    pub is_paused: bool,
+    /// Its next tick.
+    pub next: UnixTime,
+    /// The last tick that was due.
+    pub last_tick: Option<UnixTime>,
+    /// The last task that it submitted. Its record may have expired.
+    pub last_task: Option<TaskId>,
+    /// Number of ticks that submitted no task, because the task of an earlier one had not ended, or because its kind
+    /// accepted no new tasks.
+    pub skipped: u64,
+}
+
+/// The next tick of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NextTick {
+    /// The name of the schedule.
+    pub name: String,
+    /// Its dates.
+    pub timing: Timing,
+    /// The effect of ticks that come late.
+    pub missed: Missed,
+    /// The date of the tick.
+    pub next: UnixTime,
+}
+
+/// The work of the node that tells the date and proposes ticks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Agenda {
+    /// True if a task waits for a date, or has one as its deadline.
+    pub has_dates: bool,
+    /// The first ticks of the schedules that are not paused, oldest first.
+    pub ticks: Vec<NextTick>,
+}
+
+/// All schedules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state) struct Schedules {
+    records: OrdMap<Arc<str>, Arc<ScheduleRecord>>,
+    /// The next ticks of the schedules that are not paused.
+    ticks: OrdSet<(UnixTime, Arc<str>)>,
+    bytes: u64,
+    digest: Sum,
+}
+
+/// The record of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct ScheduleRecord {
+    schedule: Schedule,
+    next: UnixTime,
+    is_paused: bool,
+    last_tick: Option<UnixTime>,
+    last_task: Option<TaskId>,
+    skipped: u64,
+}
+
+/// The tasks, and the room for more of them.
+pub(in crate::state) struct Submitter<'a, 'b> {
+    pub(in crate::state) tasks: &'a mut Tasks,
+    pub(in crate::state) pauses: &'a Pauses,
+    /// The number of bytes that may be added.
+    pub(in crate::state) room: u64,
+    /// The share of all tasks.
+    pub(in crate::state) share: Share,
+    pub(in crate::state) step: &'a mut Step<'b>,
+}
+
+impl Timing {
+    /// Returns the first tick after a date, or `None` if there is none. `cron` does this for an expression and the name of
+    /// a time zone.
+    #[must_use]
+    pub fn after(&self, date: UnixTime, cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>) -> Option<UnixTime> {
+        match self {
+            Self::Cron { expression, zone } => cron(expression, zone, date).filter(|next| *next > date),
+            Self::Every(span) => date.0.checked_add(u64::try_from(span.as_millis()).ok()?.max(1)).map(UnixTime),
+        }
+    }
+
+    /// Returns a date after which [`Timing::after`] finds the first tick that comes after both `begin` and `tick`, a known
+    /// tick. An interval keeps its rhythm.
+    fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
+        match self {
+            Self::Every(span) if tick < begin => {
+                let span_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
+                UnixTime(begin.0 - (begin.0 - tick.0) % span_ms)
+            }
+            _ => begin.max(tick),
+        }
+    }
+
+    fn check(&self) -> Result<(), Refused> {
+        match self {
+            Self::Cron { expression, zone } => check_size(expression.len().max(zone.len()), MAX_KIND),
+            Self::Every(span) if (EVERY_MIN..=EVERY_MAX).contains(span) => Ok(()),
+            Self::Every(span) => {
+                Err(Refused::Invalid(format!("a schedule has an interval between 1 s and 366 days, not {span:?}")))
+            }
+        }
+    }
+}
+
+impl ScheduleOperation {
+    /// Returns the name of the schedule.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Set { name, .. }
+            | Self::Remove(name)
+            | Self::Pause(name)
+            | Self::Resume { name, .. }
+            | Self::Run(name)
+            | Self::Tick { name, .. } => name,
+        }
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let more = match self {
+            Self::Set { schedule, .. } => schedule.size(),
+            Self::Tick { ticks, .. } => 10 * ticks.len(),
+            Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) => 0,
+        };
+        60 + self.name().len() + more
+    }
+}
+
+impl Schedule {
+    /// Returns the plan of the next task of the schedule `name`, which starts when the task `after` has ended.
+    fn plan(&self, name: &str, after: Option<TaskId>) -> TaskPlan {
+        let mut limits = self.limits.clone();
+        // Only the last task is remembered. An earlier one may still run, if the last one was cancelled or run by hand.
+        if self.overlap != Overlap::Parallel && !is_on(Bug::ScheduleOverlaps) {
+            // The name comes first, so that a token with its prefix may replay the task.
+            limits.one_per.get_or_insert_with(|| format!("{name}/schedule"));
+        }
+        TaskPlan { after: after.into_iter().collect(), any_end: true, limits, ..TaskPlan::default() }
+    }
+
+    fn size(&self) -> usize {
+        let timing = match &self.timing {
+            Timing::Cron { expression, zone } => expression.len() + zone.len(),
+            Timing::Every(_) => 0,
+        };
+        40 + timing + self.task.size() + self.limits.size()
+    }
+}
+
+impl NextTick {
+    /// Returns the proposal for the ticks that are due, if there are any. `cron` is that of [`Timing::after`]. If it finds
+    /// no next date, there is no proposal, because another node may know the time zone.
+    ///
+    /// If the clock was more than three hours ahead when the last tick was proposed, the schedule returns to the
+    /// present date. Smaller differences between the clocks of nodes repeat no tick.
+    #[must_use]
+    pub fn due(
+        &self,
+        now: UnixTime,
+        cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>,
+    ) -> Option<ScheduleOperation> {
+        let expected = self.next;
+        let tick = |ticks, next| ScheduleOperation::Tick { name: self.name.clone(), expected, ticks, next };
+        let after = |date| self.timing.after(date, &cron);
+        if expected > now {
+            let latest = UnixTime(now.0.saturating_add(AHEAD_MS));
+            let is_ahead = expected > latest && after(latest)? < expected;
+            return if is_ahead { Some(tick(Vec::new(), after(now)?)) } else { None };
+        }
+        let week_ago = UnixTime(now.0.saturating_sub(WEEK_MS));
+        let mut ticks = VecDeque::from([expected]);
+        let mut next = after(self.timing.skip_to(week_ago, expected))?;
+        while next <= now {
+            if ticks.len() == MAX_TICKS {
+                ticks.pop_front();
+            }
+            ticks.push_back(next);
+            next = after(next)?;
+        }
+        let last = ticks.back().copied().filter(|last| self.missed != Missed::Skip || now.0 - last.0 <= LATE_MS);
+        let ticks = match self.missed {
+            Missed::All => ticks.into_iter().filter(|tick| *tick >= week_ago).collect(),
+            Missed::Once | Missed::Skip => last.into_iter().collect(),
+        };
+        Some(tick(ticks, next))
+    }
+}
+
+impl ScheduleRecord {
+    fn weight(&self, name: &str) -> u64 {
+        SCHEDULE_BYTES + (name.len() + self.schedule.size()) as u64
+    }
+
+    fn view(&self, name: &str) -> ScheduleView {
+        let Self { schedule, next, is_paused, last_tick, last_task, skipped } = self.clone();
+        ScheduleView { name: name.to_owned(), schedule, is_paused, next, last_tick, last_task, skipped }
+    }
+
+    /// Returns the last task if it has not ended.
+    fn running(&self, tasks: &Tasks) -> Option<TaskId> {
+        self.last_task.filter(|task| tasks.stage(*task).is_some_and(|stage| !stage.is_final()))
+    }
+
+    /// Submits the task of a tick. Returns `None` if the tick is skipped: an earlier task has not ended, or the kind
+    /// accepts no new tasks. `overlap` is the effect of such an earlier task.
+    fn submit(
+        &mut self,
+        name: &str,
+        spec: TaskSpec,
+        overlap: Overlap,
+        to: &mut Submitter<'_, '_>,
+    ) -> Result<Option<Submitted>, Refused> {
+        if to.pauses.is_draining(&spec.kind) {
+            return Ok(None);
+        }
+        let after = match (overlap, self.running(to.tasks)) {
+            (Overlap::Skip, Some(_)) => return Ok(None),
+            (Overlap::Queue, Some(task)) => Some(task),
+            (Overlap::Parallel, Some(_)) | (_, None) => None,
+        };
+        let submitted = to.submit(spec, self.schedule.plan(name, after))?;
+        self.last_task = Some(submitted.task);
+        Ok(Some(submitted))
+    }
+}
+
+impl Submitter<'_, '_> {
+    fn submit(&mut self, spec: TaskSpec, plan: TaskPlan) -> Result<Submitted, Refused> {
+        let plans = BTreeMap::from([(0, plan)]);
+        let (before, specs) = (self.tasks.bytes(), [spec]);
+        self.pauses.check_submission(&specs, self.tasks)?;
+        let submitted = self.tasks.submit(&specs, &plans, self.room, self.share, self.step)?;
+        let added = self.tasks.bytes().saturating_sub(before);
+        (self.room, self.share) = (self.room.saturating_sub(added), self.share.with(added));
+        Ok(submitted[0])
+    }
+}
+
+impl Schedules {
+    pub(in crate::state) fn execute(
+        &mut self,
+        operation: &ScheduleOperation,
+        to: &mut Submitter<'_, '_>,
+    ) -> Result<Answer, Refused> {
+        match operation {
+            ScheduleOperation::Set { name, schedule, next } => self.set(name, schedule, *next, to.room)?,
+            ScheduleOperation::Remove(name) => drop(self.remove(name).ok_or(Refused::NotFound)?),
+            ScheduleOperation::Pause(name) => self.change(name, |record| record.is_paused = true)?,
+            ScheduleOperation::Resume { name, next } => self.change(name, |record| {
+                if record.is_paused {
+                    (record.is_paused, record.next) = (false, *next);
+                }
+            })?,
+            ScheduleOperation::Run(name) => {
+                let mut record = self.record(name)?;
+                let submitted = to.submit(record.schedule.task.clone(), record.schedule.plan(name, None))?;
+                // Later ticks take care of the task that still runs.
+                if record.running(to.tasks).is_none() {
+                    record.last_task = Some(submitted.task);
+                    self.insert(name.as_str().into(), record);
+                }
+                return Ok(Answer::Submitted(vec![submitted]));
+            }
+            ScheduleOperation::Tick { name, expected, ticks, next } => {
+                return self.tick(name, (*expected, ticks.as_slice(), *next), to).map(Answer::Submitted);
+            }
+        }
+        Ok(Answer::Ok)
+    }
+
+    fn set(&mut self, name: &str, schedule: &Schedule, next: UnixTime, room: u64) -> Result<(), Refused> {
+        if name.is_empty() {
+            return Err(Refused::Invalid("a schedule needs a name".into()));
+        }
+        check_size(name.len(), MAX_KIND)?;
+        schedule.timing.check()?;
+        check_spec(&schedule.task)?;
+        schedule.limits.check()?;
+        let task = TaskSpec { once_key: None, ..schedule.task.clone() };
+        let schedule = Schedule { task, ..schedule.clone() };
+        let record = match self.records.get(name) {
+            Some(old) => {
+                // With the same dates, a tick that is due must not be lost, and an interval does not begin again.
+                let is_same = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
+                let next = if is_same { old.next.min(next) } else { next };
+                ScheduleRecord { schedule, next, ..(**old).clone() }
+            }
+            None => ScheduleRecord { schedule, next, is_paused: false, last_tick: None, last_task: None, skipped: 0 },
+        };
+        let before = self.records.get(name).map_or(0, |old| old.weight(name));
+        if record.weight(name) > before.saturating_add(room) {
+            return Err(full());
+        }
+        self.insert(name.into(), record);
+        Ok(())
+    }
+
+    fn tick(
+        &mut self,
+        name: &str,
+        (expected, ticks, mut next): (UnixTime, &[UnixTime], UnixTime),
+        to: &mut Submitter<'_, '_>,
+    ) -> Result<Vec<Submitted>, Refused> {
+        let mut record = self.record(name)?;
+        let ticks_twice = is_on(Bug::TicksTwice);
+        if record.is_paused || (record.next != expected && !ticks_twice) {
+            return Err(Refused::Conflict { current: Revision(0) });
+        }
+        let is_ordered = ticks.is_sorted_by(|one, other| one < other);
+        if !is_ordered || ticks.len() > MAX_TICKS || ticks.iter().any(|tick| !(expected..next).contains(tick)) {
+            return Err(Refused::Invalid(format!("the ticks {ticks:?} are not between {expected} and {next}")));
+        }
+        let mut submitted = Vec::new();
+        for (place, &tick) in ticks.iter().enumerate() {
+            let once_key = Some(format!("schedule/{name}/{tick}")).filter(|_| !ticks_twice);
+            let overlap = match record.schedule.overlap {
+                // The earlier task is that of another missed tick, and has had no time to run.
+                Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
+                overlap => overlap,
+            };
+            match record.submit(name, TaskSpec { once_key, ..record.schedule.task.clone() }, overlap, to) {
+                Ok(Some(task)) => submitted.push(task),
+                Ok(None) => record.skipped += 1,
+                // The cluster has become full. This tick and those after it remain due.
+                Err(_) if place > 0 => {
+                    next = tick;
+                    break;
+                }
+                Err(why) => return Err(why),
+            }
+            record.last_tick = Some(tick);
+        }
+        record.next = next;
+        self.insert(name.into(), record);
+        Ok(submitted)
+    }
+
+    /// Returns a page of schedules after this name, in the order of their names. The page is shorter than `limit` if the
+    /// tasks are large, and empty only at the end.
+    pub(in crate::state) fn page(&self, after: Option<&str>, limit: u32) -> Vec<ScheduleView> {
+        let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut bytes = 0;
+        let records = self.records.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
+        let records = records.take(MAX_PAGE.min(limit as usize));
+        let fitting = records.take_while(|(name, record)| {
+            let is_first = bytes == 0;
+            bytes += record.weight(name) as usize;
+            is_first || bytes <= MAX_PAGE_BYTES
+        });
+        fitting.map(|(name, record)| record.view(name)).collect()
+    }
+
+    /// Returns the schedule with this name.
+    pub(in crate::state) fn get(&self, name: &str) -> Option<ScheduleView> {
+        self.records.get(name).map(|record| record.view(name))
+    }
+
+    /// Returns the first ticks of all schedules that are not paused.
+    pub(in crate::state) fn next_ticks(&self) -> Vec<NextTick> {
+        let first = self.ticks.iter().take(MAX_TICKS).filter_map(|(next, name)| {
+            let Schedule { timing, missed, .. } = &self.records.get(name)?.schedule;
+            Some(NextTick { name: name.to_string(), timing: timing.clone(), missed: *missed, next: *next })
+        });
+        first.collect()
+    }
+
+    /// Returns the size of all schedules, in bytes.
+    pub(in crate::state) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the hash of all schedules. It is zero if there are none, as in builds that know no schedules.
+    pub(in crate::state) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all schedules as records of a snapshot image.
+    pub(in crate::state) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.records.into_iter().map(|(name, record)| Item::Schedule(name, record))
+    }
+
+    /// Adds a schedule from a snapshot image. Returns false if it is a duplicate or has a name that is too long.
+    pub(in crate::state) fn restore(&mut self, name: Arc<str>, record: Arc<ScheduleRecord>) -> bool {
+        let is_sound = !self.records.contains_key(&name) && name.len() <= MAX_KIND;
+        self.insert(name, Arc::unwrap_or_clone(record));
+        is_sound
+    }
+
+    fn record(&self, name: &str) -> Result<ScheduleRecord, Refused> {
+        self.records.get(name).map(|record| (**record).clone()).ok_or(Refused::NotFound)
+    }
+
+    fn change(&mut self, name: &str, change: impl FnOnce(&mut ScheduleRecord)) -> Result<(), Refused> {
+        let mut record = self.record(name)?;
+        change(&mut record);
+        self.insert(name.into(), record);
+        Ok(())
+    }
+
+    /// Adds a record, or replaces the one with this name.
+    fn insert(&mut self, name: Arc<str>, record: ScheduleRecord) {
+        self.remove(&name);
+        self.bytes += record.weight(&name);
+        self.digest.add(fingerprint(Tag::Schedule, &(&*name, &record)));
+        if !record.is_paused {
+            self.ticks.insert((record.next, name.clone()));
+        }
+        self.records.insert(name, Arc::new(record));
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Arc<ScheduleRecord>> {
+        let (name, record) = self.records.remove_with_key(name)?;
+        self.bytes -= record.weight(&name);
+        self.digest.remove(fingerprint(Tag::Schedule, &(&*name, &*record)));
+        self.ticks.remove(&(record.next, name));
+        Some(record)
+    }
+}
+
+#[cfg(test)]
+impl Schedules {
+    /// Computes the hash, the size and the index again from the records, and compares them.
+    pub(in crate::state) fn assert_coherent(&self) {
+        let mut fresh = Self::default();
+        for (name, record) in &self.records {
+            assert!(fresh.restore(name.clone(), record.clone()));
+        }
+        assert_eq!(&fresh, self, "an index, the size or the hash of the schedules drifted");
+    }
+}
+
+/// The greatest number of ticks that one proposal names, and of next ticks that are returned together.
+pub const MAX_TICKS: usize = 100;
+
+const EVERY_MIN: Duration = Duration::from_secs(1);
+const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// The difference between two clocks from which on one of them was wrong, in milliseconds. `cron` has the same limit.
+const AHEAD_MS: u64 = 3 * 3_600_000;
+
+/// Ticks that are later than this are not made up for, in milliseconds.
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+
+/// A tick that is later than this is missed, in milliseconds.
+const LATE_MS: u64 = 60_000;

@@ -1,0 +1,10 @@
+//! Random calls of clients and operators, by subject, each with the checks of its answers.
+
+pub(crate) mod backlog;
+pub(crate) mod claims;
+pub(crate) mod guards;
+pub(crate) mod keys;
+pub(crate) mod orders;
+pub(crate) mod plans;
+pub(crate) mod undo;
+pub(crate) mod work;

@@ -1,0 +1,285 @@
+//! Orders of operators about tasks: limits, paused and draining kinds, and drained workers.
+//!
+//! The oracle checks them by the commands and the changes of the log. It keeps its own record of the orders in force,
+//! and of the tasks that have permits.
+//!
+//! # Invariants
+//!
+//! * When the faults have ended, operators resume everything. They also set limits that let tasks pass one by one, so a
+//!   permit that was lost holds up some tasks for ever.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::client::Work;
+use protocol::state::{
+    Answer, ClusterChange, Command, KindPause, Limit, LimitOperation, LiveTask, Operation, PauseOperation, Rate,
+    TaskLimits, TaskPlan, TaskSpec, TaskState,
+};
+use protocol::version::Version;
+use protocol::{ClusterTime, NodeId, TaskId};
+
+use crate::calls::work::value;
+use crate::checks::check::Verdict;
+use crate::checks::oracle::Oracle;
+use crate::dice::Dice;
+use crate::host::KINDS;
+use crate::world::World;
+
+/// A call with its number and its time limit.
+type Call = (u64, Work, Duration);
+
+/// The orders in force, and the permits of tasks.
+#[derive(Default)]
+pub struct Orders {
+    limits: BTreeMap<String, Limit>,
+    /// For each limit with a rate, the end of the present window and the number of starts in it.
+    windows: BTreeMap<String, (ClusterTime, usize)>,
+    /// The tasks that have their permits. The value is true if an attempt was granted since then.
+    permits: BTreeMap<TaskId, bool>,
+    kinds: BTreeMap<String, KindPause>,
+    workers: BTreeSet<NodeId>,
+}
+
+impl World {
+    /// Draws an order. Tasks follow a new pause at once, because the master may grant them before it knows of the
+    /// pause.
+    pub fn draw_order(&mut self, at: usize, is_full: bool) -> Call {
+        let who = (at, self.time);
+        if self.dice.happens(400) {
+            return self.history.order(who, Operation::Limit(draw_limit(&mut self.dice)));
+        }
+        if let Some(resume) = self.check.oracle.orders.to_resume().pop() {
+            return self.history.order(who, Operation::Pause(resume));
+        }
+        let kind = self.dice.pick(&[KINDS[0], KINDS[1]]);
+        let worker = self.dice.between(0, self.options.nodes as u64 - 1) as usize;
+        let pause = match self.dice.between(0, 2) {
+            0 => PauseOperation::PauseKind(kind.to_owned()),
+            1 => PauseOperation::DrainKind(kind.to_owned()),
+            _ => PauseOperation::DrainWorker(self.hosts[worker].id),
+        };
+        let (call, work, timeout) = self.history.order(who, Operation::Pause(pause));
+        if is_full {
+            return (call, work, timeout);
+        }
+        self.call(at, call, work, timeout);
+        self.history.submission(who, |call| {
+            let backoff = Duration::from_millis(10);
+            (0..3).map(|place| TaskSpec { backoff, ..TaskSpec::new(kind, value(call, place)) }).collect()
+        })
+    }
+
+    /// Ends all pauses.
+    pub fn resume_everything(&mut self, at: usize) -> Verdict {
+        for resume in self.check.oracle.orders.to_resume() {
+            let call = self.history.order((at, self.time), Operation::Pause(resume));
+            if !self.is_served(at, call)? {
+                return Err("I11 an order to resume was not taken".into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets limits that let tasks pass one by one, and submits tasks that name them. There are more tasks than may
+    /// start in one window. They end only if all permits come back and each window ends.
+    pub fn let_tasks_pass_one_by_one(&mut self, at: usize) -> Verdict {
+        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
+            return Ok(());
+        }
+        let limit = Limit { at_once: Some(1), rate: Some(Rate { starts: 3, per: Duration::from_secs(1) }) };
+        for name in LIMITS {
+            let set = LimitOperation::Set { name: name.to_owned(), limit };
+            let call = self.history.order((at, self.time), Operation::Limit(set));
+            if !self.is_served(at, call)? {
+                return Err("I11 a limit was not set".into());
+            }
+        }
+        let call = self.history.number();
+        let tasks = (0..5).map(|place| TaskSpec::new(KINDS[0], value(call, place))).collect();
+        let limits = TaskLimits { names: LIMITS.map(str::to_owned).into(), one_per: None };
+        let plan = TaskPlan { limits, ..TaskPlan::default() };
+        let plans = (0..5).map(|place| (place, plan.clone())).collect();
+        let (call, work, _) = self.history.submit_planned(call, (at, self.time), tasks, plans);
+        // A large backlog may still leave no room for some seconds.
+        if self.is_served(at, (call, work, Duration::from_secs(25)))? {
+            return Ok(());
+        }
+        Err("I11 tasks that name limits were not taken".into())
+    }
+}
+
+impl Orders {
+    /// Returns the operations that end all pauses.
+    fn to_resume(&self) -> Vec<PauseOperation> {
+        let kinds = self.kinds.keys().cloned().map(PauseOperation::ResumeKind);
+        kinds.chain(self.workers.iter().copied().map(PauseOperation::ResumeWorker)).collect()
+    }
+
+    /// Records an order that was executed.
+    fn adopt(&mut self, operation: &Operation) {
+        match operation {
+            Operation::Limit(LimitOperation::Set { name, limit }) => {
+                let per = |limit: &Limit| limit.rate.map(|rate| rate.per);
+                // Another time begins with the next start.
+                if self.limits.get(name).and_then(per) != per(limit) {
+                    self.windows.remove(name);
+                }
+                self.limits.insert(name.clone(), *limit);
+            }
+            Operation::Limit(LimitOperation::Remove(name)) => {
+                self.limits.remove(name);
+                self.windows.remove(name);
+            }
+            Operation::Pause(PauseOperation::PauseKind(kind)) => {
+                self.kinds.insert(kind.clone(), KindPause::Paused);
+            }
+            Operation::Pause(PauseOperation::DrainKind(kind)) => {
+                self.kinds.insert(kind.clone(), KindPause::Draining);
+            }
+            Operation::Pause(PauseOperation::ResumeKind(kind)) => {
+                self.kinds.remove(kind);
+            }
+            Operation::Pause(PauseOperation::DrainWorker(node)) => {
+                self.workers.insert(*node);
+            }
+            Operation::Pause(PauseOperation::ResumeWorker(node)) => {
+                self.workers.remove(node);
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns true if a limit allows one more permit. `taken` tasks have one, and `queued` of them have not started.
+    fn has_room(&self, name: &str, taken: usize, queued: usize, now: ClusterTime) -> bool {
+        let Some(limit) = self.limits.get(name) else { return true };
+        let starts = self.windows.get(name).filter(|(end, _)| now < *end).map_or(0, |(_, starts)| *starts);
+        limit.at_once.is_none_or(|most| taken < most as usize)
+            && limit.rate.is_none_or(|rate| queued + starts < rate.starts as usize)
+    }
+
+    /// Counts a start for the rate of a limit.
+    fn count_start(&mut self, name: &str, now: ClusterTime) {
+        let Some(rate) = self.limits.get(name).and_then(|limit| limit.rate) else { return };
+        let window = self.windows.entry(name.to_owned()).or_default();
+        if now >= window.0 {
+            *window = (now + rate.per, 0);
+        }
+        window.1 += 1;
+    }
+}
+
+impl Oracle {
+    /// Follows the orders of operators, and checks that grants and submissions obey them. `is_repeated` is true if the
+    /// command was executed before.
+    pub fn follow_orders(
+        &mut self,
+        command: &Command,
+        answer: &Answer,
+        changes: &[ClusterChange],
+        is_repeated: bool,
+    ) -> Verdict {
+        let mut is_submission = false;
+        if let Command::Client { operation, .. } = command {
+            is_submission =
+                matches!(operation, Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::Schedule(_));
+            if *answer == Answer::Ok && !is_repeated {
+                self.orders.adopt(operation);
+            }
+        }
+        for change in changes {
+            match change {
+                // Undo tasks are accepted always.
+                ClusterChange::Submitted(id) if is_submission => {
+                    let kind = &self.tasks[id.0 as usize - 1].kind;
+                    if self.orders.kinds.get(kind) == Some(&KindPause::Draining) {
+                        return Err(format!("I4 {id} was accepted, although `{kind}` is draining"));
+                    }
+                }
+                ClusterChange::Due(id) => self.take_permits(*id)?,
+                ClusterChange::Readmitted(task) => self.take_permits(task.id)?,
+                ClusterChange::Assigned(task) => self.starts_as_ordered(task)?,
+                ClusterChange::Pending { attempt, .. } => {
+                    self.orders.permits.remove(&attempt.task);
+                }
+                ClusterChange::Ended { task, .. } => {
+                    self.orders.permits.remove(task);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the permits from tasks that have lost them before a worker had them: a task with a higher priority needed
+    /// one, or their kind was paused.
+    fn follow_recalls(&mut self) {
+        let state = &self.state;
+        let waits = |id: &TaskId| matches!(state.task_state(*id), Some(TaskState::Pending { .. }));
+        self.orders.permits.retain(|id, has_started| *has_started || !waits(id) || state.is_queued(*id));
+    }
+
+    /// Checks that all limits of a task allow it to take its permits (D13).
+    fn take_permits(&mut self, id: TaskId) -> Verdict {
+        self.follow_recalls();
+        // It may have lost its permits in this entry, and got them again.
+        self.orders.permits.remove(&id);
+        let Some(limits) = self.limits_of(id) else { return Ok(()) };
+        for name in &limits.names {
+            let (mut taken, mut queued) = (0, 0);
+            for (other, has_started) in &self.orders.permits {
+                if self.limits_of(*other).is_some_and(|limits| limits.names.contains(name)) {
+                    taken += 1;
+                    queued += usize::from(!has_started);
+                }
+            }
+            if !self.orders.has_room(name, taken, queued, self.state.time()) {
+                let limit = self.orders.limits.get(name);
+                return Err(format!("D13 {id} got a permit of `{name}`, and {taken} tasks have one: {limit:?}"));
+            }
+        }
+        self.orders.permits.insert(id, false);
+        Ok(())
+    }
+
+    /// Checks that an attempt is granted only with permits (D13), for no paused kind and to no drained worker.
+    fn starts_as_ordered(&mut self, task: &LiveTask) -> Verdict {
+        let (id, kind) = (task.id, &task.spec.kind);
+        if self.orders.kinds.get(kind) == Some(&KindPause::Paused) {
+            return Err(format!("I5 {id} got an attempt, although `{kind}` is paused"));
+        }
+        if let Some(grant) = task.assigned.filter(|grant| self.orders.workers.contains(&grant.node)) {
+            return Err(format!("I5 {id} got an attempt on {}, whose worker is drained", grant.node));
+        }
+        let Some(names) = self.limits_of(id).map(|limits| limits.names.clone()) else { return Ok(()) };
+        if self.orders.permits.insert(id, true).is_none() {
+            return Err(format!("D13 {id} got an attempt without its permits"));
+        }
+        let now = self.state.time();
+        names.iter().for_each(|name| self.orders.count_start(name, now));
+        Ok(())
+    }
+
+    /// Returns the limits that a task names, if it names some.
+    fn limits_of(&self, id: TaskId) -> Option<&TaskLimits> {
+        let plan = self.tasks.get(id.0 as usize - 1)?.plan.as_ref()?;
+        Some(&plan.limits).filter(|limits| !limits.is_empty())
+    }
+}
+
+/// Draws a new limit, a change of one, or its end.
+fn draw_limit(dice: &mut Dice) -> LimitOperation {
+    let name = dice.pick(&LIMITS).to_owned();
+    if dice.happens(250) {
+        return LimitOperation::Remove(name);
+    }
+    let per = |starts, seconds| Some(Rate { starts, per: Duration::from_secs(seconds) });
+    let rate = dice.pick(&[None, per(3, 1), per(10, 1), per(10, 3)]);
+    let at_once = dice.pick(&[None, Some(1), Some(2), Some(5)]);
+    // A limit without both is refused.
+    let at_once = if rate.is_none() { at_once.or(Some(3)) } else { at_once };
+    LimitOperation::Set { name, limit: Limit { at_once, rate } }
+}
+
+/// The limits that some tasks name.
+pub const LIMITS: [&str; 2] = ["few", "rare"];

@@ -1,0 +1,335 @@
+//! Tasks that wait for a time, for others or for limits, and schedules whose ticks several nodes propose.
+//!
+//! Each host has a date of its own. They differ by up to some seconds, and each host takes itself for the one that proposes
+//! ticks. Old proposals come again.
+//!
+//! # Invariants
+//!
+//! * A generator of its own decides how many calls make plans. The calls begin when the cluster understands them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::client::Work;
+use protocol::state::{
+    Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, Schedule, ScheduleOperation, TaskLimits,
+    TaskPlan, TaskSpec, Timing, When,
+};
+use protocol::version::Version;
+use protocol::{ClusterTime, TaskId, UnixTime};
+
+use crate::calls::orders::LIMITS;
+use crate::calls::work::{History, Kind, value};
+use crate::checks::check::Verdict;
+use crate::checks::oracle::{Oracle, Task, token};
+use crate::dice::Dice;
+use crate::host::KINDS;
+use crate::options::{MS, Options, SECOND};
+use crate::world::World;
+
+/// A call with its number and its time limit.
+type Call = (u64, Work, Duration);
+
+/// The plan of a task, as far as the log promises something about it.
+pub struct Planned {
+    /// No attempt is granted before this time.
+    start: Option<ClusterTime>,
+    /// No result is recorded from this time on.
+    deadline: Option<ClusterTime>,
+    /// No attempt is granted before these tasks have ended.
+    after: BTreeSet<TaskId>,
+    /// If false, these tasks must have ended with a result.
+    any_end: bool,
+    /// The limits that the task names. No attempt is granted while another task with the same key has one.
+    pub limits: TaskLimits,
+}
+
+/// The ticks of all schedules.
+#[derive(Default)]
+pub struct Ticks {
+    /// The ticks that have submitted a task.
+    submitted: BTreeSet<(String, UnixTime)>,
+    /// The dates and the next tick of each schedule.
+    next: BTreeMap<String, (Timing, UnixTime)>,
+    /// The names of the paused schedules.
+    paused: BTreeSet<String>,
+}
+
+impl Options {
+    /// Draws the plans of `seed`. Each seed has some, unless it is about slow disks alone, and a quarter has many.
+    pub fn draw_plans(self, seed: u64) -> Self {
+        let mut dice = Dice(seed ^ 0x91a5_91a5_91a5_91a5);
+        if self.has_only_slow_disks {
+            return self;
+        }
+        if !dice.happens(250) {
+            return Self { plans: 50, ..self };
+        }
+        let speaks = if dice.happens(700) { Version::NEWEST } else { self.speaks };
+        Self { plans: dice.pick(&[100, 300]), speaks, ..self }
+    }
+}
+
+impl World {
+    /// Draws a call about plans or schedules, if the seed has them and their turn has come.
+    pub fn draw_plan(&mut self, at: usize, is_full: bool) -> Option<Call> {
+        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
+            return None;
+        }
+        if !self.dice.happens(self.options.plans) {
+            return None;
+        }
+        let drawn = self.dice.between(0, 99);
+        // Paused tasks may be all that there is room for, so orders are given in any case.
+        if drawn < 15 {
+            return Some(self.draw_order(at, is_full));
+        }
+        let date = UnixTime(DATE + self.time / MS + 700 * at as u64);
+        let Self { dice, history, check, time, .. } = self;
+        let who = (at, *time);
+        match drawn {
+            _ if is_full => None,
+            15..60 => Some(history.planned(who, date, dice)),
+            60..70 => Some(history.order(who, Operation::SetDate(date))),
+            70..76 => history.steer(who, date, &check.oracle, dice),
+            _ => history.tick(who, date, &check.oracle, dice),
+        }
+    }
+
+    /// Tells the cluster a date after which no task waits for a date.
+    pub fn tell_a_late_date(&mut self, at: usize) -> Verdict {
+        if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
+            return Ok(());
+        }
+        let late = UnixTime(DATE + self.time / MS + 60_000);
+        let call = self.history.order((at, self.time), Operation::SetDate(late));
+        if self.is_served(at, call)? { Ok(()) } else { Err("I11 a date was not taken".into()) }
+    }
+}
+
+impl History {
+    /// Draws a submission of tasks with plans.
+    fn planned(&mut self, who: (usize, u64), date: UnixTime, dice: &mut Dice) -> Call {
+        let call = self.number();
+        let (mut specs, mut plans) = (Vec::new(), BTreeMap::new());
+        for place in 0..dice.between(1, 3) {
+            let mut spec = TaskSpec::new(dice.pick(&[KINDS[0], KINDS[0], KINDS[1]]), value(call, place));
+            (spec.priority, spec.backoff) = (dice.between(0, 4) as i32 - 2, Duration::from_millis(10));
+            if dice.happens(500) {
+                spec.set_tenant(format!("tenant {}", dice.between(0, 2)));
+            }
+            specs.push(spec);
+            let span = Duration::from_millis(dice.between(1, 4_000));
+            let later = UnixTime(date.0 + dice.between(0, 3_000));
+            let start = dice.pick(&[None, Some(When::In(span)), Some(When::At(later))]);
+            let deadline = dice.happens(300).then(|| When::In(Duration::from_millis(dice.between(1, 6_000))));
+            let count = if self.acknowledged.is_empty() { 0 } else { dice.between(0, 2) };
+            let after = (0..count).map(|_| self.recent(dice)).collect();
+            let any_end = dice.happens(700);
+            let names = LIMITS.into_iter().filter(|_| dice.happens(200)).map(str::to_owned).collect();
+            let one_per = dice.happens(200).then(|| format!("key {}", dice.between(0, 2)));
+            let limits = TaskLimits { names, one_per };
+            plans.insert(place as u32, TaskPlan { start, deadline, after, any_end, limits });
+        }
+        self.submit_planned(call, who, specs, plans)
+    }
+
+    /// Registers a submission of tasks with plans.
+    pub(crate) fn submit_planned(
+        &mut self,
+        call: u64,
+        who: (usize, u64),
+        tasks: Vec<TaskSpec>,
+        plans: BTreeMap<u32, TaskPlan>,
+    ) -> Call {
+        let tokens = tasks.iter().map(|spec| token(&spec.payload)).collect();
+        let deliveries = tasks.iter().map(|spec| spec.delivery).collect();
+        self.expect_answer(call, who, Kind::Submit { tokens, deliveries, is_once: false });
+        (call, Work::Write(Operation::SubmitPlanned { tasks, plans }), Duration::from_secs(5))
+    }
+
+    /// Draws a proposal of ticks, a new one or an old one, or a schedule: a new one or a change.
+    fn tick(&mut self, who: (usize, u64), date: UnixTime, oracle: &Oracle, dice: &mut Dice) -> Option<Call> {
+        let Answer::Agenda(agenda) = oracle.state.query(&Query::Agenda) else { return None };
+        let changed = agenda.ticks.first().filter(|_| dice.happens(150));
+        if changed.is_some() || (agenda.ticks.len() < SCHEDULES_MAX && dice.happens(300)) {
+            let (name, timing, first_ms) = match changed {
+                // The dates stay as they are, so the tick that is expected must remain, although a later one is named.
+                Some(tick) => (tick.name.clone(), tick.timing.clone(), 20_000),
+                None => {
+                    let timing = Timing::Every(Duration::from_secs(dice.between(4, 20)));
+                    (format!("schedule {}", self.number()), timing, 1_000)
+                }
+            };
+            // Without a payload, its tasks are not taken for those of a client.
+            let (task, missed) = (TaskSpec::new(KINDS[0], ""), dice.pick(&[Missed::Once, Missed::Skip, Missed::All]));
+            let (overlap, limits) = (overlap_of(&name), TaskLimits::default());
+            let schedule = Box::new(Schedule { timing, task, overlap, missed, limits });
+            let next = UnixTime(date.0 + first_ms);
+            return Some(self.order(who, Operation::Schedule(ScheduleOperation::Set { name, schedule, next })));
+        }
+        let old = self.proposed.clone().filter(|_| dice.happens(400));
+        let due = || agenda.ticks.iter().find_map(|tick| tick.due(date, |_, _, _| None));
+        let proposal = old.or_else(due)?;
+        self.proposed = Some(proposal.clone());
+        Some(self.order(who, Operation::Schedule(proposal)))
+    }
+
+    /// Draws an order of an operator for one of the schedules.
+    fn steer(&mut self, who: (usize, u64), date: UnixTime, oracle: &Oracle, dice: &mut Dice) -> Option<Call> {
+        let Answer::Schedules(all) = oracle.state.query(&Query::Schedules { after: None, limit: 100 }) else {
+            return None;
+        };
+        let schedule = all.get(dice.between(0, all.len().checked_sub(1)? as u64) as usize)?;
+        let name = schedule.name.clone();
+        let operation = match dice.between(0, 9) {
+            0 => ScheduleOperation::Remove(name),
+            1..6 => ScheduleOperation::Run(name),
+            _ if schedule.is_paused => ScheduleOperation::Resume { name, next: UnixTime(date.0 + 1_000) },
+            _ => ScheduleOperation::Pause(name),
+        };
+        Some(self.order(who, Operation::Schedule(operation)))
+    }
+
+    /// Registers an operation whose answer tells nothing but that it was executed.
+    pub(crate) fn order(&mut self, who: (usize, u64), operation: Operation) -> Call {
+        let call = self.number();
+        self.expect_answer(call, who, Kind::Order);
+        (call, Work::Write(operation), Duration::from_nanos(5 * SECOND))
+    }
+}
+
+impl Planned {
+    /// Returns the plan of a task that this command has recorded at this time. `place` is that of the task in the
+    /// submission.
+    pub fn of(command: &Command, place: usize, now: ClusterTime) -> Option<Self> {
+        let Command::Client { operation, .. } = command else { return None };
+        let TaskPlan { start, deadline, after, any_end, limits } = match operation {
+            Operation::SubmitPlanned { plans, .. } => plans.get(&(place as u32))?.clone(),
+            // One task of such a schedule runs at a time.
+            Operation::Schedule(operation) if overlap_of(operation.name()) != Overlap::Parallel => {
+                let limits = TaskLimits { one_per: Some(operation.name().to_owned()), ..TaskLimits::default() };
+                TaskPlan { limits, ..TaskPlan::default() }
+            }
+            _ => return None,
+        };
+        // Dates can be corrected, also backwards. So they promise nothing here.
+        let time = |when: Option<When>| match when {
+            Some(When::In(span)) => Some(now + span),
+            Some(When::At(_)) | None => None,
+        };
+        Some(Self { start: time(start), deadline: time(deadline), after, any_end, limits })
+    }
+
+    /// Returns true if a result that is reported at this time can count.
+    pub fn is_in_time(&self, now: ClusterTime) -> bool {
+        self.deadline.is_none_or(|deadline| now < deadline)
+    }
+}
+
+impl Ticks {
+    /// Follows a new or changed schedule, and returns its next tick. With the same dates, the expected tick remains.
+    fn set(&mut self, name: &str, timing: &Timing, next: UnixTime) -> UnixTime {
+        let next = match self.next.get(name) {
+            Some((known, expected)) if known == timing => next.min(*expected),
+            _ => next,
+        };
+        self.next.insert(name.to_owned(), (timing.clone(), next));
+        next
+    }
+}
+
+impl Oracle {
+    /// Checks that a task gets an attempt only when its plan and its key allow it (D10, D13).
+    pub fn starts_as_planned(&self, id: TaskId) -> Verdict {
+        let task = |id: &TaskId| self.tasks.get(id.0 as usize - 1);
+        let Some(Planned { start, after, any_end, limits, .. }) = task(&id).and_then(|task| task.plan.as_ref()) else {
+            return Ok(());
+        };
+        if let Some(key) = &limits.one_per {
+            let key_of = |task: &Planned| task.limits.one_per.as_ref() == Some(key);
+            if self.tasks.iter().any(|task| task.live.is_some() && task.plan.as_ref().is_some_and(key_of)) {
+                return Err(format!("D13 {id} got an attempt while another task ran for `{key}`"));
+            }
+        }
+        let now = self.state.time();
+        if let Some(start) = start.filter(|start| now < *start) {
+            return Err(format!("D10 {id} got an attempt at {now}, and may not start before {start}"));
+        }
+        let has_ended = |other: &Task| other.is_ended && (*any_end || other.has_result);
+        match after.iter().find(|other| task(other).is_some_and(|other| !has_ended(other))) {
+            Some(other) => Err(format!("D10 {id} got an attempt, and {other} has not ended as it must")),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that each tick submits one task, and that a change of a schedule loses none (D11). `is_repeated` is true
+    /// if the command was executed before.
+    pub fn follow_ticks(
+        &mut self,
+        command: &Command,
+        answer: &Answer,
+        changes: &[ClusterChange],
+        is_repeated: bool,
+    ) -> Verdict {
+        let Command::Client { operation: Operation::Schedule(operation), .. } = command else { return Ok(()) };
+        match (operation, answer) {
+            (ScheduleOperation::Set { name, schedule, next }, Answer::Ok) if !is_repeated => {
+                let expected = self.ticks.set(name, &schedule.timing, *next);
+                let Answer::Schedules(found) = self.state.query(&Query::Schedule(name.clone())) else { return Ok(()) };
+                match found.first().map(|schedule| schedule.next) {
+                    Some(next) if next == expected => Ok(()),
+                    next => Err(format!("D11 the next tick of {name} is {next:?}, and {expected} must not be lost")),
+                }
+            }
+            (ScheduleOperation::Pause(name), Answer::Ok) if !is_repeated => {
+                self.ticks.paused.insert(name.clone());
+                Ok(())
+            }
+            (ScheduleOperation::Resume { name, next }, Answer::Ok) if !is_repeated => {
+                if let Some((_, expected)) = self.ticks.next.get_mut(name).filter(|_| self.ticks.paused.remove(name)) {
+                    *expected = *next;
+                }
+                Ok(())
+            }
+            (ScheduleOperation::Remove(name), Answer::Ok) if !is_repeated => {
+                self.ticks.next.remove(name);
+                self.ticks.paused.remove(name);
+                Ok(())
+            }
+            (ScheduleOperation::Tick { name, .. }, Answer::Submitted(_))
+                if !is_repeated && self.ticks.paused.contains(name) =>
+            {
+                Err(format!("D11 {name} is paused, and took a tick"))
+            }
+            (ScheduleOperation::Tick { name, ticks, next, .. }, Answer::Submitted(tasks)) => {
+                let submitted = changes.iter().filter(|change| matches!(change, ClusterChange::Submitted(_))).count();
+                // If the cluster becomes full, the last ticks remain due.
+                let done = ticks.iter().take(tasks.len());
+                let new = done.filter(|tick| self.ticks.submitted.insert((name.clone(), **tick))).count();
+                if submitted != new {
+                    return Err(format!(
+                        "D11 {submitted} tasks were submitted for {new} new ticks of {name}: {ticks:?}"
+                    ));
+                }
+                if let Some((_, expected)) = self.ticks.next.get_mut(name).filter(|_| !is_repeated) {
+                    // Without any task, the kind is draining or an earlier task runs, and all ticks are skipped.
+                    *expected = if tasks.is_empty() { *next } else { *ticks.get(tasks.len()).unwrap_or(next) };
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the overlap of a schedule. It follows from the name, so it never changes.
+fn overlap_of(name: &str) -> Overlap {
+    [Overlap::Skip, Overlap::Queue, Overlap::Parallel][name.bytes().map(usize::from).sum::<usize>() % 3]
+}
+
+/// The date at the beginning of each run.
+const DATE: u64 = 1_780_000_000_000;
+
+/// The greatest number of schedules in a run.
+const SCHEDULES_MAX: usize = 3;

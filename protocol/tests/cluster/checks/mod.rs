@@ -1,0 +1,9 @@
+//! The invariants of the simulation, and the independent records with which they compare the cluster.
+
+pub(crate) mod book;
+pub(crate) mod check;
+pub(crate) mod locks;
+pub(crate) mod oracle;
+pub(crate) mod rights;
+pub(crate) mod sessions;
+pub(crate) mod witness;
