@@ -1,7 +1,6 @@
 //! Logging on stderr, with one line per change of state. Control characters in a line are escaped, and secrets hidden.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::escaping;

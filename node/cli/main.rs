@@ -17,16 +17,15 @@ use std::time::Duration;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
+use exit::Exit;
+use frame::Frame;
 use nix::sys::signal::SigSet;
+use output::{Format, Output};
 use protocol::TaskId;
+use sources::Sources;
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::{builtin, escaping, open_files, parse};
 use tokio::signal::unix::{SignalKind, signal};
-
-use exit::Exit;
-use frame::Frame;
-use output::{Format, Output};
-use sources::Sources;
 
 mod attached;
 mod audit_log;
@@ -64,6 +63,7 @@ mod members;
 mod memory;
 mod moving;
 mod node;
+mod node_facts;
 mod notify;
 mod output;
 mod parent;

@@ -27,9 +27,17 @@ use crate::traces::Export;
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Args {
     #[command(subcommand)]
-    verb: Option<NodeVerb>,
+    verb: Option<Verb>,
     #[command(flatten)]
     start: StartArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    #[command(flatten)]
+    Roster(NodeVerb),
+    /// Make a new cluster from this node's data folder when a majority of the voters is lost for good
+    Recover(crate::recover::Args),
 }
 
 /// Flags of a node to run.
@@ -185,7 +193,8 @@ impl StartArgs {
 
 pub(super) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     match args.verb {
-        Some(verb) => crate::roster::node(verb, frame).await,
+        Some(Verb::Roster(verb)) => crate::roster::node(verb, frame).await,
+        Some(Verb::Recover(args)) => crate::recover::run(args, frame),
         None => start(args.start, sources, frame).await,
     }
 }

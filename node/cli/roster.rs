@@ -43,8 +43,6 @@ pub(super) enum NodeVerb {
         #[arg(long, value_delimiter = ',', required = true, value_name = "ADDR,ADDR,…")]
         without: Vec<String>,
     },
-    /// Make a new cluster from this node's data folder when a majority of the voters is lost for good
-    Recover(crate::recover::Args),
 }
 
 /// The node to change.
@@ -89,7 +87,6 @@ pub(super) async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnost
         NodeVerb::Demote(Whom { node }) => change("demote", &node, frame).await,
         NodeVerb::Remove(Whom { node }) => change("remove", &node, frame).await,
         NodeVerb::Found { without } => found(without, frame).await,
-        NodeVerb::Recover(args) => crate::recover::run(args, frame),
     }
 }
 

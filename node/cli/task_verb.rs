@@ -5,12 +5,11 @@ use tenure::diagnostic::Diagnostic;
 use tenure::http::types::CancelTask;
 use tenure::parse;
 
-use crate::dead_tasks;
 use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::signals::unread;
 use crate::task::{Filter, Purge, list, purge, show, wait};
-use crate::task_logs;
+use crate::{dead_tasks, task_logs};
 
 /// The verbs under `task`.
 #[derive(Debug, clap::Subcommand)]

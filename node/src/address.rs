@@ -54,6 +54,18 @@ pub(crate) fn host(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
+/// Returns true if the host is this machine.
+pub(crate) fn is_local(host: &str) -> bool {
+    let bare = host.trim_start_matches('[').trim_end_matches(']');
+    bare.eq_ignore_ascii_case("localhost") || bare.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// The beginning of the address of a Unix socket.
+pub(crate) const UNIX: &str = "unix:";
+
+/// Hint for an invalid address.
+pub(crate) const WRITE_ADDRESS: &str = "write HOST:PORT, for example 127.0.0.1:7400";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@
 //! * A diagnostic fits on a screen, because the number of causes and the length of each text are limited.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use protocol::text::abridged;
 use serde_json::{Value, json};
@@ -504,6 +505,9 @@ pub(crate) const CODES: [Code; 33] = [
 
 /// Maximum number of causes. A longer list would explain nothing.
 const CAUSES_MAX: usize = 16;
+
+/// An election takes less time than this, and so does a full queue of calls.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@ use protocol::state::{Refused, Room, Submitted};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
-use crate::diagnostic::{Code, Diagnostic};
+use crate::diagnostic::{Code, Diagnostic, RETRY_AFTER};
 
 /// The reason why a call to the cluster failed.
 ///
@@ -404,9 +404,6 @@ const METHODS: [(&str, &str); 10] = [
     ("--insecure", "`insecure()`"),
     ("--cluster", "the name in `Node::builder(..)`"),
 ];
-
-/// An election takes less time than this, and so does a full queue of calls.
-pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,7 @@ use protocol::{ClusterTime, NodeId, TaskId};
 use crate::client::Client;
 use crate::error::Error;
 use crate::http_types::{Budget, Explanation, Reason, ReasonCode};
-use crate::node_access::short;
+use crate::nodes::short;
 
 impl Client {
     /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,

@@ -24,7 +24,7 @@ use crate::member_file::Known;
 use crate::member_tags::{CLUSTER, FORGETFUL, HTTP, NAME, PART, foreign_cluster, part, part_word, row, rows};
 use crate::members::Sightings;
 use crate::node_access::{Identity, Member};
-use crate::{secrets, start};
+use crate::{secrets, start_errors};
 
 /// The settings of a node that membership needs.
 pub(crate) struct Settings<'a> {
@@ -58,7 +58,7 @@ pub(crate) fn start(
         keyring: settings.keyring.cloned(),
         insecure: settings.is_insecure,
     };
-    Membership::start(config).map_err(start::membership)
+    Membership::start(config).map_err(start_errors::membership)
 }
 
 /// Passes new addresses of the join list to membership, as long as the node runs.

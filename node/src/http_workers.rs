@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, select_all};
+use overlap::Overlap;
 use protocol::Fence;
 use protocol::master::Grant;
 use protocol::state::limits::MAX_LABELS;
@@ -39,7 +40,6 @@ use crate::service_thread::vital;
 use crate::task::RawHandler;
 use crate::task_cx::TaskCx;
 use crate::task_error::TaskError;
-use overlap::Overlap;
 
 /// The HTTP workers of a node, and the attempts that they run or will fetch.
 pub(crate) struct HttpWorkers {

@@ -418,7 +418,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::secrets::tests::keyring;
+    use crate::secret_files::tests::keyring;
 
     async fn open(folder: &Path, token: Option<&Path>) -> Result<Option<Credentials>, Diagnostic> {
         super::open("photos", Some(folder), token.map(Path::to_owned), "w").await

@@ -143,10 +143,12 @@ mod remote;
 mod reports;
 mod schedules;
 mod search;
+mod secret_files;
 mod secrets;
 mod service_thread;
 mod session;
 mod start;
+mod start_errors;
 mod submit;
 mod task;
 mod task_cx;
@@ -155,6 +157,7 @@ mod task_logs;
 pub mod testing;
 mod timekeeper;
 mod tokens;
+mod trace_context;
 mod traces;
 pub mod tree;
 mod undo;
@@ -210,19 +213,21 @@ pub use lost_attempt::{AttemptEnd, LostAttempt};
 pub use macros::task;
 pub use members::{MemberEvent, Members};
 pub use node::Node;
+#[doc(hidden)]
+pub use node_access::name_of;
 pub use node_access::{Member, Presence};
 #[doc(hidden)]
-pub use node_access::{name_of, short};
+pub use nodes::short;
 pub use nodes::{NodeEvent, NodeSessions};
 pub use protocol::access::{Access, ClientRole};
 pub use protocol::events::{ClusterEvent, EventId, EventPage};
 pub use protocol::profile::Profile;
 pub use protocol::state::limits::Quota;
-pub use protocol::state::{Delivery, Expect, NodeView, Offer, Submitted, TaskSpec, TaskState, TaskView, TokenView};
-pub use protocol::state::{KindPause, KindView, PauseView};
-pub use protocol::state::{Limit, LimitView, Rate, TaskLimits};
-pub use protocol::state::{Missed, Overlap, ReleaseCause, Schedule, ScheduleView, TaskPlan, Timing, When};
-pub use protocol::state::{RightId, RightKind, RightLine, Room, SessionView};
+pub use protocol::state::{
+    Delivery, Expect, KindPause, KindView, Limit, LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate,
+    ReleaseCause, RightId, RightKind, RightLine, Room, Schedule, ScheduleView, SessionView, Submitted, TaskLimits,
+    TaskPlan, TaskSpec, TaskState, TaskView, Timing, TokenView, When,
+};
 pub use protocol::{Attempt, Epoch, Fence, Incarnation, NodeId, Revision, SessionId, TaskId, UnixTime};
 pub use recipes::{
     Acquire, Addition, Barrier, Counter, Election, Group, GroupMember, Guard, Leader, Leadership, LockGuard,

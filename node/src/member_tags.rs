@@ -4,7 +4,8 @@ use membership::{MemberState, View};
 use protocol::ClusterId;
 use protocol::effects::Part;
 
-use crate::node_access::{Member, Presence, short};
+use crate::node_access::{Member, Presence};
+use crate::nodes::short;
 
 /// Returns the members of a view, this node first.
 pub(crate) fn rows(view: &View) -> Vec<Member> {

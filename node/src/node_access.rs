@@ -16,6 +16,7 @@ use crate::client::Client;
 use crate::diagnostic::Diagnostic;
 use crate::http_types::Secret;
 use crate::http_workers::HttpWorkers;
+use crate::nodes::short;
 use crate::readiness_state::Readiness;
 use crate::task_logs::TaskLogs;
 
@@ -170,11 +171,4 @@ impl Presence {
 pub fn name_of(members: &[Member], node: NodeId) -> String {
     let name = members.iter().find(|member| member.node == node).map(|member| member.name.clone());
     name.filter(|name| !name.is_empty()).unwrap_or_else(|| short(node))
-}
-
-/// Returns the first six digits of a node's id, which is enough to tell a few nodes apart.
-#[doc(hidden)]
-#[must_use]
-pub fn short(node: NodeId) -> String {
-    node.to_string()[..6].to_owned()
 }

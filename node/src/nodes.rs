@@ -10,8 +10,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt as _};
-use protocol::SessionId;
 use protocol::state::{NodeView, Query};
+use protocol::{NodeId, SessionId};
 
 use crate::client::{Client, long, nodes};
 use crate::error::Error;
@@ -176,6 +176,13 @@ fn differences(before: Vec<NodeView>, now: Vec<NodeView>) -> impl Iterator<Item 
         })
         .collect();
     before.into_values().map(NodeEvent::Down).chain(later)
+}
+
+/// Returns the first six digits of a node's id, which is enough to tell a few nodes apart.
+#[doc(hidden)]
+#[must_use]
+pub fn short(node: NodeId) -> String {
+    node.to_string()[..6].to_owned()
 }
 
 #[cfg(test)]

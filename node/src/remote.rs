@@ -13,12 +13,12 @@ use protocol::state::{Answer, OpenSession};
 use protocol::{Profile, SessionId};
 use security::Keyring;
 
-use crate::builder::WRITE_ADDRESS;
+use crate::address::WRITE_ADDRESS;
 use crate::client::{self, Backend, Client};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::{Error, StartError};
 use crate::process_watch::{Look, WatchClient};
-use crate::{secrets, start};
+use crate::{secret_files, start};
 
 /// Settings for a client outside the cluster's nodes. See [`Client::connect_with`].
 ///
@@ -116,7 +116,7 @@ impl Client {
     ///
     /// [`Builder::secret_file`]: crate::Builder::secret_file
     pub async fn connect_with_secret(settings: ClientSettings, file: impl Into<PathBuf>) -> Result<Self, StartError> {
-        let keyring = secrets::of_client(&settings.cluster, &file.into()).map_err(StartError::new)?;
+        let keyring = secret_files::of_client(&settings.cluster, &file.into()).map_err(StartError::new)?;
         Self::open(settings, Some(keyring)).await
     }
 

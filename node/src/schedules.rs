@@ -10,7 +10,6 @@ use protocol::{TaskId, UnixTime};
 use crate::client::{Client, unexpected};
 use crate::cron::{self, Cron};
 use crate::error::Error;
-use crate::timekeeper::unix_time;
 
 impl Client {
     /// Adds a schedule, or replaces the one with this name. Each date of it submits the task once, also across changes of
@@ -175,4 +174,10 @@ fn schedules(answer: Answer) -> Result<Vec<ScheduleView>, Error> {
         Answer::Schedules(schedules) => Ok(schedules),
         other => Err(unexpected(&other)),
     }
+}
+
+/// Returns a time as the cluster counts dates. A time before 1970 becomes 1970.
+pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    UnixTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

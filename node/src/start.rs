@@ -1,7 +1,6 @@
 //! Converts the errors of a node's start into a [`Diagnostic`].
 
 use std::io;
-use std::net::SocketAddr;
 
 use actors::links::cluster;
 use actors::store::StoreError;
@@ -9,21 +8,10 @@ use actors::store::StoreError;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::StartError;
 
-/// The operating system refused to start a thread.
-pub(crate) fn thread(error: io::Error) -> StartError {
-    StartError::new(Diagnostic::new(Code::Internal, format!("cannot start a thread: {error}")))
-}
-
 /// The operating system refused a thread or a timer that the actors need.
 fn system(error: &io::Error) -> StartError {
     let why = format!("cannot create a thread or a timer: {error}");
     StartError::new(Diagnostic::new(Code::Internal, why).hint("check the limits of this process with `ulimit -a`"))
-}
-
-/// No port is free for a node with port 0.
-pub(crate) fn no_port(error: &io::Error) -> StartError {
-    let why = format!("no port is free for both TCP and UDP: {error}");
-    StartError::new(Diagnostic::new(Code::PortInUse, why).hint("choose one with --listen"))
 }
 
 /// The actors did not start.
@@ -41,20 +29,6 @@ pub(crate) fn node_runtime(error: actors::StartError) -> StartError {
             Diagnostic::new(Code::DataFolder, error.to_string()).hint("use an empty data folder and another join token")
         }
         actors::StartError::System(error) => return system(&error),
-    })
-}
-
-/// Membership did not start.
-pub(crate) fn membership(error: membership::StartError) -> StartError {
-    use membership::StartError as Error;
-    StartError::new(match &error {
-        Error::Bind { addr, source } if source.kind() == io::ErrorKind::AddrInUse => {
-            Diagnostic::new(Code::PortInUse, format!("cannot listen at {addr} (UDP): the address is in use"))
-                .hint("check if the node runs already, or choose another address with --listen")
-        }
-        Error::NotLoopback { .. } => not_loopback(&error.to_string()),
-        Error::Unreachable(address) => not_reachable(*address),
-        _ => Diagnostic::new(Code::Config, error.to_string()),
     })
 }
 
@@ -109,12 +83,6 @@ fn links(error: &cluster::StartError) -> Diagnostic {
         cluster::StartError::NotLoopback(_) => not_loopback(&error.to_string()),
         _ => Diagnostic::new(Code::Config, error.to_string()),
     }
-}
-
-/// Other nodes cannot reach this one at the address that they would be told.
-pub(crate) fn not_reachable(address: SocketAddr) -> Diagnostic {
-    Diagnostic::new(Code::Config, membership::StartError::Unreachable(address).to_string())
-        .hint("keep --listen, and add that address with --advertise")
 }
 
 /// An address can be reached from outside this machine, and the node has no secret.

@@ -15,8 +15,8 @@ use serde::de::DeserializeOwned;
 
 use crate::client::{Client, unexpected};
 use crate::error::{Error, TaskEnd};
+use crate::schedules::unix_time;
 use crate::task::{self, TaskHandler};
-use crate::timekeeper::unix_time;
 use crate::traces::SubmitSpan;
 
 /// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use crate::client::{Client, unexpected};
 use crate::cron;
 use crate::error::Error;
+use crate::schedules::unix_time;
 
 /// Does this work while `node` is the master's, until the node has ended.
 pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Receiver<Mastership>) {
@@ -98,12 +99,6 @@ impl Timekeeper {
         self.told = Some((date, at));
         Ok(())
     }
-}
-
-/// Returns a time as the cluster counts dates. A time before 1970 becomes 1970.
-pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    UnixTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// The longest time between two looks at the schedules. A new schedule or date is noticed after this time.

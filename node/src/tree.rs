@@ -23,7 +23,6 @@
 pub use protocol::state::{
     AccessList, AccessRule, Life, PathView, Permissions, Principal, Stat, Stepped, TreeFault, TreeResult, TreeStep,
 };
-
 use protocol::state::{Answer, Caller, ImportedKey, Operation, Query, ReadPath, TreeBatch, TreeImport, TreeOperation};
 use protocol::version::Version;
 use protocol::{Revision, UnixTime};

@@ -32,6 +32,8 @@ mod zookeeper;
 
 use std::time::Duration;
 
+use figure::Figure;
+use rig::Rig;
 use serde_json::{Value, json};
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::parse;
@@ -40,9 +42,6 @@ use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::{Format, Output, Paint};
 use crate::signals::interrupted;
-
-use figure::Figure;
-use rig::Rig;
 
 /// Flags of `bench`.
 #[derive(Debug, clap::Args)]

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use protocol::Profile;
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::Cluster;
 use tenure::http::types::{Members, Role, Status};
@@ -12,7 +13,6 @@ use tenure::processes::{Network, Processes, Settings};
 use tenure::{Client, ClientSettings};
 
 use super::usage::Usage;
-use protocol::Profile;
 
 /// A cluster and a client of it.
 pub(super) struct Rig {

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
+use file::File;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tenure::diagnostic::Diagnostic;
@@ -28,7 +29,6 @@ use crate::node::StartArgs;
 use crate::output::Output;
 use crate::sources::{Source, Sources};
 use crate::words;
-use file::File;
 
 /// The verbs under `config`.
 #[derive(Debug, clap::Subcommand)]

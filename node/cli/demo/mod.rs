@@ -24,6 +24,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use checks::Check;
+use faults::{Failover, Fault, Faults, Late};
+use job::{Job, Open};
+use screen::Screen;
 use serde_json::{Value, json};
 use tenure::builtin::render::{self, FRAMES, picture};
 use tenure::diagnostic::{Code, Diagnostic};
@@ -31,6 +35,7 @@ use tenure::http::client::Cluster;
 use tenure::http::types::millis;
 use tenure::processes::{Processes, Settings};
 use tokio::sync::{mpsc, watch as tokio_watch};
+use watch::Watch;
 
 use crate::context::Context;
 use crate::exit::Exit;
@@ -38,12 +43,6 @@ use crate::frame::Frame as CliFrame;
 use crate::output::{Output, Paint};
 use crate::process_table::table;
 use crate::signals::interrupted;
-
-use checks::Check;
-use faults::{Failover, Fault, Faults, Late};
-use job::{Job, Open};
-use screen::Screen;
-use watch::Watch;
 
 /// A story that the demo can show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -3,9 +3,8 @@
 //! The header has whole seconds, and the answer takes some time. So each difference is known only within a range, and
 //! two clocks count as different only if their ranges are far apart.
 
-use jiff::fmt::rfc2822::DateTimeParser;
-
 use super::finding::{Finding, Level};
+use crate::node_facts::seconds;
 
 /// The time by which a clock is ahead of the clock of this machine, in milliseconds. It is negative for a clock that is
 /// behind.
@@ -26,11 +25,6 @@ impl Ahead {
         let (sent, received) = (i64::try_from(sent).ok()?, i64::try_from(received).ok()?);
         Some(Self { least: shown - received, most: shown + 999 - sent })
     }
-}
-
-/// Returns the seconds since 1970 of a header `Date`.
-pub(super) fn seconds(date: &str) -> Option<i64> {
-    DateTimeParser::new().parse_timestamp(date).ok().map(|time| time.as_second())
 }
 
 /// Judges the greatest difference between two clocks. Returns `None` if there are fewer than two.

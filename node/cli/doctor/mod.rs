@@ -22,6 +22,11 @@ mod settings;
 
 use std::time::Duration;
 
+use cluster::Seen;
+use disk::Disk;
+use finding::{Finding, Level, Report};
+use folder::Folder;
+use ports::Ports;
 use security::{Files, TlsFiles};
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::Cluster;
@@ -32,14 +37,6 @@ use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::node::StartArgs;
 use crate::sources::{Source, Sources};
-
-pub(super) use nodes::{address, epoch_age_s};
-
-use cluster::Seen;
-use disk::Disk;
-use finding::{Finding, Level, Report};
-use folder::Folder;
-use ports::Ports;
 
 /// Flags of `doctor`.
 #[derive(Debug, clap::Args)]

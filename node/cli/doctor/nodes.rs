@@ -3,17 +3,17 @@
 //! A node may serve HTTP only on its own machine. Such a node is not asked from another one.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::http::client::{Cluster, Reply, Request};
+use tenure::http::client::{Cluster, Request};
 use tenure::http::types::{Member, Presence, Status};
 
-use super::clock::{Ahead, seconds};
+use super::clock::Ahead;
 use super::disk::slow_writes;
 use super::finding::{Finding, Level, list};
+use crate::node_facts::{address, epoch_age_s};
 use crate::output::ms;
 
 /// The answers of the nodes.
@@ -95,17 +95,6 @@ fn is_alive(member: &Member) -> bool {
     member.state == Some(Presence::Alive) && member.foreign_cluster.is_none()
 }
 
-/// Returns the HTTP address at which this machine reaches a node. Returns `None` if it is only for the node's own
-/// machine, which is another one.
-pub(crate) fn address(member: &Member) -> Option<String> {
-    let link: SocketAddr = member.link.as_ref()?.parse().ok()?;
-    let http: SocketAddr = member.http.as_ref()?.as_ref()?.parse().ok()?;
-    if http.ip().is_unspecified() {
-        return Some(SocketAddr::new(link.ip(), http.port()).to_string());
-    }
-    (!http.ip().is_loopback() || link.ip().is_loopback()).then(|| http.to_string())
-}
-
 async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
     // This answer takes the node the least time, so it is the best one for the clock.
     let sent = actors::unix_ms();
@@ -121,14 +110,6 @@ async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
     let Ok(metrics) = metrics else { return Ok(Answer { status, clock, writes: None, epoch_age_s: None }) };
     let writes = Histogram::read(&String::from_utf8_lossy(&metrics.body));
     Ok(Answer { status, clock, writes, epoch_age_s: epoch_age_s(&metrics) })
-}
-
-/// Returns the time since a node entered its epoch, in seconds, from its answer to `/metrics`.
-pub(crate) fn epoch_age_s(metrics: &Reply) -> Option<i64> {
-    let now = seconds(metrics.header("date")?)?;
-    let text = String::from_utf8_lossy(&metrics.body);
-    let since = text.lines().find_map(|line| line.strip_prefix(EPOCH_SINCE)?.trim().parse::<f64>().ok())?;
-    Some(now.saturating_sub(since as i64))
 }
 
 fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
@@ -173,9 +154,6 @@ impl Histogram {
 
 /// Maximum number of members that are asked, and of other addresses.
 const ASKED_MAX: usize = 64;
-
-/// The metric with the time at which a node entered its epoch, in seconds since 1970.
-const EPOCH_SINCE: &str = "tenure_epoch_since_seconds ";
 
 /// The metric with the durations of all commits of a node.
 const COMMITS: &str = "tenure_store_commit_seconds_bucket{le=\"";

@@ -134,7 +134,7 @@ async fn follow(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic> {
 /// Carries out a transaction from a file. Exits with 6 if the conditions did not hold.
 pub(super) async fn transact(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let source = Source::of(None, Some(file), Short::None).expect("a file was named");
-    let body = source.read_within(tenure::http::BODY_MAX)?;
+    let body = source.read_within(tenure::http::types::BODY_MAX)?;
     let request = Request::post("/v1/txn")
         .bytes(parse::text_of_file(&body).into_owned())
         .header("content-type", "application/json");

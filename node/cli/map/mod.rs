@@ -34,10 +34,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backlog::Backlog;
+use ends::Ends;
 use futures_util::FutureExt as _;
 use futures_util::future::FusedFuture;
 use futures_util::stream::{self, StreamExt as _};
+use lines::Line;
 use serde::Serialize;
+use template::Template;
 use tenure::builtin::exec::Report;
 use tenure::builtin::word::Word;
 use tenure::diagnostic::{Code, Diagnostic};
@@ -46,18 +50,13 @@ use tenure::http::types::{self, Encoding, encoded};
 use tenure::parse;
 use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
+use work::{Ended, Open, Submitter, Task, Waiter};
 
 use crate::attached::Presence;
 use crate::exit::Exit;
 use crate::frame::Frame;
 use crate::output::{Format, Output, Paint};
 use crate::signals::{interrupted, unread};
-
-use backlog::Backlog;
-use ends::Ends;
-use lines::Line;
-use template::Template;
-use work::{Ended, Open, Submitter, Task, Waiter};
 
 /// Flags of `map`.
 #[derive(Debug, clap::Args)]

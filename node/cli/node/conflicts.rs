@@ -3,9 +3,8 @@
 //! The builder checks the values. This module checks what only the command line knows: where a value comes from, and how
 //! it was written.
 
-use std::path::PathBuf;
-
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use tenure::diagnostic::{Code, Diagnostic};
 

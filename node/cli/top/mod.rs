@@ -11,12 +11,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use protocol::TaskId;
+use snapshot::{Answers, Snapshot, epoch_age};
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::Cluster;
 use tenure::http::types::ExplainedTask;
 use tenure::parse;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
+use view::View;
 
 use crate::exit::Exit;
 use crate::explain;
@@ -24,8 +26,6 @@ use crate::frame::Frame;
 use crate::live_screen::{self, Key, LiveScreen};
 use crate::output::{Format, Output};
 use crate::signals::{arrival, interrupted};
-use snapshot::{Answers, Snapshot, epoch_age};
-use view::View;
 
 /// News for the view.
 #[derive(Debug)]

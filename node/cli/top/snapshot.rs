@@ -14,7 +14,7 @@ use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::client::{Cluster, Request};
 use tenure::http::types::{Kind, Kinds, Limit, Limits, Member, Members, Presence, Status, Task, Tasks};
 
-use crate::doctor::{address, epoch_age_s};
+use crate::node_facts::{address, epoch_age_s};
 
 /// The documents that the nodes have sent.
 #[derive(Clone, Debug)]

@@ -11,13 +11,14 @@ use protocol::state::limits::{MAX_KIND, MAX_KINDS, MAX_LABELS};
 use security::Keyring;
 
 use super::{Builder, SNAPSHOT_EVERY_MIN, Wrapping};
+use crate::address::WRITE_ADDRESS;
 use crate::builtin::exec::{self, ExecHandler};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::http::protection;
 use crate::node::Plan;
 use crate::parse::{self, NAME_MAX};
 use crate::zookeeper::{self, ZooKeeperPort};
-use crate::{joining, paths, secrets, start};
+use crate::{joining, paths, secret_files, start, start_errors};
 
 /// The values that follow from valid settings.
 pub(super) struct Checked {
@@ -75,7 +76,7 @@ impl Builder {
         self.check_limits()?;
         self.expand_paths()?;
         let is_worker = self.is_worker()?;
-        let keyring = secrets::open(&self.cluster, self.secret.clone(), self.certificates.clone())?;
+        let keyring = secret_files::open(&self.cluster, self.secret.clone(), self.certificates.clone())?;
         let may_leave = keyring.is_some() || is_worker || self.is_insecure;
         let listen = resolve("listen", &self.listen)?;
         let advertise = self.advertise.as_deref().map(|address| resolve("advertise", address)).transpose()?;
@@ -85,7 +86,7 @@ impl Builder {
         }
         // Without this check, the node would first write its data folder.
         if reached.ip().is_unspecified() {
-            return Err(start::not_reachable(reached));
+            return Err(start_errors::not_reachable(reached));
         }
         self.check_join_list(reached)?;
         let advertise_http =
@@ -316,9 +317,6 @@ fn resolve(what: &str, text: &str) -> Result<SocketAddr, Diagnostic> {
     let mut found = text.to_socket_addrs().map_err(|error| wrong(error.to_string(), CORRECT_NAME))?;
     found.next().ok_or_else(|| wrong("the name has no address".to_owned(), CORRECT_NAME))
 }
-
-/// Hint for an invalid address.
-pub(crate) const WRITE_ADDRESS: &str = "write HOST:PORT, for example 127.0.0.1:7400";
 
 /// Hint for a name without an address.
 const CORRECT_NAME: &str = "correct the name, or add it to DNS or /etc/hosts";

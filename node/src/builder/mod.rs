@@ -15,14 +15,12 @@ use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::version::{Build, Version};
 use security::TlsFiles;
 
-pub(crate) use self::checks::WRITE_ADDRESS;
 use crate::diagnostic::Diagnostic;
 use crate::error::StartError;
 use crate::node::Node;
-use crate::parse;
 use crate::task::{RawHandler, TaskHandler, Typed};
-use crate::task_logs;
 use crate::zookeeper::ZooKeeperPort;
+use crate::{parse, task_logs};
 
 /// Settings of a node that is about to start. Created by [`Node::builder`].
 ///

@@ -37,10 +37,9 @@ mod sql;
 use std::io;
 use std::path::PathBuf;
 
-use protocol::Fence;
-
 pub use file::File;
 pub use gate::{Gate, HEADER, parse_header};
+use protocol::Fence;
 pub use sql::{Dialect, Sql};
 
 use crate::diagnostic::{Code, Diagnostic};

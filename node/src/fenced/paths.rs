@@ -1,8 +1,7 @@
 //! Paths of fenced files: the file behind a name, and its folder.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::Error;
 

@@ -23,10 +23,11 @@ use security::audit;
 pub(super) use super::holder::KnownTokens;
 use super::holder::{Holder, unauthorized};
 use super::limited::{Limited, denied, no_token};
-use super::{HttpState, newcomers, openapi, page, revocation};
+use super::{HttpState, newcomers, page, revocation};
 use crate::client::Client;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
+use crate::http_types::PUBLIC;
 
 /// The clients that a server admits.
 #[derive(Clone)]
@@ -229,6 +230,3 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
-
-/// The routes that need no token, beside the files of the page.
-pub(super) const PUBLIC: [&str; 3] = ["/livez", "/readyz", openapi::PATH];

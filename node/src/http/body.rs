@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 pub(super) use self::completion::Completion;
 use self::shape::Shape;
 use crate::diagnostic::{Code, Diagnostic};
+use crate::http_types::BODY_MAX;
 use crate::parse;
 
 /// A request body as axum passes it to a handler.
@@ -27,7 +28,7 @@ pub(super) type Body = Result<Bytes, BytesRejection>;
 pub(super) fn whole(body: Body) -> Result<Bytes, Diagnostic> {
     body.map_err(|rejection| match rejection.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
-            Diagnostic::new(Code::TooLarge, format!("the body is larger than {} bytes", super::BODY_MAX))
+            Diagnostic::new(Code::TooLarge, format!("the body is larger than {} bytes", BODY_MAX))
                 .hint("send smaller batches; store large payloads elsewhere and pass a reference")
         }
         _ => Diagnostic::new(Code::Usage, format!("cannot read the body: {}", rejection.body_text())),

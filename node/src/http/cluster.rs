@@ -20,8 +20,8 @@ use super::types::{self, Counts, Failing, Fetching, Master, Members, Schema, Sta
 use super::{HttpState, access, page, query};
 use crate::client::Client;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::node_access::{Identity, Member, Presence, name_of, short};
-use crate::nodes::NodeEvent;
+use crate::node_access::{Identity, Member, Presence, name_of};
+use crate::nodes::{NodeEvent, short};
 use crate::readiness::{self, Check};
 
 /// Returns a short overview of the port. A browser is sent to the page.

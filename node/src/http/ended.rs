@@ -13,10 +13,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::TaskId;
 use protocol::state::{TaskState, TaskView};
 
-use super::HttpState;
 use super::problem::Answer;
-use super::tasks;
 use super::types::{EndedTasks, Schema};
+use super::{HttpState, tasks};
 use crate::client::Client;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;

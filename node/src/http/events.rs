@@ -28,7 +28,7 @@ use super::{HttpState, access};
 use crate::client::Client;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::node_access::{Member, name_of};
-use crate::timekeeper::unix_time;
+use crate::schedules::unix_time;
 
 pub(super) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
     let query = Query::parse(query.as_deref(), &["after", "prefix", "wait", "watch"])?;

@@ -9,10 +9,12 @@
 //! answer.
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, Version, header, uri::Authority};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Version, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use crate::address::is_local;
 use crate::diagnostic::{Code, Diagnostic};
 
 /// Passes a request on, or refuses it.
@@ -60,12 +62,6 @@ fn judge(headers: &HeaderMap, authority: Option<&Authority>) -> Result<(), Diagn
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Diagnostic> {
     let value = headers.get(name).map(|value| value.to_str());
     value.transpose().map_err(|_| refused(format!("the header `{name}` is not ASCII text")))
-}
-
-/// Returns true if the host is this machine.
-pub(super) fn is_local(host: &str) -> bool {
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    bare.eq_ignore_ascii_case("localhost") || bare.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 pub(super) fn refused(why: String) -> Diagnostic {

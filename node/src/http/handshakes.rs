@@ -16,8 +16,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::problem;
 use crate::diagnostic::{Code, Diagnostic};
+use crate::http::problem_answer;
 
 /// The handshakes of a listener.
 pub(super) struct Handshakes {
@@ -70,7 +70,7 @@ impl Handshakes {
              on the machine of the node, root and its user can use `--node unix:PATH` with `http.sock` in its data \
              folder, or with its --http-socket",
         );
-        stream.write_all(problem::unread(&why).as_bytes()).await?;
+        stream.write_all(problem_answer::unread(&why).as_bytes()).await?;
         stream.shutdown().await?;
         // If unread bytes were left, the kernel would reset the connection, and the client might not get the answer.
         tokio::io::copy(&mut stream.take(REQUEST_MAX), &mut tokio::io::sink()).await?;
@@ -99,7 +99,7 @@ mod tests {
     use security::HttpsClient;
 
     use super::*;
-    use crate::secrets::tests::keyring;
+    use crate::secret_files::tests::keyring;
 
     /// Returns a listener with room for one handshake, and a client that trusts it.
     async fn listener() -> (tokio::net::TcpListener, Handshakes, HttpsClient) {

@@ -41,9 +41,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::handshakes::Handshakes;
 use super::newcomers::{self, Connection, FIRST_MAX, Newcomers};
-use super::problem;
 use super::streams::{STREAMS_MAX, reconnecting};
 use crate::diagnostic::{Code, Diagnostic};
+use crate::http::problem_answer;
 use crate::open_files;
 
 /// Limits for the connections of a node.
@@ -127,7 +127,7 @@ pub(super) async fn serve(
                         served.add(stream, connection, &short, kept);
                     } else if served.handshakes.is_none() {
                         // The request itself is not read. Most clients still read this answer.
-                        let _ = stream.try_write(problem::unread(&busy(&bounds)).as_bytes());
+                        let _ = stream.try_write(problem_answer::unread(&busy(&bounds)).as_bytes());
                     }
                 }
                 Err(error) => {

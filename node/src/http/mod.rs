@@ -50,7 +50,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::error::StartError;
 use crate::node_access::NodeAccess;
 use crate::service_thread::vital;
-use crate::start;
+use crate::start_errors;
 
 mod access;
 mod backup;
@@ -83,6 +83,7 @@ mod panics;
 mod pauses;
 mod payloads;
 mod problem;
+mod problem_answer;
 pub(crate) mod protection;
 mod query;
 mod quota;
@@ -105,9 +106,7 @@ mod tree;
 pub mod types;
 mod workers;
 
-pub use rights::word_of;
-
-pub use types::{SCHEMA, base64, from_base64};
+pub use types::{BODY_MAX, SCHEMA, base64, from_base64, word_of};
 
 /// The shared state of all HTTP handlers.
 #[derive(Clone)]
@@ -152,8 +151,8 @@ impl Server {
         keyring: Option<Arc<Keyring>>,
         runtime: &Handle,
     ) -> Result<Self, StartError> {
-        settings.listener.set_nonblocking(true).map_err(start::thread)?;
-        let address = settings.listener.local_addr().map_err(start::thread)?;
+        settings.listener.set_nonblocking(true).map_err(start_errors::thread)?;
+        let address = settings.listener.local_addr().map_err(start_errors::thread)?;
         let protection = settings.protection(address.ip(), &node, keyring).map_err(StartError::new)?;
         let socket = Socket::of(&settings).map_err(StartError::new)?;
         let stopping = CancellationToken::new();
@@ -320,10 +319,6 @@ async fn no_route(uri: axum::http::Uri) -> Response {
 async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> Response {
     Diagnostic::new(Code::MethodNotAllowed, format!("{} does not support {method}", uri.path())).into_response()
 }
-
-/// Maximum size of a request body, for the largest batch of tasks as JSON. One byte of text may take six bytes if it is
-/// escaped (`\u0007`), and so may a letter of two bytes.
-pub const BODY_MAX: usize = 8 * 1024 * 1024;
 
 /// Time limit of a request. It is longer than every wait that a request can ask for.
 const REQUEST_MAX: Duration = Duration::from_secs(150);

@@ -19,6 +19,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::{HttpState, guard, newcomers};
+use crate::address;
 use crate::node_access::NodeAccess;
 
 /// Answers the question of a browser if a page may send a request, and marks answers for the pages of other nodes.
@@ -56,7 +57,7 @@ pub(super) async fn share(state: HttpState, is_guarded: bool, request: Request, 
 /// machine.
 pub(super) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iterator<Item = SocketAddr> + use<> {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
-    let is_local = host.is_some_and(|host| guard::is_local(host.host()));
+    let is_local = host.is_some_and(|host| address::is_local(host.host()));
     let foreigners = node.foreigners();
     let ours = node.members().into_iter().filter(move |member| !foreigners.contains_key(&member.node));
     let addresses = ours.filter_map(|member| member.http?.parse::<SocketAddr>().ok());

@@ -1,26 +1,11 @@
 //! Converts errors into HTTP answers.
 
-use axum::Json;
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use protocol::text::{MAX_REFUSAL, abridged};
+use axum::response::Response;
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::error::{Error, RETRY_AFTER};
 
 /// The return type of all handlers.
 pub(super) type Answer = Result<Response, Diagnostic>;
-
-/// Returns the whole answer as text, for a connection whose requests are not read.
-pub(super) fn unread(problem: &Diagnostic) -> String {
-    let (status, body) = (status(problem), problem.to_problem().to_string());
-    let retry =
-        if problem.is_retryable() { format!("retry-after: {}\r\n", RETRY_AFTER.as_secs()) } else { String::new() };
-    format!(
-        "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM}\r\n{retry}connection: close\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    )
-}
 
 /// Names what a request has not found. `kind` is the word for it. Other errors stay as they are.
 pub(super) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic {
@@ -32,33 +17,3 @@ pub(super) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic 
     let verb = if kind == "key" { "kv" } else { kind };
     Diagnostic { message, ..problem }.hint(format!("`tenure {verb} ls` lists the {kind}s"))
 }
-
-fn status(problem: &Diagnostic) -> StatusCode {
-    StatusCode::from_u16(problem.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
-}
-
-impl IntoResponse for Diagnostic {
-    fn into_response(mut self) -> Response {
-        self.message = abridged(&self.message, MAX_REFUSAL).into_owned();
-        let status = status(&self);
-        let mut response = (status, Json(self.to_problem())).into_response();
-        let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM));
-        if status == StatusCode::UNAUTHORIZED {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        if self.is_retryable() {
-            headers.insert(header::RETRY_AFTER, HeaderValue::from(RETRY_AFTER.as_secs()));
-        }
-        response
-    }
-}
-
-impl IntoResponse for Error {
-    fn into_response(self) -> Response {
-        Diagnostic::from(self).into_response()
-    }
-}
-
-/// The content type of errors (RFC 9457).
-const PROBLEM: &str = "application/problem+json";

@@ -20,6 +20,7 @@ use security::{HttpsServer, Keyring};
 
 use super::HttpState;
 use super::access::{Admission, KnownTokens};
+use crate::address::UNIX;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::node_access::{Identity, NodeAccess};
 use crate::{address, parse};
@@ -202,9 +203,6 @@ fn interfaces() -> impl Iterator<Item = IpAddr> {
         v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
     })
 }
-
-/// The beginning of the address of a Unix socket.
-pub(super) const UNIX: &str = "unix:";
 
 /// Maximum length of the path of a Unix socket, in bytes.
 const SOCKET_PATH_MAX: usize = 107;

@@ -34,28 +34,11 @@ use super::types::{
     self, Addition, Changed, Claim, Counter, Encoding, Holder, NewClaim, NewItem, Right, RightRow, Rights, Schema,
     Waiter, encoded, given, millis,
 };
-use crate::client::Client;
-use crate::client::{long, unexpected};
+use crate::client::{Client, long, unexpected};
 use crate::diagnostic::{Code, Diagnostic};
+use crate::http_types::rights::KINDS;
 use crate::recipes::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, release, written};
 use crate::recipes::watch::{changed_page, page};
-
-/// The first path segment of each kind of right.
-pub(super) const KINDS: [(&str, RightKind); 7] = [
-    ("locks", RightKind::Lock),
-    ("elections", RightKind::Election),
-    ("semaphores", RightKind::Semaphore),
-    ("groups", RightKind::Group),
-    ("barriers", RightKind::Barrier),
-    ("once", RightKind::Once),
-    ("queues", RightKind::Queue),
-];
-
-/// Returns the first path segment for this kind.
-#[must_use]
-pub fn word_of(kind: RightKind) -> &'static str {
-    KINDS.into_iter().find(|(_, known)| *known == kind).map_or("locks", |(word, _)| word)
-}
 
 /// Adds the routes.
 pub(super) fn routes(mut router: Router<HttpState>) -> Router<HttpState> {

@@ -25,7 +25,8 @@ use super::types::{Founded, RosterStatus, Schema, Seat, TransferTarget, Transfer
 use super::{HttpState, access, tasks};
 use crate::client::unexpected;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::node_access::{Member, Presence, name_of, short};
+use crate::node_access::{Member, Presence, name_of};
+use crate::nodes::short;
 use crate::readiness::named;
 use crate::waiting;
 

@@ -10,13 +10,12 @@
 
 pub(super) mod signpost;
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::os::unix::net;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use axum::Router;
 use tokio::net::{UnixListener, UnixStream};

@@ -23,16 +23,12 @@ use super::types::{
     RecordedTasks, Schema, Task, TaskState, Tasks, encoded, from_base64,
 };
 use super::{HttpState, access, stale, task_answer};
-use crate::attached;
 use crate::client::Client;
-use crate::dead_tasks;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
 use crate::explanation::{self, Facts};
-use crate::parse;
-use crate::reports;
 use crate::search::{self, Found, Purge, Purged};
-use crate::traces;
+use crate::{attached, dead_tasks, parse, reports, trace_context, traces};
 
 pub(super) async fn submit(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
@@ -242,7 +238,7 @@ impl HttpState {
         plans: BTreeMap<u32, TaskPlan>,
     ) -> Result<Vec<Submitted>, Diagnostic> {
         let client = self.client(headers);
-        let traceparent = headers.get(traces::HEADER).and_then(|value| value.to_str().ok());
+        let traceparent = headers.get(trace_context::HEADER).and_then(|value| value.to_str().ok());
         match traces::within(traceparent, client.submit_planned_part(specs, plans)).await {
             Err(Error::Busy) => Err(client.explain(Error::Busy).await),
             result => self.answer(std::future::ready(result)).await,

@@ -79,6 +79,10 @@ impl<T> Serialize for Document<T> {
     }
 }
 
+/// Maximum size of a request body, for the largest batch of tasks as JSON. One byte of text may take six bytes if it is
+/// escaped (`\u0007`), and so may a letter of two bytes.
+pub const BODY_MAX: usize = 8 * 1024 * 1024;
+
 #[cfg(test)]
 mod tests {
     use super::*;

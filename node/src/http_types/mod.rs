@@ -35,7 +35,7 @@ pub mod workers;
 
 pub use cluster::*;
 pub use dead_tasks::*;
-pub use document::{Document, SCHEMA, Schema};
+pub use document::{BODY_MAX, Document, SCHEMA, Schema};
 pub(crate) use encoding::given;
 pub use encoding::{Encoded, Encoding, base64, coded, decoded, encoded, from_base64};
 pub use events::*;
@@ -60,3 +60,6 @@ pub use workers::*;
 pub fn millis(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
+
+/// The routes that need no token, beside the files of the page.
+pub const PUBLIC: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];

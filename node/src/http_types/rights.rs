@@ -1,5 +1,6 @@
 //! Requests and answers of the routes for rights and counters.
 
+use protocol::state;
 use serde::{Deserialize, Serialize};
 
 use super::{Encoding, Schema, decoded};
@@ -334,3 +335,20 @@ pub struct Counter {
     /// Revision of the last addition. Zero if there was none.
     pub revision: u64,
 }
+
+/// Returns the first path segment for this kind.
+#[must_use]
+pub fn word_of(kind: state::RightKind) -> &'static str {
+    KINDS.into_iter().find(|(_, known)| *known == kind).map_or("locks", |(word, _)| word)
+}
+
+/// The first path segment of each kind of right.
+pub(crate) const KINDS: [(&str, state::RightKind); 7] = [
+    ("locks", state::RightKind::Lock),
+    ("elections", state::RightKind::Election),
+    ("semaphores", state::RightKind::Semaphore),
+    ("groups", state::RightKind::Group),
+    ("barriers", state::RightKind::Barrier),
+    ("once", state::RightKind::Once),
+    ("queues", state::RightKind::Queue),
+];

@@ -14,10 +14,9 @@ mod transaction;
 mod watch;
 
 use bytes::Bytes;
+pub use listing::{Listing, Page};
 use protocol::Revision;
 use protocol::state::{Answer, Expect, Operation, Put, Query};
-
-pub use listing::{Listing, Page};
 pub use protocol::state::{Condition, KeyEnd, KeyOperation, KeyResult, Transacted, Value};
 pub use requests::{Reading, Removing, Sequencing, Writing};
 pub use transaction::{KeyIs, Transacting, delete, get, held, is_live, put, rev_of};

@@ -31,13 +31,15 @@ use crate::http_workers::HttpWorkers;
 use crate::join_list::{Beginning, JoinList};
 use crate::member_file::{self, MemberFile};
 use crate::members::Sightings;
-use crate::node_access::{Identity, NodeAccess, short};
-use crate::ports;
+use crate::node_access::{Identity, NodeAccess};
+use crate::nodes::short;
 use crate::readiness_state::Readiness;
 use crate::service_thread::ServiceThread;
 use crate::task::RawHandler;
 use crate::task_logs::{self, TaskLogs};
-use crate::{address, gossip, joining, process_watch, secrets, start, timekeeper, waiting, zookeeper};
+use crate::{
+    address, gossip, joining, ports, process_watch, secrets, start, start_errors, timekeeper, waiting, zookeeper,
+};
 
 /// Checked settings of a node that is about to start.
 pub(crate) struct Plan {
@@ -73,7 +75,7 @@ impl Node {
 
     async fn begin(mut plan: Plan) -> Result<Self, StartError> {
         let fatal = Fatal::default();
-        let service_thread = ServiceThread::start(fatal.clone()).map_err(start::thread)?;
+        let service_thread = ServiceThread::start(fatal.clone()).map_err(start_errors::thread)?;
         let kinds: BTreeSet<String> = plan.offer.kinds.clone();
         let runtime = tokio::runtime::Handle::current();
         let (attachments, orders) = Attachments::new();
@@ -83,7 +85,7 @@ impl Node {
             Storage::Folder(folder) => Some(folder.join(spare::OUTPUT)),
             Storage::Memory => None,
         };
-        let task_logs = TaskLogs::start(log_folder, plan.task_logs, fatal.clone()).map_err(start::thread)?;
+        let task_logs = TaskLogs::start(log_folder, plan.task_logs, fatal.clone()).map_err(start_errors::thread)?;
         let handlers = handlers.attached(attachments).relaying_to(Arc::clone(&http_workers));
         let handlers = Arc::new(handlers.logging_to(task_logs.clone()));
         if let Storage::Folder(folder) = &plan.storage {
@@ -114,7 +116,7 @@ impl Node {
         // Gossip must use the same port as the links, because other nodes expect it there. If the port is 0, one free
         // port is reserved for both, until membership binds it.
         let (listen, reserved) = if plan.listen.port() == 0 {
-            let held = ports::hold(plan.listen.ip()).map_err(|error| start::no_port(&error))?;
+            let held = ports::hold(plan.listen.ip()).map_err(|error| start_errors::no_port(&error))?;
             (held.address, Some(held.datagrams))
         } else {
             (plan.listen, None)
@@ -249,7 +251,7 @@ impl Node {
         service_thread.spawn("the report of a waiting node", waiting::say(Arc::downgrade(&node)));
         service_thread.spawn("the reader of gossip", until_leaving(gossip, Arc::downgrade(&node), fatal.clone()));
         let zookeeper = plan.zookeeper.map(|port| port.serve(node.clone(), &node_runtime, plan.profile, fatal.clone()));
-        let zookeeper = zookeeper.transpose().map_err(start::thread)?;
+        let zookeeper = zookeeper.transpose().map_err(start_errors::thread)?;
         let server = match plan.http {
             Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
             None => None,

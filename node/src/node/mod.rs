@@ -54,10 +54,9 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::http::Server;
 use crate::members::Members;
 use crate::node_access::NodeAccess;
-use crate::readiness;
 use crate::readiness_state::DISK_MAX;
 use crate::service_thread::ServiceThread;
-use crate::{secrets, zookeeper};
+use crate::{readiness, secret_files, zookeeper};
 
 /// A running node.
 ///
@@ -320,7 +319,7 @@ impl Node {
         let keyring = self.inside.keyring.as_ref();
         let keyring = keyring.ok_or_else(|| Diagnostic::new(Code::Config, "this node was started without a secret"))?;
         let before = keyring.keys().ids();
-        keyring.reload().map_err(|error| secrets::explain(&error))?;
+        keyring.reload().map_err(|error| secret_files::explain(&error))?;
         let secrets = keyring.keys().ids();
         if secrets != before {
             audit::record(&audit::Event::SecretsChanged { secrets });

@@ -25,10 +25,9 @@ mod server;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr;
 
-use protocol::{NodeId, SessionId};
-
 pub(crate) use client::{Look, WatchClient};
 pub use client::{Watched, be_watched};
+use protocol::{NodeId, SessionId};
 pub(crate) use server::{Process, WatchServer};
 
 /// A message from a client process to a node on the same machine. Encoded as one byte for the kind and eight for the

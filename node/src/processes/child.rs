@@ -7,10 +7,9 @@
 
 use std::fs::OpenOptions;
 use std::io;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child as Process, Command, ExitStatus, Stdio};
-
-use std::os::unix::process::CommandExt as _;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;

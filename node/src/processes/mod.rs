@@ -20,12 +20,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use child::Child;
+pub use netns::{Network, NetworkError};
 use nix::sys::signal::Signal;
 use protocol::version::Version;
 use serde::de::DeserializeOwned;
-
-use child::Child;
-pub use netns::{Network, NetworkError};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::http_types::Status;

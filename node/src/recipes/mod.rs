@@ -24,12 +24,11 @@ pub use counter::{Addition, Counter};
 pub use election::{Election, Leader, Leadership};
 pub use group::{Group, GroupMember, Membership};
 pub use guard::Guard;
+use guard::guards;
 pub use held_right::Acquire;
 pub use lock::LockGuard;
 pub use once::{Once, OnceError};
 pub use queue::{Push, Queue, Taken};
 pub use semaphore::{Permit, Semaphore};
-
-use guard::guards;
 
 guards! { LockGuard Leadership Permit Pass Membership Taken }

@@ -28,10 +28,9 @@ pub(crate) use actors::links::cluster::OutputPart as Part;
 use actors::store::spare::{self, Shortage};
 use bytes::Bytes;
 use protocol::Attempt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-
 pub(crate) use table::Limits;
 use table::{Found, Table};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// The output of the attempts of a node. Cheap to clone.
 #[derive(Clone)]

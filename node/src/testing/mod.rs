@@ -19,10 +19,12 @@ use std::time::Duration;
 
 use actors::links::memory::Hub;
 use actors::{Clock, Frozen, NodeRuntime, Settings, Storage, Transport};
+pub use history::History;
 use protocol::effects::Role;
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::state::Offer;
 use protocol::{NodeId, Profile};
+use recorder::{Recorded, Recorder};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
@@ -32,10 +34,7 @@ use crate::error::{Error, StartError};
 use crate::executor::Handlers;
 use crate::node::Local;
 use crate::task::{RawHandler, TaskHandler, Typed};
-use crate::{builder, start};
-
-pub use history::History;
-use recorder::{Recorded, Recorder};
+use crate::{builder, start, start_errors};
 
 /// A cluster in this process. Its nodes are numbered from zero.
 ///
@@ -471,7 +470,7 @@ impl Builder {
             let why = format!("a test cluster has 1 to {NODES_MAX} nodes, not {}", self.nodes);
             return Err(StartError::new(Diagnostic::new(Code::Config, why)));
         }
-        let folder = tempfile::tempdir().map_err(start::thread)?;
+        let folder = tempfile::tempdir().map_err(start_errors::thread)?;
         let (hub, members, recorder) = (Hub::new(), Vec::new(), Arc::default());
         let mut cluster = TestCluster { settings: self, hub, members, folder, recorder };
         for place in 0..cluster.settings.nodes {

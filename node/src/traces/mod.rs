@@ -23,9 +23,3 @@ mod spans;
 pub(crate) use off::{AttemptSpan, SubmitSpan, within};
 #[cfg(feature = "otel")]
 pub(crate) use spans::{AttemptSpan, SubmitSpan, within};
-
-/// The HTTP header with the span of the caller (W3C Trace Context).
-pub(crate) const HEADER: &str = "traceparent";
-
-/// The environment variable with the same content.
-pub(crate) const VARIABLE: &str = "TRACEPARENT";

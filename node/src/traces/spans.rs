@@ -13,9 +13,9 @@ use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
 use protocol::version::Version;
 use protocol::worker::Run;
 
-use super::HEADER;
 use crate::client::Client;
 use crate::error::Error;
+use crate::trace_context::HEADER;
 
 /// Lets work be a part of the caller's trace. An invalid `traceparent` is ignored.
 pub(crate) fn within<F: Future>(traceparent: Option<&str>, work: F) -> impl Future<Output = F::Output> + use<F> {

@@ -17,6 +17,7 @@ mod many;
 
 use std::time::{Duration, Instant};
 
+pub use holder::{Holder, VERB, hold};
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::kv::{Watch, WatchEvent, put, rev_of};
 use tenure::{Client, Error};
@@ -26,8 +27,6 @@ use super::figure::{Figure, Latencies};
 use super::load::Load;
 use super::rig::Rig;
 use crate::output::Output;
-
-pub use holder::{Holder, VERB, hold};
 
 /// Measures all figures. Processes are killed or frozen `rounds` times.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {

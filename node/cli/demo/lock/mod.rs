@@ -18,12 +18,12 @@ mod stage;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use stage::Stage;
 use tenure::diagnostic::{Code, Diagnostic};
 use tenure::http::types::millis;
 use tenure::processes::Processes;
 
 use crate::output::{Output, Paint};
-use stage::Stage;
 
 /// One way to guard the effect of a task.
 struct Way {

@@ -33,7 +33,7 @@ use crate::task::RawHandler;
 use crate::task_cx::TaskCx;
 use crate::task_error::TaskError;
 use crate::task_logs::AttemptLog;
-use crate::traces;
+use crate::trace_context;
 
 /// The handler of `exec` tasks.
 pub(crate) struct ExecHandler {
@@ -207,7 +207,8 @@ impl RawHandler for ExecHandler {
                 ("TENURE_FENCE", cx.fence().to_string()),
                 ("TENURE_ONCE_KEY", cx.once_key().to_owned()),
             ];
-            let about = about.into_iter().chain(cx.traceparent().map(|span| (traces::VARIABLE, span.to_owned())));
+            let about =
+                about.into_iter().chain(cx.traceparent().map(|span| (trace_context::VARIABLE, span.to_owned())));
             let previous = cx.previous().await.as_ref().map(PreviousAttempt::from);
             let command = self.command(&order, about, previous.as_ref(), &files)?;
             let stop = async {

@@ -23,16 +23,15 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+pub(crate) use handler::{EffectLine, ExecHandler};
+#[doc(hidden)]
+pub use program::{Program, ProgramReports};
+pub use report::Report;
 use serde::{Deserialize, Serialize};
 
 use super::word::{self, Word};
 use crate::http_types::from_base64;
 use crate::task_error::TaskError;
-
-pub(crate) use handler::{EffectLine, ExecHandler};
-#[doc(hidden)]
-pub use program::{Program, ProgramReports};
-pub use report::Report;
 
 /// The name of this kind of task.
 ///

@@ -18,7 +18,7 @@ use crate::builtin::word::Word;
 use crate::http_types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
 use crate::task_error::TaskError;
 use crate::task_logs::{AttemptLog, Limits, TaskLogs};
-use crate::traces;
+use crate::trace_context;
 
 /// A program and its arguments.
 #[doc(hidden)]
@@ -140,7 +140,7 @@ impl Program {
             ("TENURE_FENCE", task.fence.to_string()),
             ("TENURE_ONCE_KEY", task.once_key.clone()),
         ];
-        let about = about.into_iter().chain(task.traceparent.clone().map(|span| (traces::VARIABLE, span)));
+        let about = about.into_iter().chain(task.traceparent.clone().map(|span| (trace_context::VARIABLE, span)));
         let command = self.handler.command(&order, about, task.previous.as_ref(), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let report = self.handler.execute(&order, command, input, log.clone(), stop).await?;

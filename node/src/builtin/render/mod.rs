@@ -4,10 +4,9 @@ mod frame;
 pub mod picture;
 
 use bytes::Bytes;
+pub use frame::{FRAMES, Frame, HEIGHT, WIDTH, golden};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-
-pub use frame::{FRAMES, Frame, HEIGHT, WIDTH, golden};
 
 use crate::task::RawHandler;
 use crate::task_cx::TaskCx;

@@ -14,8 +14,7 @@ use tokio::net::UnixStream;
 use tower_service::Service;
 
 use super::trust::Trust;
-use crate::http::guard::is_local;
-use crate::http::protection::UNIX;
+use crate::address::{UNIX, is_local};
 use crate::{address, paths};
 
 /// Opens connections. Cheap to clone.

@@ -15,7 +15,7 @@ use security::{FileStamp, HttpsClient, Keyring, Token};
 use super::connector::{self, is_private};
 use super::trust::{self, Trust};
 use crate::diagnostic::{Code, Diagnostic};
-use crate::secrets;
+use crate::secret_files;
 
 /// The credentials of an HTTP client. Without any, it reaches only nodes that need no token.
 ///
@@ -49,7 +49,7 @@ impl Credentials {
     ///
     /// If the file cannot be used.
     pub fn secret_file(self, cluster: &str, file: &Path) -> Result<Self, Diagnostic> {
-        self.secret(secrets::of_client(cluster, file)?)
+        self.secret(secret_files::of_client(cluster, file)?)
     }
 
     pub(crate) fn secret(mut self, secret: Arc<Keyring>) -> Result<Self, Diagnostic> {
@@ -135,7 +135,7 @@ fn unusable(place: &str, why: &str) -> Diagnostic {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::secrets::tests::keyring;
+    use crate::secret_files::tests::keyring;
 
     #[test]
     fn a_token_never_crosses_a_network_in_clear() {

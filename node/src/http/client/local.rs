@@ -17,7 +17,7 @@ use nix::unistd::geteuid;
 
 use super::Credentials;
 use super::connector::HTTPS;
-use crate::http::protection::UNIX;
+use crate::address::UNIX;
 use crate::http::socket::signpost::{self, Directions};
 
 /// The signposts that a client has read.
@@ -82,7 +82,7 @@ mod tests {
     use security::Token;
 
     use super::*;
-    use crate::secrets::tests::keyring;
+    use crate::secret_files::tests::keyring;
 
     #[tokio::test]
     async fn the_socket_is_only_for_clients_without_a_token_and_of_the_user_of_the_node() {

@@ -24,21 +24,21 @@ use std::time::{Duration, Instant};
 
 use axum::http::{self, HeaderMap, HeaderValue, Method, StatusCode, header};
 use bytes::Bytes;
+use connector::Connector;
+pub use credentials::Credentials;
+pub use download::Download;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use local::LocalNodes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use silence::Silence;
 
 use super::handshakes::ONLY_HTTPS;
 use super::types::{Document, Task};
 use crate::diagnostic::{Code, Diagnostic};
-use crate::traces;
-use connector::Connector;
-pub use credentials::Credentials;
-pub use download::Download;
-use local::LocalNodes;
-use silence::Silence;
+use crate::trace_context;
 
 /// A client for the nodes of a cluster. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -132,7 +132,7 @@ impl Cluster {
     /// Lets submissions join the trace that the environment of this process names, if it names one.
     #[must_use]
     pub fn in_trace(mut self) -> Self {
-        self.traceparent = std::env::var(traces::VARIABLE).ok().and_then(|span| span.try_into().ok());
+        self.traceparent = std::env::var(trace_context::VARIABLE).ok().and_then(|span| span.try_into().ok());
         self
     }
 
@@ -414,7 +414,7 @@ impl Cluster {
             message.headers_mut().insert(header::AUTHORIZATION, value);
         }
         if let Some(span) = &self.traceparent {
-            message.headers_mut().insert(traces::HEADER, span.clone());
+            message.headers_mut().insert(trace_context::HEADER, span.clone());
         }
         Ok(message)
     }

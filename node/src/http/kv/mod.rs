@@ -21,12 +21,11 @@ use axum::response::{IntoResponse, Response};
 use protocol::Revision;
 use protocol::state::{Expect, Value};
 
-use super::HttpState;
 use super::body::{self, Body};
 use super::problem::Answer;
 use super::query::Query;
-use super::sessions;
 use super::types::{Key, Keys, Schema, WrittenKey, encoded};
+use super::{HttpState, sessions};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::error::Error;
 use crate::kv::Writing;

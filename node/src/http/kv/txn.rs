@@ -21,13 +21,12 @@ use protocol::{Fence, Revision};
 
 use super::{document, set_revision};
 use crate::diagnostic::{Code, Diagnostic};
-use crate::http::HttpState;
 use crate::http::body::{self, Body, shapes};
 use crate::http::problem::Answer;
-use crate::http::sessions;
 use crate::http::types::{
     Encoding, Key, Schema, StepResult, Transaction, TransactionAnswer, TransactionCondition, TransactionStep, given,
 };
+use crate::http::{HttpState, sessions};
 
 pub(in crate::http) async fn run(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
     let body = body::counted(body, &shapes::TRANSACTION)?;

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::operations;
 use crate::diagnostic::{CODES, Code};
-use crate::http::access::PUBLIC;
+use crate::http_types::PUBLIC;
 
 /// Returns the whole description.
 pub(in crate::http) fn build() -> Value {

@@ -2,8 +2,8 @@
 
 use super::document::Form::{self, Duration, Flag, Id, Number, Text, Word};
 use super::document::{BYTES, Document, Operation};
-use crate::http::rights::KINDS;
 use crate::http::types::*;
+use crate::http_types::rights::KINDS;
 
 pub(super) fn describe(api: &mut Document) {
     tasks(api);

@@ -23,8 +23,6 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 
-use super::PAUSE;
-
 /// The text of a signpost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::http) struct Directions {
@@ -133,6 +131,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Maximum size of the text, in bytes.
 const TEXT_MAX: u64 = 4096;
+
+/// Pause after a connection could not be accepted.
+const PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

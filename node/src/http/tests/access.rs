@@ -4,7 +4,7 @@ use protocol::access::{Access, ClientRole};
 
 use super::*;
 use crate::http::client::Credentials;
-use crate::secrets::tests::keyring;
+use crate::secret_files::tests::keyring;
 
 /// Returns a server whose clients need tokens.
 fn guarded() -> Fixture {

@@ -6,7 +6,7 @@ use protocol::state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
 use super::two_teams::{TwoTeams, status, unlimited};
 use super::*;
 use crate::http::openapi::document;
-use crate::http::rights::KINDS;
+use crate::http_types::rights::KINDS;
 
 /// The clients with a prefix that may send a request about their own objects.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use protocol::state::{Delivery, List, RightId, TaskSpec};
 use protocol::worker::Run;
 
 use super::*;
-use crate::http::rights::KINDS;
+use crate::http_types::rights::KINDS;
 use crate::reports::Reports;
 use crate::task_cx::TaskCx;
 
