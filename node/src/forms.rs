@@ -7,13 +7,15 @@ use std::net::SocketAddr;
 use protocol::effects::Part;
 use protocol::forms::Forms;
 use protocol::{ClusterId, Incarnation, NodeId};
+use sdk::coordination::fenced;
+use sdk::os::process_watch::WatchMessage;
 
-use crate::folder::NameFile;
-use crate::join_list::{Beginning, JoinList};
-use crate::member_file::{Known, MemberFile};
-use crate::node_access::Identity;
-use crate::process_watch::WatchMessage;
-use crate::{Fence, fenced, gossip};
+use crate::Fence;
+use crate::cluster::folder::NameFile;
+use crate::cluster::gossip;
+use crate::cluster::join_list::{Beginning, JoinList};
+use crate::cluster::member_file::{Known, MemberFile};
+use crate::cluster::node_access::Identity;
 
 #[test]
 fn forms_never_change() {

@@ -81,99 +81,22 @@
 //!
 //! See also `docs/guide/cluster/embedding.md`, and `examples/service`, which is a service with three copies.
 
-mod address;
 #[doc(hidden)]
-pub mod attached;
-mod builder;
-pub mod builtin;
-mod claim_watch;
-mod client;
-mod cron;
-mod dead_tasks;
-pub mod diagnostic;
-mod effects;
-mod error;
-#[doc(hidden)]
-pub mod escaping;
-mod events;
-mod executor;
-mod explanation;
-pub mod fenced;
-#[doc(hidden)]
-pub mod folder;
+pub mod cluster;
+#[cfg(test)]
+mod fixtures;
 #[cfg(test)]
 mod forms;
-mod gossip;
 #[doc(hidden)]
 pub mod http;
-mod http_types;
-mod http_workers;
-mod join_list;
-#[doc(hidden)]
-pub mod joining;
-pub mod kv;
-mod limits;
-mod lost_attempt;
-#[doc(hidden)]
-pub mod member_file;
-mod member_tags;
-mod members;
 mod node;
-mod node_access;
-mod nodes;
-#[doc(hidden)]
-pub mod open_files;
-#[doc(hidden)]
-pub mod parse;
-#[doc(hidden)]
-pub mod paths;
-mod pauses;
-mod ports;
-#[doc(hidden)]
-pub mod proc;
-#[doc(hidden)]
-pub mod process_watch;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod processes;
-mod readiness;
-mod readiness_state;
-mod recipes;
-mod remote;
-mod reports;
-mod schedules;
-mod search;
-mod secret_files;
-mod secrets;
-mod service_thread;
-mod session;
-mod start;
-mod start_errors;
-mod submit;
-mod task;
-mod task_cx;
-mod task_error;
-mod task_logs;
+mod tasks;
 pub mod testing;
-mod timekeeper;
-mod tokens;
-mod trace_context;
-mod traces;
-pub mod tree;
-mod undo;
-mod waiting;
 mod zookeeper;
 
-pub use builder::Builder;
-#[doc(hidden)]
-pub use builder::SNAPSHOT_EVERY_MIN;
-pub use client::Client;
-pub use dead_tasks::DeadTasks;
-pub use effects::{EffectError, Effects};
-pub use error::{Error, StartError, TaskEnd};
-pub use http_types::{Budget, Explanation, Reason, ReasonCode};
-pub use kv::Kv;
-pub use lost_attempt::{AttemptEnd, LostAttempt};
+#[doc(inline)]
+pub use api::diagnostic;
+pub use api::types::{Budget, Explanation, Reason, ReasonCode};
 /// Turns an `async fn` into a kind of task.
 ///
 /// ```no_run
@@ -211,14 +134,6 @@ pub use lost_attempt::{AttemptEnd, LostAttempt};
 /// Inputs and output are sent as JSON. Their types are owned and implement the traits of `serde`. A handler that has
 /// state or is generic implements [`TaskHandler`] itself.
 pub use macros::task;
-pub use members::{MemberEvent, Members};
-pub use node::Node;
-#[doc(hidden)]
-pub use node_access::name_of;
-pub use node_access::{Member, Presence};
-#[doc(hidden)]
-pub use nodes::short;
-pub use nodes::{NodeEvent, NodeSessions};
 pub use protocol::access::{Access, ClientRole};
 pub use protocol::events::{ClusterEvent, EventId, EventPage};
 pub use protocol::profile::Profile;
@@ -229,19 +144,38 @@ pub use protocol::state::{
     TaskPlan, TaskSpec, TaskState, TaskView, Timing, TokenView, When,
 };
 pub use protocol::{Attempt, Epoch, Fence, Incarnation, NodeId, Revision, SessionId, TaskId, UnixTime};
-pub use recipes::{
+pub use sdk::client::Client;
+pub use sdk::cluster::nodes::{NodeEvent, NodeSessions};
+#[doc(inline)]
+pub use sdk::coordination::fenced;
+pub use sdk::coordination::session::{Lost, Opening, Session};
+pub use sdk::coordination::{
     Acquire, Addition, Barrier, Counter, Election, Group, GroupMember, Guard, Leader, Leadership, LockGuard,
     Membership, Once, OnceError, Pass, Permit, Push, Queue, Semaphore, Taken,
 };
-pub use remote::ClientSettings;
-pub use search::Purge;
+pub use sdk::error::{Error, StartError, TaskEnd};
+pub use sdk::handler::effects::{EffectError, Effects};
+pub use sdk::handler::lost_attempt::{AttemptEnd, LostAttempt};
+pub use sdk::handler::task::{RawHandler, Returned, TaskHandler};
+pub use sdk::handler::task_cx::TaskCx;
+pub use sdk::handler::task_error::TaskError;
+pub use sdk::keys::kv::Kv;
+#[doc(inline)]
+pub use sdk::keys::{kv, tree};
+pub use sdk::remote::ClientSettings;
+pub use sdk::tasks::dead_tasks::DeadTasks;
+pub use sdk::tasks::search::Purge;
+pub use sdk::tasks::submit::{Handle, Submit};
 pub use security::Token;
-pub use session::{Lost, Opening, Session};
-pub use submit::{Handle, Submit};
-pub use task::{RawHandler, Returned, TaskHandler};
-pub use task_cx::TaskCx;
-pub use task_error::TaskError;
 
+pub use self::cluster::members::{MemberEvent, Members};
+pub use self::cluster::node_access::{Member, Presence};
+pub use self::node::Node;
+pub use self::node::builder::Builder;
+#[doc(hidden)]
+pub use self::node::builder::SNAPSHOT_EVERY_MIN;
+#[doc(inline)]
+pub use self::tasks::builtin;
 pub use self::zookeeper::ZooKeeperPort;
 
 /// The types that most programs need.

@@ -7,10 +7,10 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use api::types::{NewTask, TaskState};
 use nix::sys::signal::Signal;
 use protocol::version::Version;
 use security::Secret;
-use tenure::http::types::{NewTask, TaskState};
 
 use crate::access::secrets;
 use crate::command_line::{ask, err, out};

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use api::types::TaskState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use security::Secret;
-use tenure::http::types::TaskState;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Clients, PATIENCE, Running, TestCluster, command, skipped, tenure};

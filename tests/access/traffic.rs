@@ -9,11 +9,11 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::OnceLock;
 
+use api::types::{Members, NewTask, Presence, TaskState};
+use lab::processes::{Network, Settings};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
 use serde_json::Value;
-use tenure::http::types::{Members, NewTask, Presence, TaskState};
-use tenure::processes::{Network, Settings};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 

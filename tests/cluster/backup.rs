@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use api::client::Request;
+use api::types::{Claim, Counter, NewClaim, Part, RosterStatus, Task, TaskState};
 use axum::http::Method;
 use protocol::version::Version;
 use serde_json::Value;
 use tenure::diagnostic::Code;
-use tenure::http::client::Request;
-use tenure::http::types::{Claim, Counter, NewClaim, Part, RosterStatus, Task, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{PATIENCE, TestCluster, tenure};

@@ -10,9 +10,9 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
+use api::types::TaskState;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tenure::http::types::TaskState;
 use tenure::{Client, Error};
 
 use crate::support::{BINARY, TestCluster};

@@ -1,8 +1,8 @@
 //! Tests of the events of a cluster, with real processes.
 
+use api::types::{ClusterEvent, ClusterEvents};
 use protocol::version::Version;
 use serde_json::Value;
-use tenure::http::types::{ClusterEvent, ClusterEvents};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, tenure};

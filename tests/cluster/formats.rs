@@ -6,10 +6,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use api::types::{Counter, Limit, Quota, Right, Schedule, TaskState, TreePath};
 use protocol::version::Version;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tenure::http::types::{Counter, Limit, Quota, Right, Schedule, TaskState, TreePath};
 
 use crate::support::{TestCluster, command};
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::client::{Cluster, Request};
+use api::types::{Part, RosterStatus, Seat, Task, TaskState, TransferTarget, Transferred};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tenure::http::client::{Cluster, Request};
-use tenure::http::types::{Part, RosterStatus, Seat, Task, TaskState, TransferTarget, Transferred};
 
 use crate::support::sockets::links;
 use crate::support::{TestCluster, Writer};

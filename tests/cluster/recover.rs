@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use api::client::Request;
+use api::types::{
+    Claim, Counter, Key, Keys, Members, NewClaim, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tenure::Fence;
 use tenure::fenced::Gate;
-use tenure::http::client::Request;
-use tenure::http::types::{
-    Claim, Counter, Key, Keys, Members, NewClaim, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
-};
 
 use crate::support::{PATIENCE, TestCluster, command};
 

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use api::types::{Part, Status};
 use futures_util::future::join_all;
-use tenure::http::types::{Part, Status};
 
 use crate::support::{TestCluster, Writer, put};
 

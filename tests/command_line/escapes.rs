@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::io::Read as _;
 
+use api::escaping::is_control;
 use nix::pty::openpty;
 use serde_json::Value;
-use tenure::escaping::is_control;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, tenure};

@@ -3,11 +3,11 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use api::client::{Cluster, Reply, Request};
+use api::types::{Claim, NewClaim, TransactionAnswer};
 use axum::http::Method;
 use serde_json::{Value, json};
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::http::client::{Cluster, Reply, Request};
-use tenure::http::types::{Claim, NewClaim, TransactionAnswer};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, command};

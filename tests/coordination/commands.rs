@@ -5,10 +5,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use api::types::{CancelTask, Task, TaskEventKind};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
-use tenure::http::types::{CancelTask, Task, TaskEventKind};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, Ledger, TestCluster, command, skipped};

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use api::client::Request;
+use api::types::{Changed, NewItem, Right};
 use axum::http::Method;
 use nix::sys::signal::{Signal, kill};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, getuid};
-use tenure::http::client::Request;
-use tenure::http::types::{Changed, NewItem, Right};
 
 use crate::command_line::{ask, err};
 use crate::support::{BINARY, PATIENCE, Running, TestCluster, command, skipped};

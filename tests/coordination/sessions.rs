@@ -53,8 +53,8 @@ fn a_process_that_holds_a_session() {
 /// Returns the number of sessions on this machine that the nodes watch.
 pub fn witnessed(cluster: &TestCluster) -> u64 {
     let count = |place: usize| {
-        let http = tenure::http::client::Cluster::new(vec![cluster.processes.https()[place].clone()]);
-        let reply = cluster.wait(http.send(tenure::http::client::Request::get("/metrics"))).ok()?;
+        let http = api::client::Cluster::new(vec![cluster.processes.https()[place].clone()]);
+        let reply = cluster.wait(http.send(api::client::Request::get("/metrics"))).ok()?;
         let text = String::from_utf8_lossy(&reply.body).into_owned();
         text.lines().find_map(|line| line.strip_prefix("tenure_sessions_witnessed ")?.parse::<f64>().ok())
     };

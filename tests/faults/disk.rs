@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
+use api::types::{Part, TaskState};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
-use tenure::http::types::{Part, TaskState};
 
 use crate::support::{BINARY, TestCluster, Turn, skipped, tenure};
 

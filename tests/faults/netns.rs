@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use api::client::Cluster;
+use api::types::{Members, Presence, Right, Role};
+use lab::processes::{Network, Settings};
 use nix::sys::signal::Signal;
 use tenure::diagnostic::Diagnostic;
-use tenure::http::client::Cluster;
-use tenure::http::types::{Members, Presence, Right, Role};
-use tenure::processes::{Network, Settings};
 
 use crate::coordination::sessions::witnessed;
 use crate::support::{BINARY, Clients, Running, TestCluster, put, skipped};

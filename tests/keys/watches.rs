@@ -6,10 +6,10 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::Stdio;
 use std::time::Duration;
 
+use api::types::{KeyChange, Keys};
 use axum::extract::RawQuery;
 use axum::{Json, Router};
 use serde_json::{Value, json};
-use tenure::http::types::{KeyChange, Keys};
 use tenure::kv::{KeyEnd, Kv, WatchEvent, get, put, rev_of};
 use tenure::{Error, Revision};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -5,8 +5,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use api::types::Right;
 use nix::sys::signal::Signal;
-use tenure::http::types::Right;
 use tenure::kv::{KeyEnd, WatchEvent, put};
 use tenure::prelude::*;
 

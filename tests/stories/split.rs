@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure::http::types::{Task, TaskEventKind, TaskState};
-use tenure::processes::Settings;
+use api::types::{Task, TaskEventKind, TaskState};
+use lab::processes::Settings;
 
 use crate::faults::netns::{alone, on_a_network_with};
 use crate::support::{Clients, Ledger, TestCluster};

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use api::client::{Cluster, Request};
 use axum::http::Method;
 use protocol::Revision;
 use protocol::linearizability::{History, Register, RegisterAct, Timed, WriteAnswer};
 use protocol::state::Expect;
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::http::client::{Cluster, Request};
 use tokio::task::JoinHandle;
 
 use super::TestCluster;
@@ -187,7 +187,7 @@ async fn get(cluster: &Cluster, clock: &Clock, key: usize) -> Option<(RegisterAc
     }
 }
 
-fn revision(reply: &tenure::http::client::Reply) -> Option<Revision> {
+fn revision(reply: &api::client::Reply) -> Option<Revision> {
     reply.headers.get("x-revision")?.to_str().ok()?.parse().ok().map(Revision)
 }
 

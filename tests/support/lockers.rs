@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use api::client::{Cluster, Request};
+use api::types::{Claim, NewClaim, NewSession, OpenedSession};
 use axum::http::Method;
 use protocol::linearizability::{History, Lock, LockAct, Timed};
 use protocol::{ClaimId, Fence};
 use tenure::diagnostic::Code;
-use tenure::http::client::{Cluster, Request};
-use tenure::http::types::{Claim, NewClaim, NewSession, OpenedSession};
 use tokio::task::JoinHandle;
 
 use super::TestCluster;

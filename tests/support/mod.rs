@@ -15,22 +15,21 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use tenure::builtin::exec::{self, Exec};
-use tenure::diagnostic::Diagnostic;
-use tenure::http::client::{Cluster, Request};
-use tenure::http::types::{
+use api::client::{Cluster, Request};
+use api::types::{
     NewSession, NewTask, NewTasks, OpenedSession, RecordedTasks, Role, Session, Sessions, Status, Task, TaskEventKind,
     TaskState,
 };
-use tenure::processes::{Processes, Settings, StartError};
-
 pub use clients::Clients;
 pub use first_release::FirstRelease;
+use lab::processes::{Processes, Settings, StartError};
 pub use ledger::Ledger;
 pub use lockers::Lockers;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 pub use submitters::Submitters;
+use tenure::builtin::exec::{self, Exec};
+use tenure::diagnostic::Diagnostic;
 pub use writer::Writer;
 
 /// A running cluster, normally of three nodes. It is stopped and removed when it is dropped.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use api::client::{Cluster, Request};
+use api::types::{self, CancelTask, NewTask, Recorded, TaskState};
 use protocol::linearizability::{CancelAnswer, Ending, History, Standing, Task, TaskAct, Timed};
 use protocol::state::Delivery;
 use protocol::types::Fence;
 use tenure::builtin::exec::Report;
 use tenure::diagnostic::{Code, Diagnostic};
-use tenure::http::client::{Cluster, Request};
-use tenure::http::types::{self, CancelTask, NewTask, Recorded, TaskState};
 use tokio::task::JoinHandle;
 
 use super::{Ledger, TestCluster, shell};

@@ -1,7 +1,7 @@
 //! Tests of `tenure task dead` and `tenure explain`.
 
+use api::types::{NewTask, TaskState};
 use protocol::version::Version;
-use tenure::http::types::{NewTask, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, shell};

@@ -1,6 +1,6 @@
 //! Tests of limits by name with real processes.
 
-use tenure::http::types::{NewTask, Task, TaskEventKind, TaskState};
+use api::types::{NewTask, Task, TaskEventKind, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::shell;

@@ -1,8 +1,8 @@
 //! Tests of paused kinds of task, drained workers and tenants, with real processes.
 
+use api::client::Request;
+use api::types::{DrainedNode, NewTask, TaskEventKind, TaskState};
 use protocol::version::Version;
-use tenure::http::client::Request;
-use tenure::http::types::{DrainedNode, NewTask, TaskEventKind, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::TestCluster;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use api::types::{Task, Tasks};
 use jiff::{SignedDuration, Timestamp};
 use protocol::version::Version;
-use tenure::http::types::{Task, Tasks};
 
 use crate::command_line::{ask, err, out};
 use crate::support::TestCluster;

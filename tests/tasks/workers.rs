@@ -4,12 +4,12 @@ use std::fs::File;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
+use api::types::NewTask;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{delete, post};
 use axum::{Json, Router};
 use serde_json::{Value, json};
-use tenure::http::types::NewTask;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{PATIENCE, Running, TestCluster, command, runtime, tenure};

@@ -28,85 +28,45 @@
 //! * Bytes from clients are stored and returned unchanged. In JSON, a second field such as `value_encoding` gives the
 //!   encoding: `utf-8`, or `base64` for bytes that are not text.
 
+pub(crate) mod access;
+mod cluster;
+mod coordination;
+mod keys;
+pub mod monitoring;
+mod server;
+mod tasks;
+
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use api::diagnostic::{Code, Diagnostic};
+use api::types::BODY_MAX;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use futures_util::future::OptionFuture;
+use sdk::error::StartError;
+use sdk::os::service_thread::vital;
 use security::Keyring;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::access::Admission;
-use self::protection::Protection;
-use self::socket::Socket;
-use crate::diagnostic::{Code, Diagnostic};
-use crate::error::StartError;
-use crate::node_access::NodeAccess;
-use crate::service_thread::vital;
-use crate::start_errors;
-
-mod access;
-mod backup;
-mod body;
-pub mod client;
-mod cluster;
-mod dead_tasks;
-mod drains;
-mod ended;
-mod events;
-mod explain;
-mod exposition;
-mod guard;
-mod handshakes;
-mod health;
-mod holder;
-mod join_tokens;
-mod kinds;
-mod kv;
-mod limited;
-mod limits;
-mod listening;
-mod masters;
-pub mod metrics;
-mod newcomers;
-mod openapi;
-mod origins;
-mod page;
-mod panics;
-mod pauses;
-mod payloads;
-mod problem;
-mod problem_answer;
-pub(crate) mod protection;
-mod query;
-mod quota;
-mod refusals;
-mod revision_times;
-mod revocation;
-mod right_watch;
-mod rights;
-mod roster;
-mod schedules;
-mod sessions;
-mod socket;
-mod stale;
-mod streams;
-mod task_answer;
-mod task_logs;
-mod tasks;
-mod tokens;
-mod tree;
-pub mod types;
-mod workers;
-
-pub use types::{BODY_MAX, SCHEMA, base64, from_base64, word_of};
+use self::access::admission::Admission;
+use self::access::protection::Protection;
+use self::access::{admission, guard, join_tokens, origins, protection, tokens};
+use self::cluster::{backup, events, masters, quota, roster, status};
+use self::coordination::{right_watch, rights, sessions};
+use self::keys::{kv, revision_times, tree};
+use self::monitoring::{health, metrics, page};
+use self::server::socket::Socket;
+use self::server::{listening, openapi, panics, query, socket, stale, streams};
+use self::tasks::{dead_tasks, drains, kinds, limits, pauses, payloads, schedules, task, task_logs, workers};
+use crate::cluster::node_access::NodeAccess;
+use crate::node::start_errors;
 
 /// The shared state of all HTTP handlers.
 #[derive(Clone)]
@@ -203,14 +163,14 @@ impl Drop for Server {
 fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
     let (admitting, sharing, node) = (state.clone(), state.clone(), state.node.clone());
     rights::routes(Router::new())
-        .route("/v1/tasks", post(tasks::submit).get(tasks::list))
-        .route("/v1/tasks:batch", post(tasks::submit_batch))
-        .route("/v1/tasks:purge", post(tasks::purge))
+        .route("/v1/tasks", post(task::submit).get(task::list))
+        .route("/v1/tasks:batch", post(task::submit_batch))
+        .route("/v1/tasks:purge", post(task::purge))
         .route("/v1/tasks:replay", post(dead_tasks::replay))
         .route("/v1/tasks:drop", post(dead_tasks::drop))
-        .route("/v1/tasks/{id}", get(tasks::show))
-        .route("/v1/tasks/{id}/explain", get(tasks::explain))
-        .route("/v1/tasks/{id}/cancel", post(tasks::cancel))
+        .route("/v1/tasks/{id}", get(task::show))
+        .route("/v1/tasks/{id}/explain", get(task::explain))
+        .route("/v1/tasks/{id}/cancel", post(task::cancel))
         .route("/v1/tasks/{id}/logs", get(task_logs::show))
         .route("/v1/workers", post(workers::register))
         .route("/v1/workers/{id}", delete(workers::leave))
@@ -230,8 +190,8 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
         .route("/v1/kinds", get(pauses::list))
         .route("/v1/kinds/{kind}/{verb}", post(pauses::change))
         .route("/v1/events", get(events::list))
-        .route("/v1/members", get(cluster::members))
-        .route("/v1/status", get(cluster::status))
+        .route("/v1/members", get(status::members))
+        .route("/v1/status", get(status::status))
         .route("/v1/kv", get(kv::list))
         .route("/v1/txn", post(kv::txn::run))
         .route("/v1/kv/{*key}", get(kv::read).put(kv::write).delete(kv::remove))
@@ -248,15 +208,15 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
         .route("/v1/nodes/{node}/drain", post(drains::drain))
         .route("/v1/nodes/{node}/undrain", post(drains::undrain))
         .route("/v1/join-tokens", post(join_tokens::create))
-        .route("/v1/master", get(cluster::master))
+        .route("/v1/master", get(status::master))
         .route("/v1/master/transfer", post(roster::transfer))
         .route("/v1/found", post(roster::found))
         .route("/v1/masters", get(masters::list))
         .route("/v1/access", get(tokens::own))
-        .route("/", get(cluster::about))
+        .route("/", get(status::about))
         .route("/ui", get(page::index))
         .route("/ui/{file}", get(page::file))
-        .route(openapi::PATH, get(openapi::show))
+        .route(api::openapi::PATH, get(openapi::show))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .route("/metrics", get(metrics::show))
@@ -269,7 +229,7 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
         .layer(axum::middleware::from_fn(readable))
         .layer(axum::middleware::from_fn(bounded))
         .layer(axum::middleware::from_fn(move |request, next| {
-            access::admit(admitting.clone(), admission.clone(), request, next)
+            admission::admit(admitting.clone(), admission.clone(), request, next)
         }))
         .layer(axum::middleware::from_fn(move |request, next| {
             origins::share(sharing.clone(), is_guarded, request, next)

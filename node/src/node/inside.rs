@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use actors::links::cluster::Output;
 use actors::{Mastership, Probe};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::Secret;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use membership::Membership;
 use protocol::NodeId;
 use protocol::replica::{Figures, Status};
+use sdk::client::Client;
+use sdk::handler::task_logs::TaskLogs;
 use security::{JoinToken, Keyring};
 use tokio::sync::watch;
 
-use crate::client::Client;
-use crate::diagnostic::{Code, Diagnostic};
-use crate::http_types::Secret;
-use crate::http_workers::HttpWorkers;
-use crate::members::Sightings;
-use crate::node_access::{Identity, Member, NodeAccess, Presence};
-use crate::readiness_state::Readiness;
-use crate::task_logs::TaskLogs;
-use crate::{gossip, secrets};
+use crate::cluster::members::Sightings;
+use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence};
+use crate::cluster::readiness_state::Readiness;
+use crate::cluster::{gossip, secrets};
+use crate::tasks::http_workers::HttpWorkers;
 
 /// The state of a node that its HTTP server can read.
 pub(super) struct Inside {

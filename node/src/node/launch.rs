@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use actors::store::spare;
 use actors::{Clock, Fatal, Mastership, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport};
+use api::address;
+use api::types::short;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::effects::Part;
@@ -16,30 +18,34 @@ use protocol::replica::Compaction;
 use protocol::state::Offer;
 use protocol::version::Build;
 use protocol::{ClusterId, Profile};
+use sdk::client::Client;
+use sdk::error::StartError;
+use sdk::handler::task::RawHandler;
+use sdk::handler::task_logs;
+use sdk::handler::task_logs::TaskLogs;
+use sdk::os::service_thread::ServiceThread;
+use sdk::os::{ports, process_watch};
+use sdk::start;
+use sdk::tasks::attached::Attachments;
 use security::Keyring;
 use tokio::sync::watch;
 
 use super::inside::Inside;
 use super::{Local, Node};
-use crate::attached::Attachments;
-use crate::client::Client;
-use crate::error::StartError;
-use crate::executor::Handlers;
-use crate::folder::NameFile;
-use crate::http::{Server, protection};
-use crate::http_workers::HttpWorkers;
-use crate::join_list::{Beginning, JoinList};
-use crate::member_file::{self, MemberFile};
-use crate::members::Sightings;
-use crate::node_access::{Identity, NodeAccess};
-use crate::nodes::short;
-use crate::readiness_state::Readiness;
-use crate::service_thread::ServiceThread;
-use crate::task::RawHandler;
-use crate::task_logs::{self, TaskLogs};
-use crate::{
-    address, gossip, joining, ports, process_watch, secrets, start, start_errors, timekeeper, waiting, zookeeper,
-};
+use crate::cluster::folder::NameFile;
+use crate::cluster::join_list::{Beginning, JoinList};
+use crate::cluster::member_file::MemberFile;
+use crate::cluster::members::Sightings;
+use crate::cluster::node_access::{Identity, NodeAccess};
+use crate::cluster::readiness_state::Readiness;
+use crate::cluster::{gossip, joining, member_file, secrets, waiting};
+use crate::http::Server;
+use crate::http::access::protection;
+use crate::node::start_errors;
+use crate::tasks::executor::Handlers;
+use crate::tasks::http_workers::HttpWorkers;
+use crate::tasks::timekeeper;
+use crate::zookeeper;
 
 /// Checked settings of a node that is about to start.
 pub(crate) struct Plan {

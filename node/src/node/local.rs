@@ -10,11 +10,12 @@ use protocol::client::Work;
 use protocol::effects::Part;
 use protocol::state::{Answer, OpenSession};
 use protocol::version::Version;
+use sdk::client;
+use sdk::client::Backend;
+use sdk::error::Error;
+use sdk::os::process_watch::{Look, WatchClient};
 
 use super::inside::PATIENCE;
-use crate::client::{self, Backend};
-use crate::error::Error;
-use crate::process_watch::{Look, WatchClient};
 
 /// Client backend that passes calls to the client state machine of this node.
 pub(crate) struct Local {

@@ -30,9 +30,11 @@
 //! * [`Node::shutdown`] sends a leave message to the other nodes; dropping a node does not. Its handlers stop in both
 //!   cases.
 
+pub(crate) mod builder;
 mod inside;
 mod launch;
 mod local;
+pub(crate) mod start_errors;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,23 +42,25 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::{Fatal, NodeRuntime};
+use api::diagnostic::{Code, Diagnostic};
+use api::secret_files;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::replica::Status;
 use protocol::{ClusterId, Incarnation, NodeId};
+use sdk::client::Client;
+use sdk::os::service_thread::ServiceThread;
 use security::audit;
 
 use self::inside::Inside;
 pub(crate) use self::launch::Plan;
 pub(crate) use self::local::Local;
-use crate::client::Client;
-use crate::diagnostic::{Code, Diagnostic};
+use crate::cluster::members::Members;
+use crate::cluster::node_access::NodeAccess;
+use crate::cluster::readiness;
+use crate::cluster::readiness_state::DISK_MAX;
 use crate::http::Server;
-use crate::members::Members;
-use crate::node_access::NodeAccess;
-use crate::readiness_state::DISK_MAX;
-use crate::service_thread::ServiceThread;
-use crate::{readiness, secret_files, zookeeper};
+use crate::zookeeper;
 
 /// A running node.
 ///

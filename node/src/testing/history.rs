@@ -19,10 +19,10 @@ use protocol::state::{
     TaskState, TaskView,
 };
 use protocol::{Attempt, Epoch, Fence, NodeId, TaskId};
+use sdk::client::Client;
+use sdk::error::Error;
 
 use super::recorder::{Call, Recorder, Seen};
-use crate::client::Client;
-use crate::error::Error;
 
 /// The recorded history of a [`TestCluster`](super::TestCluster). Created by [`history`](super::TestCluster::history).
 /// Each `assert` method panics with the evidence if its claim does not hold.

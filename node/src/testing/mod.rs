@@ -19,22 +19,22 @@ use std::time::Duration;
 
 use actors::links::memory::Hub;
 use actors::{Clock, Frozen, NodeRuntime, Settings, Storage, Transport};
+use api::diagnostic::{Code, Diagnostic};
 pub use history::History;
 use protocol::effects::Role;
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::state::Offer;
 use protocol::{NodeId, Profile};
 use recorder::{Recorded, Recorder};
+use sdk::client::Client;
+use sdk::error::{Error, StartError};
+use sdk::handler::task::{RawHandler, TaskHandler, Typed};
+use sdk::start;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::client::Client;
-use crate::diagnostic::{Code, Diagnostic};
-use crate::error::{Error, StartError};
-use crate::executor::Handlers;
-use crate::node::Local;
-use crate::task::{RawHandler, TaskHandler, Typed};
-use crate::{builder, start, start_errors};
+use crate::node::{Local, builder, start_errors};
+use crate::tasks::executor::Handlers;
 
 /// A cluster in this process. Its nodes are numbered from zero.
 ///
@@ -406,7 +406,7 @@ impl Builder {
         self
     }
 
-    /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@crate::task).
+    /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@sdk::handler::task).
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;

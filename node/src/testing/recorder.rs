@@ -16,11 +16,11 @@ use protocol::state::{Answer, OpenSession, Operation, Outcome, Query};
 use protocol::version::Version;
 use protocol::worker::{AbortCause, Run};
 use protocol::{Attempt, Fence, SessionId};
+use sdk::client::Backend;
+use sdk::error::Error;
 use tokio::sync::watch;
 
-use crate::client::Backend;
-use crate::error::Error;
-use crate::executor::Handlers;
+use crate::tasks::executor::Handlers;
 
 /// The records of all nodes and clients of a cluster.
 pub(super) struct Recorder {

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use bytes::Bytes;
 use protocol::Revision;
 use protocol::state::{Answer, TaskState};
+use sdk::keys::kv::{held, put};
 
 use super::recorder::Call;
 use super::*;
-use crate::kv::{held, put};
 use crate::{Error, Guard as _, NodeEvent, TaskCx, TaskError};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -58,7 +58,7 @@ async fn the_longest_duration_means_for_ever_or_is_refused() {
     quick().start_in(endless).await.unwrap();
     let task = quick().retries(u32::MAX).deadline_in(endless).await.unwrap();
     assert!(matches!(task.wait(endless).await.unwrap().state, TaskState::Done { .. }));
-    let waiting = crate::search::Purge { since: Some(endless), ..Default::default() };
+    let waiting = sdk::tasks::search::Purge { since: Some(endless), ..Default::default() };
     assert_eq!(client.purge_tasks(waiting).await.unwrap(), 1);
 }
 
@@ -92,6 +92,7 @@ async fn a_stream_of_members_goes_on_over_the_death_of_the_master() {
                 NodeEvent::Up(node) => assert_eq!(here.insert(node.session, node.node), None),
                 NodeEvent::Down(node) => assert_eq!(here.remove(&node.session), Some(node.node)),
                 NodeEvent::Changed(node) => assert!(here.contains_key(&node.session)),
+                other => panic!("{other:?}"),
             }
         }
     };

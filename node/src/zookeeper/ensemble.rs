@@ -7,11 +7,11 @@ use protocol::Profile;
 use protocol::effects::{Part, Role};
 use protocol::replica::Status;
 use protocol::version::Version;
+use sdk::os::open_files;
 use zookeeper::{Ensemble, Input, Mode, Service};
 
 use super::server::Server;
-use crate::node_access::NodeAccess;
-use crate::open_files;
+use crate::cluster::node_access::NodeAccess;
 
 /// Tells the gateway again and again what this node can serve.
 ///

@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::{Fatal, NodeRuntime};
+use api::diagnostic::{Code, Diagnostic};
 use protocol::Profile;
 use protocol::state::Network;
 use protocol::state::limits::MAX_TTL;
+use sdk::os::open_files;
+use sdk::os::service_thread::ServiceThread;
 use zookeeper::Config;
 
 use self::server::Server;
-use crate::diagnostic::{Code, Diagnostic};
-use crate::node_access::NodeAccess;
-use crate::open_files;
-use crate::service_thread::ServiceThread;
+use crate::cluster::node_access::NodeAccess;
 
 /// Settings of the port for ZooKeeper's clients. An address alone converts to them.
 ///

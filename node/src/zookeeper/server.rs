@@ -14,12 +14,11 @@ use std::time::{Duration, Instant};
 use actors::{ClientHandle, TreeFeed};
 use bytes::{Buf as _, Bytes};
 use protocol::{Nanos, UnixTime};
+use sdk::os::service_thread::vital;
 use tokio::io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use zookeeper::{Config, ConnectionId, Effect, Gateway, Input};
-
-use crate::service_thread::vital;
 
 /// The gateway with its sockets. Cheap to clone.
 #[derive(Clone)]

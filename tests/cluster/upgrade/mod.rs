@@ -15,13 +15,13 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use api::types::Members;
+use observer::Observer;
 use protocol::version::Version;
+use submissions::Submissions;
 use tenure::Node;
-use tenure::http::types::Members;
 
 use crate::support::{BINARY, Clients, FirstRelease, PATIENCE, Running, Submitters, TestCluster, Writer, command_of};
-use observer::Observer;
-use submissions::Submissions;
 
 #[test]
 fn three_nodes_of_the_first_release_are_replaced_under_load() {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tenure::http::types::Status;
-use tenure::processes;
+use api::types::Status;
+use lab::processes;
 use tokio::task::JoinHandle;
 
 use crate::support::TestCluster;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use api::client::Cluster;
+use api::types::{NewTask, NewTasks, RecordedTasks, TaskEventKind, TaskState};
 use futures_util::{StreamExt as _, stream};
-use tenure::http::client::Cluster;
-use tenure::http::types::{NewTask, NewTasks, RecordedTasks, TaskEventKind, TaskState};
 use tokio::task::JoinHandle;
 
 use crate::support::{PATIENCE, TestCluster};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
+use api::types::Status;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
-use tenure::http::types::Status;
 
 use crate::support::{BINARY, PATIENCE, Running, command};
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tenure::http::client::Cluster;
+use api::client::Cluster;
 
 use crate::support::{PATIENCE, put, runtime};
 

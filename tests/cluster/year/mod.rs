@@ -15,14 +15,14 @@ mod load;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use api::types::{Members, Presence, Status};
+use fleet::Fleet;
+use load::Load;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use tenure::http::types::{Members, Presence, Status};
 
 use crate::support::Turn;
-use fleet::Fleet;
-use load::Load;
 
 #[test]
 fn a_year_of_operations_loses_nothing() {

@@ -1,10 +1,10 @@
 //! Tests of tokens: the clients that need one, and the requests that it allows.
 
+use api::client::Credentials;
 use protocol::access::{Access, ClientRole};
 
 use super::*;
-use crate::http::client::Credentials;
-use crate::secret_files::tests::keyring;
+use crate::fixtures::keyring;
 
 /// Returns a server whose clients need tokens.
 fn guarded() -> Fixture {
@@ -158,7 +158,7 @@ async fn a_prefix_limits_keys_tasks_and_sessions() {
         refused(&photos, request).await;
     }
 
-    let task = |reply: crate::http::client::Reply| reply.json::<Value>().unwrap()["id"].as_str().unwrap().to_owned();
+    let task = |reply: api::client::Reply| reply.json::<Value>().unwrap()["id"].as_str().unwrap().to_owned();
     let own = task(photos.send(submit("photos/resize")).await.unwrap());
     let other = task(admin.send(submit("videos/cut")).await.unwrap());
     photos.get::<Value>(format!("/v1/tasks/{own}")).await.unwrap();

@@ -3,12 +3,11 @@
 use protocol::text::MAX_REFUSAL;
 
 use super::*;
-use crate::http::openapi::document;
 
 /// The body ends in the middle of the list. So only a route that counts while it reads finds it too long.
 #[tokio::test]
 async fn every_list_and_map_of_a_request_is_counted_while_it_is_read() {
-    let (fixture, description) = (fixture(), document::build());
+    let (fixture, description) = (fixture(), description());
     let mut checked = 0;
     for (path, operations) in description["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {

@@ -7,7 +7,7 @@ async fn failed(fixture: &Fixture, worker: SessionId, kind: &str) -> String {
     let task = json!({ "kind": kind, "payload_text": "in", "retries": 0, "queue": true });
     let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();
     let outcome = Outcome::Failed { message: "no space".into(), output: "".into(), retry: true };
-    fixture.toy.finish(worker, crate::parse::task(&id).unwrap(), outcome);
+    fixture.toy.finish(worker, api::parse::task(&id).unwrap(), outcome);
     id
 }
 
@@ -52,7 +52,7 @@ async fn dead_tasks_are_listed_replayed_once_and_dropped() {
 
     // The replay fails, too. With it, the task that it replays goes.
     let outcome = Outcome::Failed { message: "no space".into(), output: "".into(), retry: false };
-    fixture.toy.finish(worker, crate::parse::task(&task).unwrap(), outcome);
+    fixture.toy.finish(worker, api::parse::task(&task).unwrap(), outcome);
     let dropped = fixture.post("/v1/tasks:drop", json!({ "kind": "render" })).await.unwrap();
     assert_eq!((&dropped["dropped"], &dropped["next"]), (&json!(2), &Value::Null));
     let dropped = fixture.post("/v1/tasks:drop", json!({ "tasks": [second, waiting] })).await.unwrap();
@@ -67,7 +67,7 @@ async fn the_library_replays_many_dead_tasks_in_their_order() {
     fixture.toy.upgrade();
     let mut dead = Vec::new();
     for _ in 0..5 {
-        dead.push(crate::parse::task(&failed(&fixture, worker, "render").await).unwrap());
+        dead.push(api::parse::task(&failed(&fixture, worker, "render").await).unwrap());
     }
     let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
     let wanted = crate::DeadTasks { after: Some(dead[0]), before: Some(dead[4]), ..crate::DeadTasks::default() };

@@ -1,9 +1,9 @@
 //! Tests of the route for events: pages, streams and the prefix of a token.
 
+use api::client::Credentials;
 use protocol::access::{Access, ClientRole};
 
 use super::*;
-use crate::http::client::Credentials;
 
 impl Toy {
     /// Adds an event about node 2, or about a task with this name.

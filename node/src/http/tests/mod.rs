@@ -27,6 +27,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use actors::KeptSession;
+use api::client::{Cluster, Request};
+use api::{client, types};
 use axum::http::Method;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -41,18 +43,17 @@ use protocol::state::{
 };
 use protocol::version::Version;
 use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
+use sdk::client::{Backend, Client};
+use sdk::error::Error;
+use sdk::handler::task_logs::{Limits, TaskLogs};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::client::{Backend, Client};
-use crate::error::Error;
-use crate::http::client::{Cluster, Request};
-use crate::http_workers::HttpWorkers;
-use crate::node_access::{Identity, Member, Presence};
-use crate::readiness_state::Readiness;
-use crate::task_logs::{Limits, TaskLogs};
+use crate::cluster::node_access::{Identity, Member, Presence};
+use crate::cluster::readiness_state::Readiness;
+use crate::tasks::http_workers::HttpWorkers;
 
 /// A single state machine instead of a cluster. It applies commands at once.
 struct Toy {
@@ -339,7 +340,7 @@ impl NodeAccess for ToyNode {
         false
     }
 
-    fn found_without(&self, _: &[String]) -> Result<(), crate::diagnostic::Diagnostic> {
+    fn found_without(&self, _: &[String]) -> Result<(), api::diagnostic::Diagnostic> {
         Ok(())
     }
 }
@@ -359,7 +360,7 @@ struct Fixture {
     task_logs: TaskLogs,
     server: Server,
     cluster: Cluster,
-    _service_thread: crate::service_thread::ServiceThread,
+    _service_thread: sdk::os::service_thread::ServiceThread,
 }
 
 fn fixture() -> Fixture {
@@ -374,7 +375,7 @@ fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection:
     let task_logs = node.task_logs.clone();
     let mut settings = protection::Settings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     change(&mut settings);
-    let service_thread = crate::service_thread::ServiceThread::start(actors::Fatal::default()).unwrap();
+    let service_thread = sdk::os::service_thread::ServiceThread::start(actors::Fatal::default()).unwrap();
     let bounds = listening::Bounds { streams: STREAMS, ..listening::Bounds::of_this_process() };
     let server = Server::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
     let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
@@ -416,7 +417,7 @@ impl Fixture {
     }
 
     /// Returns the first answer, without retries.
-    async fn once(&self, request: Request) -> Result<crate::http::client::Reply, Diagnostic> {
+    async fn once(&self, request: Request) -> Result<api::client::Reply, Diagnostic> {
         self.cluster.send_to(&self.server.address().to_string(), request).await
     }
 
@@ -470,4 +471,9 @@ impl Listener {
             self.heard.push_str(&String::from_utf8_lossy(&buffer[..read]));
         }
     }
+}
+
+/// Returns the OpenAPI description.
+fn description() -> Value {
+    serde_json::from_str(api::openapi::TEXT).unwrap()
 }

@@ -1,11 +1,11 @@
 //! Tests of requests that wait, and of streams, while their token ends.
 
+use api::client::Credentials;
 use protocol::access::Access;
 use protocol::access::ClientRole::{self, Observer, Submitter};
 
 use super::two_teams::{TwoTeams, status, unlimited};
 use super::*;
-use crate::http::client::Credentials;
 
 /// Sends a request of `alpha`, and does not wait for the answer.
 async fn begin(teams: &TwoTeams, role: ClientRole, request: &str) -> Listener {

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicUsize;
 
+use api::types::{Holder, Right, RightChanges};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -9,8 +10,7 @@ use futures_util::stream::BoxStream;
 use protocol::state::{RightId, RightKind};
 
 use super::*;
-use crate::http::right_watch::{Form, Readers};
-use crate::http::types::{Holder, Right, RightChanges};
+use crate::http::coordination::right_watch::{Form, Readers};
 
 impl Fixture {
     async fn claim(&self, path: &str, claim: Value) -> Value {

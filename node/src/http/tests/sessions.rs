@@ -50,8 +50,8 @@ async fn words_that_describe_no_session_are_refused() {
 
 #[tokio::test]
 async fn a_list_longer_than_a_page_is_read_to_its_end() {
-    use crate::http::client::pages::{holders, rows};
-    use crate::http::types::{RightRow, Session};
+    use api::client::pages::{holders, rows};
+    use api::types::{RightRow, Session};
 
     let fixture = fixture();
     let about = protocol::state::About::default();

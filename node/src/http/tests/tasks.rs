@@ -11,7 +11,7 @@ async fn a_submitted_task_can_be_read_waited_for_and_listed() {
     let waiting = fixture.cluster.clone();
     let path = format!("/v1/tasks/{id}?wait=30s");
     let waiting = tokio::spawn(async move { waiting.get::<Value>(path).await });
-    fixture.toy.finish(worker, crate::parse::task(&id).unwrap(), Outcome::done("{\"a\":1}"));
+    fixture.toy.finish(worker, api::parse::task(&id).unwrap(), Outcome::done("{\"a\":1}"));
     let task = waiting.await.unwrap().unwrap();
     assert_eq!((&task["state"], &task["output"]), (&json!("done"), &json!("{\"a\":1}")));
     assert_eq!(task["output_encoding"], "utf-8");
@@ -54,7 +54,7 @@ async fn large_results_hide_no_task_behind_them() {
     for _ in 0..3 {
         let id = fixture.echo().await;
         let output = Outcome::done(vec![b'x'; 600 * 1024]);
-        fixture.toy.finish(worker, crate::parse::task(&id).unwrap(), output);
+        fixture.toy.finish(worker, api::parse::task(&id).unwrap(), output);
     }
     let list = fixture.get("/v1/tasks").await;
     assert_eq!((list["tasks"].as_array().unwrap().len(), &list["next"]), (3, &Value::Null));
@@ -220,7 +220,7 @@ async fn a_search_goes_on_where_the_last_page_ended() {
             let Some(next) = page["next"].as_str() else { break };
             range = format!("{cursor}={next}");
         }
-        seen.sort_by_key(|id| crate::parse::task(id).unwrap());
+        seen.sort_by_key(|id| api::parse::task(id).unwrap());
         assert_eq!(seen, (0..100).map(|place| format!("t{}", 3 * place + 1)).collect::<Vec<_>>(), "{begin}");
     }
 }
@@ -324,7 +324,7 @@ async fn payloads_may_have_the_stated_size_in_every_form() {
     let most = protocol::wire::MAX_VALUE;
     let submit = |task: Value| fixture.post("/v1/tasks", task);
     // Escaped as JSON, this text is six times as long.
-    let (text, bytes) = ("\u{7}".repeat(most), crate::http::base64(&vec![0xff; most]));
+    let (text, bytes) = ("\u{7}".repeat(most), api::types::base64(&vec![0xff; most]));
     submit(json!({ "kind": "tenure.echo", "payload_text": text })).await.unwrap();
     submit(json!({ "kind": "tenure.echo", "payload_base64": bytes })).await.unwrap();
     submit(json!({ "kind": "tenure.echo", "payload": "x".repeat(most - 2) })).await.unwrap();

@@ -1,12 +1,11 @@
 //! Tests of tokens with a prefix, through every operation of the OpenAPI description.
 
+use api::coordination::rights::KINDS;
 use protocol::access::ClientRole::{self, Admin, Observer, Operator, Submitter};
 use protocol::state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
 
 use super::two_teams::{TwoTeams, status, unlimited};
 use super::*;
-use crate::http::openapi::document;
-use crate::http_types::rights::KINDS;
 
 /// The clients with a prefix that may send a request about their own objects.
 #[derive(Clone, Copy, Debug)]
@@ -162,7 +161,7 @@ fn requests_for_right(word: &str) -> impl Iterator<Item = (May, String)> {
 fn each_operation_has_a_request() {
     let rights = KINDS.iter().flat_map(|(word, _)| requests_for_right(word)).map(|(_, request)| request);
     let requests: Vec<String> = REQUESTS.iter().map(|(_, request)| (*request).to_owned()).chain(rights).collect();
-    for (path, operations) in document::build()["paths"].as_object().unwrap() {
+    for (path, operations) in description()["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys().map(|method| method.to_uppercase()) {
             let is_meant = |request: &String| {
                 let mut words = request.split([' ', '?']);

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use api::coordination::rights::KINDS;
 use protocol::access::{Access, ClientRole};
 use protocol::master::Grant;
 use protocol::state::{Delivery, List, RightId, TaskSpec};
 use protocol::worker::Run;
+use sdk::handler::reports::Reports;
+use sdk::handler::task_cx::TaskCx;
 
 use super::*;
-use crate::http_types::rights::KINDS;
-use crate::reports::Reports;
-use crate::task_cx::TaskCx;
 
 /// The server and its teams. The tests send their requests as `alpha`.
 pub(super) struct TwoTeams {

@@ -3,11 +3,11 @@
 use protocol::master::Grant;
 use protocol::state::Delivery;
 use protocol::worker::Run;
+use sdk::handler::reports::Reports;
+use sdk::handler::task_cx::TaskCx;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::reports::Reports;
-use crate::task_cx::TaskCx;
 
 /// The time from the end of a handler to its record. It is longer than the first pause of the route `fail`.
 const COMMIT_TIME: Duration = Duration::from_millis(20);
@@ -26,7 +26,7 @@ impl Fixture {
     async fn start(&self) -> (TaskId, Fence) {
         let new = json!({ "kind": "resize", "payload": [1, 2], "queue": true });
         let answer = self.post("/v1/tasks", new).await.unwrap();
-        let task = crate::parse::task(answer["id"].as_str().unwrap()).unwrap();
+        let task = api::parse::task(answer["id"].as_str().unwrap()).unwrap();
         let attempt = Attempt { task, number: 1 };
         let fence = self.toy.assign(attempt);
         let session = self.toy.session();

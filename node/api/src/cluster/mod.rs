@@ -1,0 +1,5 @@
+//! The cluster: its nodes, its master and its events.
+
+pub mod events;
+pub mod roster;
+pub mod status;

@@ -1,0 +1,95 @@
+//! The voters of the cluster, the transfer of the leadership, and the creation of a cluster.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::Schema;
+
+/// The answer of `GET /v1/roster` and of a change of the voters.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RosterStatus {
+    /// The name and version of this document.
+    pub schema: Schema,
+    /// The wanted number of voters, or zero before the cluster is created.
+    pub target: u8,
+    /// The voters.
+    pub voters: Vec<Seat>,
+    /// The nodes that hold or receive the log, and do not vote.
+    pub learners: Vec<Seat>,
+    /// The nodes that an operator does not want as voters.
+    pub excluded: Vec<Seat>,
+    /// The nodes that an operator wants as voters and that do not vote yet.
+    pub preferred: Vec<Seat>,
+    /// The reason why the next change of the voters must wait, or null if there is no such change.
+    pub waits_for: Option<String>,
+    /// The id of the node to change. Only the answer of a change has this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// An explanation if several nodes have the given name, or null. Only the answer of a change has this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<Option<String>>,
+}
+
+/// A node in the list of voters or in a similar list.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Seat {
+    /// The id of the node.
+    pub node: String,
+    /// The name of the node.
+    pub label: String,
+    /// True if the node answers the master and keeps up. Null if the master has not checked it.
+    pub is_here: Option<bool>,
+    /// True if the node is a learner that holds the whole log except the newest entries, so that it can become a voter.
+    /// False for a voter. Null if the master has not checked it.
+    pub is_caught_up: Option<bool>,
+}
+
+/// The body of `POST /v1/master/transfer`. It may be empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TransferTarget {
+    /// The name or id of the new master. By default, it is the voter that holds most of the log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+}
+
+/// The answer of `POST /v1/master/transfer`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Transferred {
+    /// The name and version of this document.
+    pub schema: Schema,
+    /// The id of the new master.
+    pub master: String,
+    /// The name of the new master.
+    pub master_label: String,
+    /// The epoch of the new master.
+    pub epoch: u64,
+    /// The id of the previous master, or null if the node that answers knew none.
+    pub from: Option<String>,
+}
+
+/// The body of `POST /v1/found`: create the cluster although some addresses will not answer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Without {
+    /// The addresses of the join list that will not answer.
+    pub without: Vec<String>,
+}
+
+/// The answer of `POST /v1/found`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Founded {
+    /// The name and version of this document.
+    pub schema: Schema,
+    /// The addresses that the node will not wait for.
+    pub without: Vec<String>,
+}

@@ -1,0 +1,4 @@
+//! Coordination: sessions, and the locks and other rights that they hold.
+
+pub mod rights;
+pub mod sessions;

@@ -1,0 +1,307 @@
+//! Cron expressions, as `crontab(5)` describes them: `0 2 * * *`, `*/15 8-17 * * mon-fri`, `@daily`.
+//!
+//! Clocks change twice a year in many time zones. An expression with certain hours (`30 2 * * *`) counts once on each day:
+//! if its time does not exist, it counts an hour later, and if its time comes twice, the first one counts. An expression for
+//! every hour (`*/15 * * * *`) follows the real time.
+
+use std::str::FromStr;
+
+use jiff::civil::{Date, DateTime};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan as _, Zoned};
+use protocol::UnixTime;
+
+/// The times that match an expression. Each number has one bit for each of its values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cron {
+    minutes: u64,
+    hours: u64,
+    days: u64,
+    months: u64,
+    /// Sunday is zero.
+    weekdays: u64,
+    /// True if a day matches that has the right number or the right weekday. This is so if both are restricted.
+    is_either_day: bool,
+}
+
+/// One field of an expression.
+struct Field {
+    name: &'static str,
+    least: u8,
+    most: u8,
+    /// The names of the values, beginning with the least one.
+    names: &'static [&'static str],
+}
+
+const FIELDS: [Field; 5] = [
+    Field { name: "minute", least: 0, most: 59, names: &[] },
+    Field { name: "hour", least: 0, most: 23, names: &[] },
+    Field { name: "day of the month", least: 1, most: 31, names: &[] },
+    Field {
+        name: "month",
+        least: 1,
+        most: 12,
+        names: &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"],
+    },
+    // Seven is Sunday, too.
+    Field { name: "day of the week", least: 0, most: 7, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] },
+];
+
+/// Expressions with a name.
+const NAMED: [(&str, &str); 7] = [
+    ("@yearly", "0 0 1 1 *"),
+    ("@annually", "0 0 1 1 *"),
+    ("@monthly", "0 0 1 * *"),
+    ("@weekly", "0 0 * * 0"),
+    ("@daily", "0 0 * * *"),
+    ("@midnight", "0 0 * * *"),
+    ("@hourly", "0 * * * *"),
+];
+
+impl FromStr for Cron {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        if text.starts_with('@') {
+            let named = NAMED.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
+            return match named {
+                Some((_, expression)) => expression.parse(),
+                None => {
+                    let known = NAMED.map(|(name, _)| name).join(", ");
+                    Err(format!("`{}` is not the name of a cron expression; use one of: {known}", text.escape_debug()))
+                }
+            };
+        }
+        let words: Vec<&str> = text.split_ascii_whitespace().collect();
+        let &[minute, hour, day, month, weekday] = &words[..] else {
+            let text = text.escape_debug();
+            return Err(format!(
+                "`{text}` is not a cron expression; use minute, hour, day, month and day of the week: `0 2 * * *`"
+            ));
+        };
+        let [minutes, hours, days, months] =
+            [FIELDS[0].values(minute)?, FIELDS[1].values(hour)?, FIELDS[2].values(day)?, FIELDS[3].values(month)?];
+        let weekdays = FIELDS[4].values(weekday)?;
+        let weekdays = (weekdays | weekdays >> 7) & 0x7f;
+        let is_either_day = !day.starts_with('*') && !weekday.starts_with('*');
+        let cron = Self { minutes, hours, days, months, weekdays, is_either_day };
+        // For example the 30th of February.
+        let begin = Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC);
+        match cron.next(&begin) {
+            Some(_) => Ok(cron),
+            None => Err(format!("no date matches `{}`", text.escape_debug())),
+        }
+    }
+}
+
+impl Field {
+    /// Returns the values of a field, for example `1,15`, `mon-fri` or `*/5`.
+    fn values(&self, text: &str) -> Result<u64, String> {
+        let wrong = || {
+            let (name, least, most) = (self.name, self.least, self.most);
+            format!(
+                "`{}` is not a {name} of a cron expression; use {least} to {most}, `*`, `1-5`, `1,3` or `*/2`",
+                text.escape_debug()
+            )
+        };
+        let mut values = 0_u64;
+        for part in text.split(',') {
+            let (range, step) = match part.split_once('/') {
+                Some((range, step)) => {
+                    (range, Some(step.parse::<u8>().ok().filter(|step| *step > 0).ok_or_else(wrong)?))
+                }
+                None => (part, None),
+            };
+            let (first, last) = match range.split_once('-') {
+                _ if range == "*" => (self.least, self.most),
+                Some((first, last)) => {
+                    let (first, last) = (self.value(first), self.value(last));
+                    let (first, last) = first.zip(last).ok_or_else(wrong)?;
+                    // `fri-sun` ends with the other number of Sunday.
+                    (first, if last == 0 && self.most == 7 && first > 0 { 7 } else { last })
+                }
+                None => {
+                    let value = self.value(range).ok_or_else(wrong)?;
+                    // `5/15` means from 5 on.
+                    (value, if step.is_some() { self.most } else { value })
+                }
+            };
+            if first > last {
+                return Err(wrong());
+            }
+            let matching = (first..=last).step_by(step.unwrap_or(1).into());
+            values |= matching.fold(0_u64, |values, value| values | 1_u64 << value);
+        }
+        Ok(values)
+    }
+
+    fn value(&self, text: &str) -> Option<u8> {
+        let named = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
+        let named = named.and_then(|place| u8::try_from(place).ok()).map(|place| place + self.least);
+        let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let number = || text.parse().ok().filter(|value| is_number && (self.least..=self.most).contains(value));
+        named.or_else(number)
+    }
+}
+
+impl Cron {
+    /// Returns the first matching time after this one. `None` if there is none within eight years, in which every date
+    /// comes at least once.
+    pub(crate) fn next(&self, after: &Zoned) -> Option<Zoned> {
+        if self.hours == EVERY_HOUR { self.next_minute(after) } else { self.next_on_the_wall(after) }
+    }
+
+    /// Goes through the minutes as they really pass.
+    fn next_minute(&self, after: &Zoned) -> Option<Zoned> {
+        let minute = Timestamp::from_second(after.timestamp().as_second().div_euclid(60) * 60).ok()?;
+        let mut time = minute.to_zoned(after.time_zone().clone()).checked_add(1.minute()).ok()?;
+        for _ in 0..DAYS_MAX {
+            if !self.has_day(time.date()) {
+                time = time.tomorrow().ok()?.start_of_day().ok()?;
+                continue;
+            }
+            let date = time.date();
+            while time.date() == date {
+                if has(self.minutes, time.minute()) {
+                    return Some(time);
+                }
+                time = time.checked_add(1.minute()).ok()?;
+            }
+        }
+        None
+    }
+
+    /// Goes through the times that a clock on the wall shows.
+    fn next_on_the_wall(&self, after: &Zoned) -> Option<Zoned> {
+        // A time that does not exist counts up to some hours later.
+        let begin = after.datetime().checked_sub(3.hours()).ok()?;
+        let mut date = begin.date();
+        for _ in 0..DAYS_MAX {
+            if self.has_day(date) {
+                let times = self.times(date).filter(|time| *time >= begin);
+                let mut times = times.filter_map(|time| time.to_zoned(after.time_zone().clone()).ok());
+                if let Some(next) = times.find(|time| time.timestamp() > after.timestamp()) {
+                    return Some(next);
+                }
+            }
+            date = date.tomorrow().ok()?;
+        }
+        None
+    }
+
+    fn times(&self, date: Date) -> impl Iterator<Item = DateTime> {
+        let (hours, minutes) = (self.hours, self.minutes);
+        let hours = (0..24).filter(move |hour| has(hours, *hour));
+        hours.flat_map(move |hour| {
+            (0..60).filter(move |minute| has(minutes, *minute)).map(move |minute| date.at(hour, minute, 0, 0))
+        })
+    }
+
+    fn has_day(&self, date: Date) -> bool {
+        let is_day = has(self.days, date.day());
+        let is_weekday = has(self.weekdays, date.weekday().to_sunday_zero_offset());
+        has(self.months, date.month()) && if self.is_either_day { is_day || is_weekday } else { is_day && is_weekday }
+    }
+}
+
+/// Returns the first date after this one that matches an expression in a time zone.
+pub fn next(expression: &str, zone: &str, after: UnixTime) -> Option<UnixTime> {
+    let cron: Cron = expression.parse().ok()?;
+    let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
+    let next = cron.next(&after.to_zoned(TimeZone::get(zone).ok()?))?;
+    u64::try_from(next.timestamp().as_millisecond()).ok().map(UnixTime)
+}
+
+/// Returns true if a set of values has this one.
+fn has(values: u64, value: i8) -> bool {
+    values >> value & 1 == 1
+}
+
+/// All hours of a day.
+const EVERY_HOUR: u64 = (1 << 24) - 1;
+
+/// The number of days after which each date has come. There may be eight years between two 29ths of February.
+const DAYS_MAX: usize = 8 * 366 + 1;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the first matching times after a date.
+    fn times<const N: usize>(expression: &str, after: &str) -> [String; N] {
+        let cron: Cron = expression.parse().unwrap();
+        let mut time: Zoned = after.parse().unwrap();
+        std::array::from_fn(|_| {
+            time = cron.next(&time).unwrap();
+            time.strftime("%a %F %H:%M %:z").to_string()
+        })
+    }
+
+    #[test]
+    fn expressions_match_as_crontab_describes_them() {
+        for (expression, next) in [
+            ("0 2 * * *", "Thu 2026-01-01 02:00 +00:00"),
+            ("*/15 * * * *", "Thu 2026-01-01 00:15 +00:00"),
+            ("5/20 * * * *", "Thu 2026-01-01 00:05 +00:00"),
+            ("30 8-17/4 * * Mon-fri", "Thu 2026-01-01 08:30 +00:00"),
+            ("0 0 * * 7", "Sun 2026-01-04 00:00 +00:00"),
+            ("0 0 * * sat-sun", "Sat 2026-01-03 00:00 +00:00"),
+            ("0 0 13 * fri", "Fri 2026-01-02 00:00 +00:00"),
+            ("0 0 */2 * fri", "Fri 2026-01-09 00:00 +00:00"),
+            ("1,59 23 31 FEB,dec *", "Thu 2026-12-31 23:01 +00:00"),
+            ("0 0 29 2 *", "Tue 2028-02-29 00:00 +00:00"),
+            ("@hourly", "Thu 2026-01-01 01:00 +00:00"),
+            ("@Yearly", "Fri 2027-01-01 00:00 +00:00"),
+        ] {
+            assert_eq!(times(expression, "2026-01-01T00:00[UTC]"), [next], "{expression}");
+        }
+    }
+
+    #[test]
+    fn wrong_expressions_name_the_wrong_part() {
+        for (expression, part) in [
+            ("", "minute, hour"),
+            ("0 2 * *", "`0 2 * *`"),
+            ("60 * * * *", "`60` is not a minute"),
+            ("0 2-1 * * *", "hour"),
+            ("0 0 0 * *", "day of the month"),
+            ("0 0 * juli *", "`juli`"),
+            ("0 0 * * +1", "day of the week"),
+            ("*/0 * * * *", "minute"),
+            ("0 0 30 2 *", "no date matches"),
+            ("@reboot", "`@reboot`"),
+        ] {
+            let why = expression.parse::<Cron>().unwrap_err();
+            assert!(why.contains(part), "{expression}: {why}");
+        }
+    }
+
+    #[test]
+    fn a_certain_hour_counts_once_on_the_days_on_which_the_clocks_change() {
+        let spring = "2026-03-28T12:00[Europe/Berlin]";
+        let days = ["Sun 2026-03-29 03:30 +02:00", "Mon 2026-03-30 02:30 +02:00"];
+        assert_eq!(times("30 2 * * *", spring), days);
+        let autumn = "2026-10-24T12:00[Europe/Berlin]";
+        let days = ["Sun 2026-10-25 02:30 +02:00", "Mon 2026-10-26 02:30 +01:00"];
+        assert_eq!(times("30 2 * * *", autumn), days);
+    }
+
+    #[test]
+    fn every_hour_means_every_hour_that_passes() {
+        let spring = ["Sun 2026-03-29 01:30 +01:00", "Sun 2026-03-29 03:00 +02:00"];
+        assert_eq!(times("*/30 * * * *", "2026-03-29T01:00[Europe/Berlin]"), spring);
+        let autumn = ["Sun 2026-10-25 02:00 +02:00", "Sun 2026-10-25 02:00 +01:00", "Sun 2026-10-25 03:00 +01:00"];
+        assert_eq!(times("0 * * * *", "2026-10-25T01:00[Europe/Berlin]"), autumn);
+    }
+
+    #[test]
+    fn a_name_and_a_date_are_enough_to_find_the_next_one() {
+        // 2026-07-01 00:00 UTC is 02:00 in Berlin.
+        let (summer, day) = (1_782_864_000_000, 24 * 3_600_000);
+        let after = |date| next("0 2 * * *", "Europe/Berlin", UnixTime(date));
+        assert_eq!(after(summer - 1), Some(UnixTime(summer)));
+        assert_eq!(after(summer), Some(UnixTime(summer + day)));
+        assert_eq!(next("0 2 * * *", "Nowhere", UnixTime(summer)), None);
+    }
+}

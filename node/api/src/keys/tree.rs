@@ -1,0 +1,191 @@
+//! Requests and answers of the routes for keys as a tree.
+//!
+//! A rule of an access list is a text as in `zkCli.sh`: `world:anyone:r`, `digest:USER:HASH:cdrwa` or
+//! `ip:10.0.0.0/8:rw`. The letters stand for create, delete, read, write and admin.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Encoding, Schema};
+
+/// A path with a page of its children: `GET /v1/tree`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TreePath {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The key with its value and its history.
+    pub path: TreeKey,
+    /// The revision that created the key. Zero for a folder, which exists only because keys lie below it.
+    pub created: u64,
+    /// The revision that last set its value.
+    pub revision: u64,
+    /// The number of its children.
+    pub child_count: u32,
+    /// The session that owns the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session: Option<String>,
+    /// The names of children.
+    pub children: Vec<String>,
+    /// The value of `after` for the next page, if there are more children.
+    pub next: Option<String>,
+}
+
+/// A key with its value and its history.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TreeKey {
+    /// The key. The root is empty.
+    pub key: String,
+    /// The value. Absent if the key has none, which differs from an empty one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The encoding of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_encoding: Option<Encoding>,
+    /// The access list, with rules like `world:anyone:r`. A read has it only if the caller may set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access: Option<Vec<String>>,
+    /// True if the key is removed some seconds after its last child.
+    pub container: bool,
+    /// The time without children and without a write after which the key is removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_ms: Option<u64>,
+    /// The number of times that the value was set after the creation.
+    pub version: u32,
+    /// The number of times that the access list was set after the creation.
+    pub access_version: u32,
+    /// The number of children that were ever created. The next numbered child gets it.
+    pub children_created: u64,
+    /// The date of the creation, in milliseconds since 1970. Zero if it is not known.
+    pub created_unix_ms: u64,
+    /// The date at which the value was last set.
+    pub modified_unix_ms: u64,
+}
+
+/// Executes steps in order, all or none: `POST /v1/tree`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TreeTransaction {
+    /// The steps.
+    pub steps: Vec<TreeTransactionStep>,
+    /// True if no access list applies. This needs the role `admin`.
+    #[serde(default)]
+    pub admin: bool,
+}
+
+/// One step. It has exactly one of `create`, `set`, `set_access`, `delete` and `check`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct TreeTransactionStep {
+    /// The key to create. Its parent must exist.
+    pub create: Option<String>,
+    /// The key whose value is set.
+    pub set: Option<String>,
+    /// The key whose access list is set.
+    pub set_access: Option<String>,
+    /// The key to remove. It must have no children.
+    pub delete: Option<String>,
+    /// The key that must exist.
+    pub check: Option<String>,
+    /// The version that the key must have; with `set_access`, that of its access list.
+    pub version: Option<u32>,
+    /// With `create` and `set`: the value.
+    pub value: Option<String>,
+    /// The encoding of `value`.
+    pub value_encoding: Option<Encoding>,
+    /// With `create` and `set_access`: rules like `world:anyone:r`. By default, a new key allows everything to anyone.
+    pub access: Option<Vec<String>>,
+    /// With `create`: ten digits are appended to the key.
+    pub numbered: bool,
+    /// With `create`: the session that owns the key.
+    pub session: Option<String>,
+    /// With `create`: the key is removed some seconds after its last child.
+    pub container: bool,
+    /// With `create`: the time without children and without a write after which the key is removed.
+    pub idle_ms: Option<u64>,
+}
+
+/// The results of the steps of a transaction.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TreeAnswer {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// One result for each step.
+    pub results: Vec<TreeStepResult>,
+}
+
+/// The result of one step.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TreeStepResult {
+    /// The key, with its number if it is numbered.
+    pub key: String,
+    /// The version of the value after the step, unless the key was removed or only checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
+}
+
+/// Stores keys of another system with their history, all or none: `POST /v1/tree:import`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TreeImport {
+    /// The keys, children before their parent. They replace keys with the same names.
+    pub keys: Vec<ImportedTreeKey>,
+    /// The revisions of the cluster continue above this number.
+    #[serde(default)]
+    pub above: u64,
+}
+
+/// One key of an import. Its fields mean the same as in the answer to a read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ImportedTreeKey {
+    /// The key. The root is empty.
+    pub key: String,
+    /// The value.
+    pub value: Option<String>,
+    /// The encoding of `value`.
+    pub value_encoding: Option<Encoding>,
+    /// The access list. The default allows everything to anyone.
+    pub access: Option<Vec<String>>,
+    /// True for a container.
+    #[serde(default)]
+    pub container: bool,
+    /// The time for which the key may be idle. It counts from the import.
+    pub idle_ms: Option<u64>,
+    /// The version of the value.
+    #[serde(default)]
+    pub version: u32,
+    /// The version of the access list.
+    #[serde(default)]
+    pub access_version: u32,
+    /// The number of the next numbered child. It never falls.
+    #[serde(default)]
+    pub children_created: u64,
+    /// The date of the creation.
+    #[serde(default)]
+    pub created_unix_ms: u64,
+    /// The date of the last write.
+    #[serde(default)]
+    pub modified_unix_ms: u64,
+}
+
+/// The answer to an import.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TreeImported {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The revision of all keys of the request.
+    pub revision: u64,
+}

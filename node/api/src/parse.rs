@@ -1,0 +1,295 @@
+//! Parsers for values on the command line and in HTTP queries.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use protocol::state::When;
+use protocol::{TaskId, UnixTime};
+
+use crate::cron::Cron;
+
+/// Parses a duration: `250ms`, `5m`, `1h 30m`, or a number of seconds. The maximum is a thousand years, so that the
+/// result can be added to any point in time.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    let bounded = |span| if span <= MAX { Ok(span) } else { Err(format!("`{text}` is more than a thousand years")) };
+    if let Ok(seconds) = text.parse::<f64>() {
+        return Duration::try_from_secs_f64(seconds)
+            .map_err(|_| format!("`{text}` is not a duration"))
+            .and_then(bounded);
+    }
+    let span: jiff::SignedDuration =
+        text.parse().map_err(|_| format!("`{text}` is not a duration; use for example 250ms, 5s or 1h30m"))?;
+    Duration::try_from(span).map_err(|_| format!("`{text}` is negative")).and_then(bounded)
+}
+
+/// Parses a date: `2026-12-24 02:00`, `2026-12-24T02:00+01:00`, or a time of day. `02:00` means the next time that a clock
+/// shows it. Without an offset, the date is in the time zone of this machine.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn date(text: &str) -> Result<UnixTime, String> {
+    let text = text.trim();
+    let in_a_zone = || text.parse().ok().map(|date: Zoned| date.timestamp());
+    let here = || text.parse().ok().and_then(|date: DateTime| date.to_zoned(TimeZone::system()).ok());
+    let next = || text.parse().ok().and_then(|time: Time| next_time(time, &Zoned::now()));
+    let date: Option<Timestamp> = text.parse().ok().or_else(in_a_zone);
+    let date = date.or_else(|| here().or_else(next).map(|date| date.timestamp()));
+    date.and_then(|date| u64::try_from(date.as_millisecond()).ok()).map(UnixTime).ok_or_else(|| {
+        format!("`{text}` is not a date; use for example 02:00, `2026-12-24 02:00` or 2026-12-24T02:00:00+01:00")
+    })
+}
+
+/// Returns the first moment after `now` at which a clock shows this time.
+fn next_time(time: Time, now: &Zoned) -> Option<Zoned> {
+    let on = |date: Date| date.to_datetime(time).to_zoned(now.time_zone().clone()).ok();
+    on(now.date()).filter(|today| today > now).or_else(|| on(now.date().tomorrow().ok()?))
+}
+
+/// Parses a duration from now on, like [`duration`], or a date, like [`date`].
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn when(text: &str) -> Result<When, String> {
+    // A duration such as `02:00:00` would be taken for two hours.
+    let is_date = text.contains([':', '-']);
+    let when = if is_date { date(text).map(When::At) } else { duration(text).map(When::In) };
+    when.map_err(|_| {
+        format!("`{}` is neither a duration nor a date; use for example 10m, 02:00 or `2026-12-24 02:00`", text.trim())
+    })
+}
+
+/// Checks a cron expression: `0 2 * * *` or `@daily`.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn cron(text: &str) -> Result<String, String> {
+    text.parse::<Cron>().map(|_| text.to_owned())
+}
+
+/// Parses a size in bytes: `512MiB`, `4 GiB`, or a number of bytes.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn size(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
+    let unit: Option<u64> = match text[digits.len()..].trim_start().to_ascii_lowercase().as_str() {
+        "" | "b" => Some(1),
+        "kib" => Some(1 << 10),
+        "mib" => Some(1 << 20),
+        "gib" => Some(1 << 30),
+        "tib" => Some(1 << 40),
+        _ => None,
+    };
+    let count: Option<u64> = digits.parse().ok();
+    let bytes = count.zip(unit).and_then(|(count, unit)| count.checked_mul(unit));
+    bytes.ok_or_else(|| format!("`{text}` is not a size; use for example 512MiB or 4GiB"))
+}
+
+/// Parses the name of a right or a counter.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn name(text: &str) -> Result<String, String> {
+    if text.is_empty() { Err("a name has at least one character".into()) } else { Ok(text.into()) }
+}
+
+/// Parses the name of a cluster.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn cluster(text: &str) -> Result<String, String> {
+    if text.is_empty() || text.len() > NAME_MAX {
+        return Err(format!("a cluster's name has 1 to {NAME_MAX} bytes, not {}", text.len()));
+    }
+    Ok(text.into())
+}
+
+/// Parses an address of a node, `host:port`. The host is not looked up.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn address(text: &str) -> Result<String, String> {
+    crate::address::check_own(text).map(|()| text.into())
+}
+
+/// Parses a task's id, `t42`.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn task(text: &str) -> Result<TaskId, String> {
+    let number = text.strip_prefix('t').and_then(|digits| digits.parse().ok());
+    number.map(TaskId).ok_or_else(|| format!("`{text}` is not a task id; use for example t42"))
+}
+
+/// Parses a label, `key=value`.
+///
+/// # Errors
+///
+/// The message for the user.
+pub fn label(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err(format!("`{text}` is not a label; use KEY=VALUE")),
+    }
+}
+
+/// Converts the content of a text file to plain UTF-8. It removes a byte order mark, and converts from UTF-16 if the
+/// mark says so. Content without a mark stays unchanged.
+pub fn text_of_file(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (units, odd) = rest.as_chunks::<2>();
+        let units = units.iter().map(|pair| unit(*pair));
+        let text: Option<String> = char::decode_utf16(units).map(Result::ok).collect();
+        text.filter(|_| odd.is_empty()).map(String::into_bytes)
+    };
+    let text = match bytes {
+        [0xef, 0xbb, 0xbf, rest @ ..] => return Cow::Borrowed(rest),
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => None,
+    };
+    text.map_or(Cow::Borrowed(bytes), Cow::Owned)
+}
+
+/// Splits a list into its entries. Commas, blanks and line ends separate them, and empty entries are skipped.
+pub fn list(text: &str) -> impl Iterator<Item = &str> {
+    let is_between = |c: char| c == ',' || c == '\u{feff}' || c.is_whitespace();
+    text.split(is_between).filter(|entry| !entry.is_empty())
+}
+
+/// Splits these texts into addresses, because each may be a list. An empty text is kept, so that it is reported as an
+/// error later.
+pub fn addresses(texts: impl IntoIterator<Item = String>) -> Vec<String> {
+    let entries = |text: String| -> Vec<String> {
+        let entries: Vec<String> = list(&text).map(str::to_owned).collect();
+        if entries.is_empty() { vec![text] } else { entries }
+    };
+    texts.into_iter().flat_map(entries).collect()
+}
+
+/// Maximum length of the name of a cluster or node, in bytes. A name must fit into a table and into the data that gossip
+/// carries.
+pub const NAME_MAX: usize = 64;
+
+/// The longest duration that is accepted.
+const MAX: Duration = Duration::from_secs(1_000 * 365 * 24 * 3600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_of_time_are_read_as_people_write_them() {
+        assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
+        assert_eq!(duration("30s"), Ok(Duration::from_secs(30)));
+        assert_eq!(duration("1h 30m"), Ok(Duration::from_secs(5400)));
+        assert_eq!(duration("1.5"), Ok(Duration::from_millis(1500)));
+        assert_eq!(duration("31536000000"), Ok(MAX));
+        for wrong in ["", "soon", "-5s", "-1", "NaN", "1e300", "1e19", "31536000001", "9000000h"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn dates_are_read_as_people_write_them() {
+        let christmas = UnixTime(1_798_074_000_000);
+        for text in ["2026-12-24T01:00Z", "2026-12-24 02:00+01:00", "2026-12-24T02:00[Europe/Berlin]"] {
+            assert_eq!(date(text), Ok(christmas), "{text}");
+        }
+        assert!(date("2026-12-24 02:00").is_ok() && date("2026-12-24").is_ok() && date("02:00").is_ok());
+        let now: Zoned = "2026-12-24T12:00[Europe/Berlin]".parse().unwrap();
+        for (time, next) in [("12:01", "2026-12-24T11:01:00Z"), ("12:00", "2026-12-25T11:00:00Z")] {
+            let found = next_time(time.parse().unwrap(), &now).unwrap();
+            assert_eq!(found.timestamp().to_string(), next);
+        }
+        for wrong in ["", "soon", "25:00", "2026-13-01", "1969-12-31T00:00Z"] {
+            assert!(date(wrong).is_err(), "{wrong}");
+        }
+        assert_eq!(when("10m"), Ok(When::In(Duration::from_secs(600))));
+        assert_eq!(when("2026-12-24T01:00Z"), Ok(When::At(christmas)));
+        assert!(matches!(when("02:00:00"), Ok(When::At(_))) && when("soon").is_err());
+    }
+
+    #[test]
+    fn sizes_have_binary_units() {
+        for (text, bytes) in [("512MiB", 512 << 20), (" 4 gib ", 4 << 30), ("1TiB", 1 << 40), ("64KiB", 65_536)] {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+        assert_eq!((size("7"), size("7B")), (Ok(7), Ok(7)));
+        for wrong in ["", "GiB", "4GB", "4G", "1.5GiB", "-1", "4GiB 2", "ü", "20000000TiB"] {
+            assert!(size(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn printed_ids_paste_back() {
+        assert_eq!(task(&TaskId(42).to_string()), Ok(TaskId(42)));
+        for wrong in ["42", "t", "t-1", "t42#2", "tx"] {
+            assert!(task(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them() {
+        let utf16 = |unit: fn(u16) -> [u8; 2]| "\u{feff}{\"ü\": 1}".encode_utf16().flat_map(unit).collect::<Vec<u8>>();
+        for saved in [
+            &b"{\"\xc3\xbc\": 1}"[..],
+            b"\xef\xbb\xbf{\"\xc3\xbc\": 1}",
+            &utf16(u16::to_le_bytes),
+            &utf16(u16::to_be_bytes),
+        ] {
+            assert_eq!(text_of_file(saved), "{\"ü\": 1}".as_bytes(), "{saved:?}");
+        }
+        // Invalid UTF-16 stays unchanged.
+        for other in [&b"\xff\xfea"[..], b"\xff\xfe\x00\xd8", b"\xff\x00", b""] {
+            assert_eq!(text_of_file(other), other);
+        }
+    }
+
+    #[test]
+    fn a_list_may_have_blanks_line_ends_and_empty_entries() {
+        for text in ["a:1,b:2", " a:1, b:2 ", "a:1,,b:2,", "\u{feff}a:1\r\nb:2\r\n", "a:1 b:2"] {
+            assert_eq!(list(text).collect::<Vec<_>>(), ["a:1", "b:2"], "{text:?}");
+        }
+        assert_eq!(list(" ,\n").count(), 0);
+    }
+
+    #[test]
+    fn names_have_something_in_them() {
+        assert_eq!(name("a b"), Ok("a b".into()));
+        assert!(name("").is_err());
+        assert_eq!(cluster("a b"), Ok("a b".into()));
+        assert!(cluster("").is_err() && cluster(&"a".repeat(NAME_MAX + 1)).is_err());
+    }
+
+    #[test]
+    fn labels_need_a_key() {
+        assert_eq!(label("zone=a"), Ok(("zone".into(), "a".into())));
+        assert_eq!(label("flag="), Ok(("flag".into(), String::new())));
+        assert!(label("=a").is_err() && label("zone").is_err());
+    }
+
+    #[test]
+    fn one_text_may_hold_several_addresses() {
+        let listed = |texts: &[&str]| addresses(texts.iter().map(|text| (*text).to_owned()));
+        assert_eq!(listed(&["a:1, b:2,", "c:3"]), ["a:1", "b:2", "c:3"]);
+        assert_eq!(listed(&["", "a:1"]), ["", "a:1"]);
+    }
+}

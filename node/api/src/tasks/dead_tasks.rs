@@ -1,0 +1,74 @@
+//! Dead tasks, which failed for good or were lost: `/v1/tasks:replay` and `/v1/tasks:drop`.
+
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::Schema;
+
+/// The dead tasks to replay or to drop: either those in `tasks`, or all that meet the other conditions.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct WantedDeadTasks {
+    /// The ids of the tasks, at most 1000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tasks: Vec<String>,
+    /// Only tasks of this kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// Only tasks that were submitted within this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// Only tasks that were submitted after this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// Only tasks that were submitted before this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<String>,
+    /// Also tasks that were lost. They may have run, and were not allowed to run twice.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub lost: bool,
+    /// Confirms that all dead tasks are meant if there is no condition.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub all: bool,
+}
+
+/// The tasks that replay dead tasks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ReplayedTasks {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The dead tasks with their replays, oldest first, or in the order of the request.
+    pub tasks: Vec<ReplayedTask>,
+    /// The value of `after` for the next request, if there may be more tasks to replay.
+    pub next: Option<String>,
+}
+
+/// A dead task with its replay.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ReplayedTask {
+    /// The id of the dead task.
+    pub id: String,
+    /// The id of the new task with the same description.
+    pub replay: String,
+    /// True if this request recorded the new task. False if an earlier one did, because each task is replayed once.
+    pub fresh: bool,
+}
+
+/// The removal of the records of dead tasks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DroppedTasks {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The number of removed records.
+    pub dropped: u64,
+    /// The value of `after` for the next request, if there may be more tasks to drop.
+    pub next: Option<String>,
+}

@@ -1,0 +1,142 @@
+//! Explanations of tasks: `/v1/tasks/{id}/explain`.
+
+use protocol::state::Description;
+use protocol::state::limits::MAX_DEATHS;
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Schema, TaskState, millis};
+
+/// An explanation of a task, as an answer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ExplainedTask {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The explanation.
+    #[serde(flatten)]
+    pub explanation: Explanation,
+}
+
+/// The reasons why a task is in its present state, and why it had more than one attempt.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Explanation {
+    /// The id of the task, such as `t42`.
+    pub id: String,
+    /// The kind of the task.
+    pub kind: String,
+    /// The tenant of the task, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// The state of the task.
+    pub state: TaskState,
+    /// The number of attempts so far.
+    pub attempts: u32,
+    /// The reasons for the present state. There is at least one. The most important one comes first.
+    pub reasons: Vec<Reason>,
+    /// The attempts that ended without a result, and what followed. The oldest ones are missing if the history is too
+    /// long.
+    pub repeats: Vec<Reason>,
+    /// The limits on further attempts. They are missing while a node of an earlier release is in the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub budget: Option<Budget>,
+}
+
+/// One reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Reason {
+    /// The kind of the reason, for programs.
+    pub code: ReasonCode,
+    /// The reason as a sentence, in lower case and without a full stop.
+    pub text: String,
+    /// The number of the attempt that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<u32>,
+}
+
+words! {
+    /// The kind of a reason.
+    ReasonCode {
+        /// The cluster has no master, so no attempt can begin and no result can be recorded.
+        NoMaster = "no-master",
+        /// The next attempt must not start yet.
+        Later = "later",
+        /// The task must not start before a time that its submitter chose.
+        StartTime = "start-time",
+        /// The task waits for the end of other tasks.
+        After = "after",
+        /// The task waits for a limit that it names.
+        Limit = "limit",
+        /// No live node has a handler for this kind of task.
+        NoHandler = "no-handler",
+        /// No node that runs this kind of task has the labels that the task needs.
+        NoLabel = "no-label",
+        /// All slots of the nodes that can run the task are taken.
+        NoSlot = "no-slot",
+        /// The nodes with free slots are those on which this task or its kind has failed before.
+        Avoided = "avoided",
+        /// A worker died during an earlier attempt, so the task waits for a node on which nothing else has just begun.
+        Isolated = "isolated",
+        /// A node has a free slot, so the next attempt starts soon.
+        Soon = "soon",
+        /// An attempt runs.
+        Running = "running",
+        /// The task has ended with a result.
+        Done = "done",
+        /// The attempt has failed, or the task has failed for good.
+        Failed = "failed",
+        /// A client has cancelled the task.
+        Cancelled = "cancelled",
+        /// The worker was lost, and the task must not run twice.
+        Lost = "lost",
+        /// The attempt exceeded its time limit.
+        TimedOut = "timed-out",
+        /// The worker was dead: its connection was closed, and a new one was refused.
+        Evidence = "evidence",
+        /// The session of the worker ended.
+        SessionEnded = "session-ended",
+        /// The worker no longer held the attempt.
+        NotHeld = "not-held",
+        /// The worker handed the attempt back before it began.
+        HandedBack = "handed-back",
+        /// An operator has paused this kind of task.
+        Paused = "paused",
+        /// All nodes that can run the task are drained.
+        Drained = "drained",
+    }
+}
+
+/// The limits on further attempts of a task, and how much of them is used. Failures of the task and deaths of its
+/// workers have separate limits. An attempt that was handed back counts for neither.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Budget {
+    /// The number of failed attempts that are followed by another one.
+    pub retries: u32,
+    /// The number of attempts that failed or exceeded their time limit.
+    pub failures: u32,
+    /// The wait before the first retry. It doubles with every further one, up to an hour, and a random part of up to a
+    /// quarter is added.
+    pub backoff_ms: u64,
+    /// The number of attempts whose worker died.
+    pub worker_deaths: u32,
+    /// The number of such attempts after which the task fails.
+    pub worker_deaths_max: u32,
+}
+
+impl From<&Description> for Budget {
+    fn from(task: &Description) -> Self {
+        Self {
+            retries: task.spec.retries,
+            failures: task.failures,
+            backoff_ms: millis(task.spec.backoff),
+            worker_deaths: task.deaths,
+            worker_deaths_max: MAX_DEATHS,
+        }
+    }
+}

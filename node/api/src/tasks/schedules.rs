@@ -1,0 +1,114 @@
+//! Requests and answers of the routes for schedules.
+
+use serde::{Deserialize, Serialize};
+
+use super::task::NewTask;
+use crate::types::Schema;
+
+/// Adds a schedule or replaces it: `PUT /v1/schedules/{name}`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewSchedule {
+    /// The dates as a cron expression, for example `0 2 * * *`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron: Option<String>,
+    /// The time zone of the expression, for example `Europe/Berlin`. The default is `UTC`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The time between two dates, instead of `cron`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every_ms: Option<u64>,
+    /// The effect of a date while the task of an earlier one has not ended. The default is `skip`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<Overlap>,
+    /// The effect of dates that were missed because there was no master. The default is `once`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missed: Option<Missed>,
+    /// The task.
+    pub task: NewTask,
+}
+
+words! {
+    /// The effect of a date while the task of an earlier one has not ended.
+    Overlap {
+        /// No task is submitted.
+        Skip = "skip",
+        /// The task starts when the earlier one has ended.
+        Queue = "queue",
+        /// The task runs beside the earlier one.
+        Parallel = "parallel",
+    }
+}
+
+words! {
+    /// The effect of dates that were missed.
+    Missed {
+        /// One task is submitted for all of them.
+        Once = "once",
+        /// No task is submitted.
+        Skip = "skip",
+        /// One task is submitted for each of the last 100 dates, up to a week ago.
+        All = "all",
+    }
+}
+
+/// A schedule. Its dates look like `2026-12-24T02:00:00+01:00`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Schedule {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The name of the schedule.
+    pub name: String,
+    /// The kind of its task.
+    pub kind: String,
+    /// The dates as a cron expression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron: Option<String>,
+    /// The time zone of the expression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The time between two dates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every_ms: Option<u64>,
+    /// The effect of a date while the task of an earlier one has not ended.
+    pub overlap: Overlap,
+    /// The effect of dates that were missed.
+    pub missed: Missed,
+    /// True if it submits no tasks until it is resumed.
+    pub is_paused: bool,
+    /// The next dates. Empty while it is paused.
+    pub next: Vec<String>,
+    /// The last date that was due.
+    pub last: Option<String>,
+    /// The last task, such as `t42`. Its record may have expired.
+    pub last_task: Option<String>,
+    /// The number of dates on which no task was submitted, because an earlier one had not ended.
+    pub skipped: u64,
+}
+
+/// One page of the list of schedules, in the order of their names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct Schedules<T = Schedule> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The schedules.
+    pub schedules: Vec<T>,
+    /// The value of `after` for the next page, if there may be more schedules.
+    pub next: Option<String>,
+}
+
+/// The task that a schedule has submitted on request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct StartedTask {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the task, such as `t42`.
+    pub id: String,
+}

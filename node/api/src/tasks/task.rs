@@ -1,0 +1,421 @@
+//! Tasks: `/v1/tasks`.
+
+use std::collections::BTreeMap;
+use std::ops::Not;
+
+use protocol::state;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::types::{Budget, Encoding, Schema, TaskProgress, decoded};
+
+/// A task to record.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewTask {
+    /// The kind of the task, which decides which handler runs it.
+    pub kind: String,
+    /// The input of the task as any JSON value. The handler gets the exact text that was sent.
+    #[serde(default, deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
+    pub payload: Option<Box<RawValue>>,
+    /// The input of the task as text, instead of `payload`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_text: Option<String>,
+    /// The input of the task as base64, instead of `payload`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_base64: Option<String>,
+    /// The guarantee about the number of runs. The default is `at-least-once`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delivery: Option<Delivery>,
+    /// The number of retries after failed attempts. The default is 3, or 0 with `at-most-once`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
+    /// The wait before the first retry. It doubles with every further one. The default is one second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff_ms: Option<u64>,
+    /// The time limit for one attempt. The default is 0, which means no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// Tasks with a higher priority are assigned first. The default is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<i32>,
+    /// A second submission with the same key returns the first task. The header `Idempotency-Key` has precedence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub once_key: Option<String>,
+    /// The time for which the record is kept after the task has ended. The default is one hour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_ms: Option<u64>,
+    /// The labels that a node must have to run the task.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub needs: BTreeMap<String, String>,
+    /// The tenant of the task. Tasks of equal priority are taken in turns between tenants.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Accepts the task even if no live node has a handler for its kind. It then waits for such a node.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub queue: bool,
+    /// The task starts after this time at the earliest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_in_ms: Option<u64>,
+    /// The task starts on this date at the earliest, for example `2026-12-24T02:00:00+01:00`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_at: Option<String>,
+    /// The task fails if it has not ended after this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline_in_ms: Option<u64>,
+    /// The task fails if it has not ended by this date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline_at: Option<String>,
+    /// The task starts when these tasks are done, such as `t42`. It fails if one of them ends without a result.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// The tasks in `after` may end in any way.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub any_end: bool,
+    /// The names of the limits under which the task runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<String>,
+    /// Of all tasks with the same value, one runs at a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub one_per: Option<String>,
+}
+
+impl NewTask {
+    /// Returns a task with this payload as JSON, and with the defaults.
+    #[must_use]
+    pub fn new(kind: impl Into<String>, payload: &impl Serialize) -> Self {
+        let payload = to_raw_value(payload).expect("payloads are plain data");
+        Self { kind: kind.into(), payload: Some(payload), ..Self::default() }
+    }
+}
+
+words! {
+    /// The guarantee about the number of runs of a task.
+    Delivery {
+        /// The task runs again if its result is not known.
+        AtLeastOnce = "at-least-once",
+        /// The task never runs twice. If its worker is lost, the task is lost, too.
+        AtMostOnce = "at-most-once",
+    }
+}
+
+/// Tasks to record together: either all of them are recorded, or none.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewTasks {
+    /// The tasks, at least 1 and at most 1000.
+    pub tasks: Vec<NewTask>,
+}
+
+/// A task that was recorded, or found by its once key.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Recorded {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the task, such as `t42`.
+    pub id: String,
+    /// True if this request recorded the task. False if an earlier one did, with the same once key.
+    pub fresh: bool,
+    /// The once key of the task, if it has one.
+    pub once_key: Option<String>,
+    /// A warning, if the task was recorded earlier with another payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+/// The recorded tasks of a batch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RecordedTasks {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The tasks, in the order of the request.
+    pub tasks: Vec<RecordedTask>,
+}
+
+/// One task of a batch. It was recorded, or found by its once key.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RecordedTask {
+    /// The id of the task, such as `t42`.
+    pub id: String,
+    /// True if this request recorded the task. False if an earlier one did, with the same once key.
+    pub fresh: bool,
+}
+
+/// The cancellation of a task.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct CancelTask {
+    /// The reason, which is shown with the task.
+    #[serde(default)]
+    pub reason: String,
+}
+
+/// The waiting tasks to remove. All given conditions must hold.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PurgeTasks {
+    /// Only tasks of this kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// Only tasks that were submitted within this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// Only tasks that were submitted after this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// Only tasks that were submitted before this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<String>,
+    /// Confirms that all waiting tasks are meant if there is no condition.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub all: bool,
+    /// The reason, which clients that wait for the tasks see.
+    #[serde(default)]
+    pub reason: String,
+}
+
+/// The removal of waiting tasks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PurgedTasks {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The number of removed tasks.
+    pub purged: u64,
+    /// The value of `after` for the next request, if there may be more tasks to remove.
+    pub next: Option<String>,
+}
+
+/// A task with its history. All times are in milliseconds of the cluster's clock, which stands still without a master.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Task {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the task, such as `t42`.
+    pub id: String,
+    /// The kind of the task, which decides which handler runs it.
+    pub kind: String,
+    /// The state of the task.
+    pub state: TaskState,
+    /// True if the task has ended, so that its state never changes again.
+    pub is_final: bool,
+    /// The number of attempts so far.
+    pub attempts: u32,
+    /// The once key of the task, if it has one.
+    pub once_key: Option<String>,
+    /// The tenant of the task, if it has one. Only in lists of tasks, and in the answer about a single task if the
+    /// request does not wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// The time at which the task was recorded.
+    pub submitted_ms: u64,
+    /// The earliest time of the next attempt, while the task is pending.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_before_ms: Option<u64>,
+    /// The tasks that have to end before this one starts. Only in the answer about a single task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// The time by which the task must have ended. Only in the answer about a single task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
+    /// The id of the present attempt, such as `t42#1`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<String>,
+    /// The fence of the present attempt. It is larger than that of every earlier attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<u64>,
+    /// The id of the node that runs the present attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// The name of that node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// The session of that node, such as `s42`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session: Option<String>,
+    /// The time at which the present attempt was assigned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// The progress of the present attempt, if it reports any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<TaskProgress>,
+    /// The output of the task. It may also exist if the task has failed or was cancelled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<String>,
+    /// The encoding of `output`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_encoding: Option<Encoding>,
+    /// The reason why the task has failed, was cancelled or is lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The time at which the task ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<u64>,
+    /// The dead task that this one replays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replay_of: Option<String>,
+    /// The task that replays this one. Only in the answer for a single task, and only if the request does not wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replay: Option<String>,
+    /// The limits on further attempts. In the same answers as `replay`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub budget: Option<Budget>,
+    /// The history of the task, oldest event first. If it is too long, the oldest events are missing.
+    pub history: Vec<TaskEvent>,
+}
+
+impl Task {
+    /// Returns the bytes of the output, if there is one.
+    #[must_use]
+    pub fn output(&self) -> Option<Vec<u8>> {
+        decoded(self.output.as_deref(), self.output_encoding.as_ref())
+    }
+}
+
+words! {
+    /// The state of a task.
+    TaskState {
+        /// The task waits for a node that runs it.
+        Pending = "pending",
+        /// A node runs the task.
+        Assigned = "assigned",
+        /// The task has ended with a result.
+        Done = "done",
+        /// The task has failed, and no further attempt follows.
+        Failed = "failed",
+        /// A client has cancelled the task.
+        Cancelled = "cancelled",
+        /// The task must not run twice, and its worker was lost. It may or may not have run.
+        Lost = "lost",
+    }
+}
+
+/// An event in the history of a task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TaskEvent {
+    /// The time of the event.
+    pub at_ms: u64,
+    /// The number of the attempt, counted from 1. It is 0 if the event is about the whole task.
+    pub attempt: u32,
+    /// The kind of the event.
+    pub event: TaskEventKind,
+    /// The event as a sentence.
+    pub text: String,
+    /// The id of the node that got the attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// The name of that node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// The reason why the attempt was taken back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<ReleaseCause>,
+    /// The fence of the late result that was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<u64>,
+}
+
+words! {
+    /// The kind of an event in the history of a task.
+    TaskEventKind {
+        /// The attempt was assigned to a node.
+        Assigned = "assigned",
+        /// The attempt was taken back from its node.
+        Released = "released",
+        /// The result of the attempt was recorded.
+        Done = "done",
+        /// The attempt has failed.
+        Failed = "failed",
+        /// The attempt had been taken back when its result arrived, so the result was refused.
+        LateResultRefused = "late-result-refused",
+        /// A client has cancelled the task.
+        Cancelled = "cancelled",
+    }
+}
+
+words! {
+    /// The reason why an attempt was taken back from its node.
+    ReleaseCause {
+        /// The worker is dead: its connection was closed, and a new one was refused.
+        Evidence = "evidence",
+        /// The worker's session ended.
+        SessionEnded = "session-ended",
+        /// The worker no longer holds the attempt.
+        NotHeld = "not-held",
+        /// The attempt exceeded its time limit.
+        TimedOut = "timed-out",
+        /// The worker handed the attempt back.
+        HandedBack = "handed-back",
+    }
+}
+
+/// One page of a list of tasks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct Tasks<T = Task> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The tasks, in the requested order.
+    pub tasks: Vec<T>,
+    /// The value of `after` or `before` for the next page, if there may be more tasks.
+    pub next: Option<String>,
+}
+
+/// Those of the requested tasks that have ended.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct EndedTasks<T = Task> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The tasks that have ended.
+    pub tasks: Vec<T>,
+    /// The ids of the tasks that do not exist, for example because their records have expired.
+    pub missing: Vec<String>,
+}
+
+/// Deserializes any JSON value, including `null`, as the exact text that was sent. An absent field becomes `None`.
+fn raw<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::<RawValue>::deserialize(source).map(Some)
+}
+
+impl From<&state::TaskState> for TaskState {
+    fn from(state: &state::TaskState) -> Self {
+        match state {
+            state::TaskState::Pending { .. } => Self::Pending,
+            state::TaskState::Assigned { .. } => Self::Assigned,
+            state::TaskState::Done { .. } => Self::Done,
+            state::TaskState::Failed { .. } => Self::Failed,
+            state::TaskState::Cancelled { .. } => Self::Cancelled,
+            state::TaskState::Lost { .. } => Self::Lost,
+        }
+    }
+}
+
+impl From<state::ReleaseCause> for ReleaseCause {
+    fn from(cause: state::ReleaseCause) -> Self {
+        match cause {
+            state::ReleaseCause::Evidence => Self::Evidence,
+            state::ReleaseCause::SessionEnded => Self::SessionEnded,
+            state::ReleaseCause::NotHeld => Self::NotHeld,
+            state::ReleaseCause::TimedOut => Self::TimedOut,
+            state::ReleaseCause::HandedBack => Self::HandedBack,
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Programs that run tasks: `/v1/workers`.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::types::{Encoding, Schema, TaskProgress, TaskState};
+
+/// A program that runs tasks of these kinds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewWorker {
+    /// The kinds of task.
+    pub kinds: Vec<String>,
+    /// The number of tasks that it runs at the same time. The default is 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slots: Option<u32>,
+    /// Time for which it may be silent. After that, its tasks run again elsewhere. The default is ten seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+}
+
+/// A program that has registered.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RegisteredWorker {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the worker. Only this node knows it.
+    pub worker: String,
+    /// Time for which the worker may be silent.
+    pub ttl_ms: u64,
+    /// The id of the node.
+    pub node: String,
+}
+
+/// A worker's request for attempts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct PollTasks {
+    /// The maximum number of attempts. The default is 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<u32>,
+    /// Time to wait for the first one. It is at most half of the worker's `ttl_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u64>,
+    /// The fences of all attempts that the worker has. Others that it has got before end, unless this request repeats the
+    /// one that has got them, with the same `Idempotency-Key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<Vec<u64>>,
+}
+
+/// Attempts for a worker.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PolledTasks {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The attempts. There are none if the wait has expired.
+    pub tasks: Vec<PolledTask>,
+    /// True if the node is shutting down. The worker should end its attempts and register at another node.
+    pub is_leaving: bool,
+}
+
+/// An attempt for a worker.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PolledTask {
+    /// The id of the task, such as `t42`.
+    pub id: String,
+    /// The id of the attempt, such as `t42#1`.
+    pub attempt: String,
+    /// The fence of the attempt. It is larger than that of every earlier attempt.
+    pub fence: u64,
+    /// The kind of the task.
+    pub kind: String,
+    /// The input of the task.
+    pub payload: Option<String>,
+    /// The encoding of `payload`.
+    pub payload_encoding: Option<Encoding>,
+    /// A key that is the same in all attempts of this task.
+    pub once_key: String,
+    /// The time limit for the attempt. 0 means no limit.
+    pub timeout_ms: u64,
+    /// The last checkpoint of an earlier attempt, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<String>,
+    /// The encoding of `checkpoint`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint_encoding: Option<Encoding>,
+    /// The previous attempt, if one may have begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<PreviousAttempt>,
+    /// The span of the attempt (W3C Trace Context), if the task has a trace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traceparent: Option<String>,
+}
+
+/// An earlier attempt, which ended without a result.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PreviousAttempt {
+    /// The number of the attempt, counted from 1.
+    pub number: u32,
+    /// The id of the node that ran it, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// The way in which it ended.
+    pub end: PreviousEnd,
+    /// The error message, if it has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
+words! {
+    /// The way in which an attempt ended without a result. All words but the first and the last one are those of a
+    /// [`ReleaseCause`](crate::types::ReleaseCause).
+    PreviousEnd {
+        /// The attempt has failed.
+        Failed = "failed",
+        /// The worker is dead.
+        Evidence = "evidence",
+        /// The worker's session ended.
+        SessionEnded = "session-ended",
+        /// The worker no longer held the attempt.
+        NotHeld = "not-held",
+        /// The attempt exceeded its time limit.
+        TimedOut = "timed-out",
+        /// The worker handed the attempt back.
+        HandedBack = "handed-back",
+        /// The node could not find out.
+        Unknown = "unknown",
+    }
+}
+
+/// A sign of life of a worker.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct WorkerHeartbeat {
+    /// The fences of all attempts that the worker has.
+    pub held: Vec<u64>,
+    /// Time to wait until one of them must stop. It is at most half of the worker's `ttl_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u64>,
+    /// The progress of the attempts that report any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub progress: Vec<AttemptProgress>,
+}
+
+/// The progress of one of a worker's attempts.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct AttemptProgress {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The part of the work that is done, from 0 to 1, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fraction: Option<f64>,
+    /// The progress in words.
+    #[serde(default)]
+    pub text: String,
+}
+
+impl AttemptProgress {
+    /// Returns the progress of the attempt with this fence.
+    #[must_use]
+    pub fn new(fence: u64, TaskProgress { fraction, text }: TaskProgress) -> Self {
+        Self { fence, fraction, text }
+    }
+}
+
+/// The answer to a sign of life.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct WorkerOrders {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The fences of the attempts that must stop: the task was cancelled, or its time is over, or another worker may run
+    /// it.
+    pub stop: Vec<u64>,
+}
+
+/// The result of an attempt.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct CompleteAttempt {
+    /// The id of the attempt, such as `t42#1`.
+    pub attempt: String,
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The output of the task.
+    #[serde(default)]
+    pub output: String,
+    /// The encoding of `output`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_encoding: Option<Encoding>,
+    /// Changes that are written together with the result, in the form of the lines of `TENURE_EFFECTS`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Value>,
+}
+
+/// The failure of an attempt.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct FailAttempt {
+    /// The id of the attempt, such as `t42#1`.
+    pub attempt: String,
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The reason.
+    pub message: String,
+    /// False if another attempt would fail, too. The default is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry: Option<bool>,
+    /// The output of the attempt before it failed.
+    #[serde(default)]
+    pub output: String,
+    /// The encoding of `output`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_encoding: Option<Encoding>,
+}
+
+/// The answer to a result that was recorded.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RecordedAttempt {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the attempt.
+    pub attempt: String,
+    /// The state of the task.
+    pub state: TaskState,
+}
+
+/// The state with which the next attempt continues, if this one is lost or fails.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewCheckpoint {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The state.
+    pub checkpoint: String,
+    /// The encoding of `checkpoint`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint_encoding: Option<Encoding>,
+}
+
+/// A task that runs only if an attempt ends without a result, and then undoes a side effect.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewUndo {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The kind of the task.
+    pub kind: String,
+    /// The input of the task.
+    #[serde(default)]
+    pub payload: String,
+    /// The encoding of `payload`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_encoding: Option<Encoding>,
+}
+
+/// Output of an attempt while it runs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewOutput {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The number of bytes that the attempt has written before these. With it, a repeated request stores nothing twice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offset: Option<u64>,
+    /// The output.
+    pub output: String,
+    /// The encoding of `output`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_encoding: Option<Encoding>,
+}
+
+/// The answer to a request that changes only the worker.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ChangedWorker {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the worker.
+    pub worker: String,
+}

@@ -1,0 +1,40 @@
+//! The requests and answers of the HTTP interface. The node, the command line and the tests use the same types.
+//! They and their comments are also the source of `/openapi.json`.
+//!
+//! # Invariants
+//!
+//! * A node reads requests strictly: an unknown field is an error, because it is nearly always a misspelled one.
+//! * A client reads answers tolerantly: unknown fields are ignored, missing fields get their default, and unknown words
+//!   are kept. So it understands nodes of other releases.
+//! * The names of times contain the unit. Node ids have 16 hexadecimal digits. Ids of tasks, sessions and claims look
+//!   like `t42`, `s42` and `c42`.
+
+pub use crate::access::join_tokens::*;
+pub use crate::access::tokens::*;
+pub use crate::cluster::events::*;
+pub use crate::cluster::roster::*;
+pub use crate::cluster::status::*;
+pub use crate::coordination::rights::*;
+pub use crate::coordination::sessions::*;
+pub use crate::document::{BODY_MAX, Document, SCHEMA, Schema};
+pub use crate::encoding::{Encoded, Encoding, base64, coded, decoded, encoded, from_base64, given};
+pub use crate::keys::kv::*;
+pub use crate::keys::tree::*;
+pub use crate::tasks::dead_tasks::*;
+pub use crate::tasks::explanation::*;
+pub use crate::tasks::kinds::*;
+pub use crate::tasks::limits::*;
+pub use crate::tasks::progress::*;
+pub use crate::tasks::schedules::*;
+pub use crate::tasks::task::*;
+pub use crate::tasks::workers::*;
+
+/// Returns a time as the fields with `_ms` have it.
+#[doc(hidden)]
+#[must_use]
+pub fn millis(span: std::time::Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The routes that need no token, beside the files of the page.
+pub const PUBLIC: [&str; 3] = ["/livez", "/readyz", crate::openapi::PATH];

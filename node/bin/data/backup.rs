@@ -1,0 +1,322 @@
+//! `tenure backup`: saves the data of a running cluster in a file, checks such a file, and makes a new cluster from it.
+//!
+//! # Invariants
+//!
+//! * A file gets its name only when the backup is whole, checked and durable. An earlier file of that name stays until
+//!   then.
+//! * `verify` and `restore` need no cluster, and check everything before they change anything.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write as _};
+use std::path::{Path, PathBuf};
+
+use actors::store::backup::{Backup, BackupError, Decoder, Description, Piece};
+use actors::store::{self, RestoreError, StoreError};
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use cli::shell::exit::Exit;
+use cli::shell::frame::Frame;
+use cli::shell::output::{Format, Output, Paint};
+use cli::shell::signals::interrupted;
+use jiff::Timestamp;
+use protocol::replica::Successor;
+use protocol::state::Contents;
+use protocol::{ClusterId, NodeId};
+use serde::Serialize;
+use tempfile::NamedTempFile;
+
+use crate::data::start_command::starting;
+use crate::data::successor_clock::warn_of_clock;
+
+/// The verbs under `backup`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Verb {
+    /// Save the data of the running cluster in a file
+    ///
+    /// The backup has the state after one log entry, and every write that was acknowledged before the command began.
+    /// The cluster continues to work. --timeout limits each wait for the node, not the whole transfer.
+    Save {
+        /// The file, readable only by its owner. An earlier backup there is replaced when the new one is complete. `-`
+        /// writes to stdout
+        file: PathBuf,
+    },
+    /// Check a backup, and show its content
+    Verify {
+        /// The file, `-` for stdin
+        file: PathBuf,
+    },
+    /// Make a new cluster from a backup, when the old one is lost
+    ///
+    /// Creates the data folder of its first node. Clients lose their sessions, and their locks are free when the time
+    /// to live has passed. Old data folders do not fit the new cluster.
+    Restore(Restore),
+}
+
+/// Flags of `backup restore`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Restore {
+    /// The backup, `-` for stdin
+    file: PathBuf,
+    /// Data folder for the first node of the new cluster; it must be empty or missing
+    #[arg(long, env = "TENURE_DATA", default_value = "tenure-data", value_name = "FOLDER")]
+    data: PathBuf,
+    /// Name of the new cluster [default: the name of the old one]
+    #[arg(long, env = "TENURE_CLUSTER", value_parser = parse::cluster)]
+    cluster: Option<String>,
+}
+
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Save { file } => tokio::select! {
+            saved = save(&file, frame) => saved,
+            // An incomplete file is removed when the other future is dropped.
+            exit = interrupted() => Ok(exit),
+        },
+        Verb::Verify { file } => {
+            let backup = read(&file)?;
+            let report = Report::new(&file, &backup.description, &backup.saved.state().contents(), backup.bytes);
+            report.print(None, &frame.output);
+            Ok(Exit::OK)
+        }
+        Verb::Restore(args) => restore(&args, &frame.output),
+    }
+}
+
+async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let output = &frame.output;
+    let mut target = Target::new(file, output)?;
+    let mut download = frame.cluster()?.open("/v1/backup").await?;
+    let (mut decoder, mut description) = (Decoder::default(), None);
+    while let Some(bytes) = download.next().await? {
+        decoder.add(&bytes);
+        while let Some(piece) = decoder.next_piece().map_err(|error| broken(&download.node, &error))? {
+            if let Piece::Description(found) = piece {
+                description = Some(*found);
+            }
+        }
+        target.write(&bytes, output)?;
+    }
+    let len = decoder.finish().map_err(|error| broken(&download.node, &error))?;
+    target.finish()?;
+    let description = description.expect("a whole backup has a description");
+    let report = Report::new(file, &description, &description.contents, len);
+    match target {
+        Target::File { .. } => report.print(None, output),
+        // The backup itself is on stdout.
+        Target::Stdout => output.note(report.in_words()),
+    }
+    Ok(Exit::OK)
+}
+
+/// Returns the error for a backup that arrived damaged or incomplete.
+fn broken(node: &str, error: &BackupError) -> Diagnostic {
+    Diagnostic::new(Code::Unreachable, format!("{node} sent no whole backup: {error}"))
+        .hint("nothing was saved; try again")
+}
+
+fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
+    let Backup { description, saved, bytes } = read(&args.file)?;
+    let name = args.cluster.as_ref().unwrap_or(&description.cluster);
+    let new = Successor {
+        cluster: ClusterId(rand::random_range(1..=u128::MAX)),
+        node: NodeId(rand::random_range(1..=u64::MAX)),
+    };
+    store::restore(&args.data, &saved, new, name, actors::unix_ms()).map_err(|error| refusal(&error))?;
+    let folder = args.data.display().to_string();
+    let restored =
+        Restored { cluster: name, cluster_id: new.cluster.to_string(), node: new.node.to_string(), folder: &folder };
+    Report::new(&args.file, &description, &saved.state().contents(), bytes).print(Some(restored), output);
+    warn_of_clock(saved.state(), Some(description.unix_ms), output);
+    output.note("Next:");
+    output.note(format!("  {}", starting(name, &args.data)));
+    let target = saved.state().roster().target;
+    if target > 1 {
+        output.note(format!(
+            "  then start {} new nodes together, with empty data folders and --join ADDRESS: they become voters",
+            target - 1
+        ));
+    }
+    Ok(Exit::OK)
+}
+
+/// Returns the error for a backup that was not restored, with a hint.
+fn refusal(error: &RestoreError) -> Diagnostic {
+    let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
+    match error {
+        RestoreError::NotEmpty { .. } => diagnostic.hint("choose an empty or a new folder with --data"),
+        RestoreError::Store(StoreError::Full { .. }) => diagnostic.hint("free some disk space, and try again"),
+        RestoreError::Store(_) => diagnostic.hint("fix the cause, and try again"),
+    }
+}
+
+/// Reads and checks a whole backup.
+fn read(file: &Path) -> Result<Backup, Diagnostic> {
+    let source: Box<dyn Read> = if file == "-" {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(File::open(file).map_err(|error| unusable("read", file, &error))?)
+    };
+    Backup::read(source).map_err(|error| {
+        let diagnostic = Diagnostic::new(Code::Invalid, format!("{}: {error}", file.display()));
+        match error {
+            BackupError::Format { .. } => diagnostic.hint("use the release that saved it, or a later one"),
+            BackupError::Foreign => diagnostic.hint("`tenure backup save` makes backups"),
+            BackupError::Incomplete { .. } | BackupError::Damaged { .. } => diagnostic.hint("use another backup"),
+            BackupError::Io { .. } => diagnostic,
+        }
+    })
+}
+
+/// The destination of a backup.
+enum Target {
+    /// A new file, which gets its name at the end.
+    File { draft: Option<NamedTempFile>, path: PathBuf },
+    /// Standard output.
+    Stdout,
+}
+
+impl Target {
+    fn new(file: &Path, output: &Output) -> Result<Self, Diagnostic> {
+        if file == "-" {
+            return if output.has_terminal() {
+                Err(Diagnostic::new(Code::Usage, "a backup is not text, and stdout is a terminal")
+                    .hint("name a file, or send stdout to a file or to another program"))
+            } else {
+                Ok(Self::Stdout)
+            };
+        }
+        // A symbolic link stays, and its file is replaced.
+        let path = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
+        if path.exists() && !path.is_file() {
+            return Err(Diagnostic::new(Code::Usage, format!("{} is not a regular file", file.display()))
+                .hint("name a file, or use `-` and send stdout there"));
+        }
+        let draft = tempfile::Builder::new().prefix(".tenure-new-").tempfile_in(folder(&path));
+        let draft = draft.map_err(|error| unusable("create", file, &error))?;
+        Ok(Self::File { draft: Some(draft), path })
+    }
+
+    fn write(&mut self, bytes: &[u8], output: &Output) -> Result<(), Diagnostic> {
+        match self {
+            Self::File { draft, path } => {
+                let draft = draft.as_mut().expect("it gets its name only at the end");
+                draft.write_all(bytes).map_err(|error| unusable("write", path, &error))
+            }
+            Self::Stdout => {
+                output.bytes(bytes);
+                Ok(())
+            }
+        }
+    }
+
+    /// Makes the file durable and gives it its name.
+    fn finish(&mut self) -> Result<(), Diagnostic> {
+        let Self::File { draft, path } = self else { return Ok(()) };
+        let draft = draft.take().expect("it is finished once");
+        let named = draft.as_file().sync_all().and_then(|()| draft.persist(&*path).map_err(|error| error.error));
+        named.and_then(|_| File::open(folder(path))?.sync_all()).map_err(|error| unusable("write", path, &error))
+    }
+}
+
+/// Returns the folder of a file.
+fn folder(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn unusable(doing: &str, file: &Path, error: &io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Usage, format!("cannot {doing} {}: {error}", file.display()))
+}
+
+/// The origin and the content of a backup, for programs.
+#[derive(Serialize)]
+struct Report {
+    file: String,
+    bytes: u64,
+    cluster: String,
+    cluster_id: String,
+    /// The time at which it was saved.
+    saved: Option<String>,
+    index: u64,
+    epoch: u64,
+    revision: u64,
+    keys: u64,
+    tasks: u64,
+    counters: u64,
+    rights: u64,
+    /// The hash of keys, tasks and counters.
+    digest: String,
+    /// The hash of the whole state, as in `tenure status`.
+    state_hash: String,
+}
+
+/// The new cluster that was made from a backup.
+#[derive(Serialize)]
+struct Restored<'a> {
+    cluster: &'a str,
+    cluster_id: String,
+    node: String,
+    folder: &'a str,
+}
+
+impl Report {
+    fn new(file: &Path, description: &Description, contents: &Contents, bytes: u64) -> Self {
+        let time = i64::try_from(description.unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        let Contents { summary, counters, digest } = contents;
+        Self {
+            file: file.display().to_string(),
+            bytes,
+            cluster: description.cluster.clone(),
+            cluster_id: description.cluster_id.to_string(),
+            saved: time.map(|time| format!("{time:.0}")),
+            index: description.meta.last.index.0,
+            epoch: description.meta.last.epoch.0,
+            revision: summary.revision.0,
+            keys: summary.keys,
+            tasks: contents.tasks(),
+            counters: *counters,
+            rights: summary.rights,
+            digest: format!("{digest:016x}"),
+            state_hash: format!("{:016x}", summary.hash),
+        }
+    }
+
+    /// Returns the content on one line.
+    fn in_words(&self) -> String {
+        let Self { bytes, index, keys, tasks, counters, digest, .. } = self;
+        format!("{bytes} bytes: {keys} keys  {tasks} tasks  {counters} counters  at entry {index}  digest {digest}")
+    }
+
+    /// Prints the report, and the new cluster if there is one.
+    fn print(&self, restored: Option<Restored<'_>>, output: &Output) {
+        match output.format() {
+            Format::Json | Format::Jsonl => output.json(Document { report: self, restored }),
+            Format::Name => output.line(restored.map_or_else(|| self.digest.clone(), |new| new.cluster_id)),
+            Format::Table | Format::Wide => {
+                let line = |name: &str, value: String| {
+                    output.line(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
+                };
+                let saved = self.saved.as_deref().unwrap_or("-");
+                line("backup", format!("{}  {} bytes", self.file, self.bytes));
+                line("cluster", format!("{}  {}", self.cluster, output.paint(Paint::Dim, &self.cluster_id)));
+                line("saved", format!("{saved}  at entry {} of epoch {}", self.index, self.epoch));
+                let Self { keys, tasks, counters, rights, .. } = self;
+                line("holds", format!("{keys} keys  {tasks} tasks  {counters} counters  {rights} rights"));
+                line("digest", self.digest.clone());
+                if let Some(Restored { cluster, cluster_id, folder, .. }) = restored {
+                    let done = output.symbol("✓");
+                    output.line(format!("{done} restored in {folder} as cluster {cluster}  {cluster_id}"));
+                }
+            }
+        }
+    }
+}
+
+/// The JSON document of every verb.
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    /// The new cluster, after `restore`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restored: Option<Restored<'a>>,
+}

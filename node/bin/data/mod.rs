@@ -1,0 +1,6 @@
+//! Commands that read or write the data folder of a node.
+
+pub(crate) mod backup;
+pub(crate) mod recover;
+pub(crate) mod start_command;
+pub(crate) mod successor_clock;

@@ -1,0 +1,357 @@
+//! `tenure node recover`: makes a new cluster from one node's data folder, when a majority of the voters is lost for good.
+//!
+//! It works on files alone and asks no node. So it cannot know that the other voters are lost: it names them, and the
+//! operator decides. It also cannot know which of several folders holds the most: it shows the last entry, and the
+//! operator compares.
+
+use std::io::{IsTerminal as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use actors::store::{Recovery, RecoveryError, StoreError};
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::short;
+use cli::shell::exit::Exit;
+use cli::shell::frame::Frame;
+use cli::shell::output::{Format, Output, Paint};
+use jiff::Timestamp;
+use protocol::replica::{Remembered, Successor, Unrecoverable};
+use protocol::state::{Answer, Query};
+use protocol::{ClusterId, NodeId};
+use serde::{Serialize, Serializer};
+use tenure::cluster::folder::NameFile;
+use tenure::cluster::member_file::{Known, MemberFile};
+
+use crate::data::start_command::starting;
+use crate::data::successor_clock::warn_of_clock;
+
+/// Flags of `node recover`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Data folder to recover; its node must be stopped
+    #[arg(long, env = "TENURE_DATA", default_value = "tenure-data", value_name = "FOLDER")]
+    data: PathBuf,
+    /// Name of the new cluster [default: the name of the old one]
+    #[arg(long, env = "TENURE_CLUSTER", value_parser = parse::cluster)]
+    cluster: Option<String>,
+    /// Show the content of the folder, and change nothing. Compare all folders that are left, and recover the one whose
+    /// last entry has the highest epoch and, within that epoch, the highest index
+    #[arg(long)]
+    dry_run: bool,
+    /// Confirm that the other voters are lost for good, and do not ask
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let output = &frame.output;
+    let recovery = Recovery::read(&args.data, actors::unix_ms()).map_err(|error| refusal(&error, &args))?;
+    let name = name(&args)?;
+    let found = Found::new(&recovery, &args, name);
+    if !output.is_json() {
+        found.show(output);
+    }
+    warn_of_clock(&recovery.remembered.state, None, output);
+    if args.dry_run {
+        if output.is_json() {
+            output.json(found.report(None));
+        }
+        output.note("nothing was changed; without --dry-run, this command makes a new cluster from the folder");
+        return Ok(Exit::OK);
+    }
+    if recovery.is_done_already() {
+        return Err(found.unused());
+    }
+    if !args.yes && !agrees(output)? {
+        return Err(Diagnostic::new(Code::Interrupted, "nothing was changed"));
+    }
+    let new = Successor {
+        cluster: ClusterId(rand::random_range(1..=u128::MAX)),
+        node: NodeId(rand::random_range(1..=u64::MAX)),
+    };
+    let target = recovery.remembered.state.roster().target;
+    let aside = recovery.finish(new, &found.name, actors::unix_ms()).map_err(|error| failure(&error))?;
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(found.report(Some(Recovered {
+            cluster_id: new.cluster.to_string(),
+            node: new.node.to_string(),
+            old_files: &aside,
+        }))),
+        Format::Name => output.line(new.cluster.to_string()),
+        Format::Table | Format::Wide => {
+            output.line(format!("{} recovered as cluster {}", output.symbol("✓"), new.cluster));
+            output.line(format!("  the old files are in {}; delete them when the new cluster works", aside.display()));
+        }
+    }
+    output.note("Next:");
+    output.note(format!("  {}", starting(&found.name, &args.data)));
+    if target > 1 {
+        output.note(format!(
+            "  then start {} new nodes together, with empty data folders and --join ADDRESS: they become voters",
+            target - 1
+        ));
+    }
+    Ok(Exit::OK)
+}
+
+/// The content of a data folder, as it is shown to the operator.
+struct Found<'a> {
+    remembered: &'a Remembered,
+    folder: String,
+    name: String,
+    /// The time at which the node last wrote to its log.
+    written: Option<Timestamp>,
+    /// The path of the log, if the log is damaged.
+    damaged: Option<&'a Path>,
+    voters: Vec<Voter>,
+}
+
+#[derive(Serialize)]
+struct Voter {
+    #[serde(serialize_with = "as_text")]
+    node: NodeId,
+    label: String,
+    link: Option<String>,
+}
+
+/// The content of a data folder, for programs.
+#[derive(Serialize)]
+struct Report<'a> {
+    folder: &'a str,
+    cluster: &'a str,
+    cluster_id: String,
+    node: String,
+    had_vote: bool,
+    voters: &'a [Voter],
+    last_entry: u64,
+    last_entry_epoch: u64,
+    committed: u64,
+    epoch: u64,
+    revision: u64,
+    written: Option<String>,
+    damaged: Option<Damaged<'a>>,
+    keys: u64,
+    tasks: u64,
+    rights: u64,
+    sessions: u64,
+    /// The new cluster, unless this is a dry run.
+    recovered: Option<Recovered<'a>>,
+}
+
+/// A damaged log.
+#[derive(Serialize)]
+struct Damaged<'a> {
+    #[serde(serialize_with = "as_readable")]
+    log: &'a Path,
+    /// The first missing entry.
+    missing_from: u64,
+}
+
+/// The new cluster that was made from a data folder.
+#[derive(Serialize)]
+struct Recovered<'a> {
+    cluster_id: String,
+    node: String,
+    /// The folder with the old files.
+    #[serde(serialize_with = "as_readable")]
+    old_files: &'a Path,
+}
+
+impl<'a> Found<'a> {
+    fn new(recovery: &'a Recovery, args: &Args, name: String) -> Self {
+        let remembered = &recovery.remembered;
+        let known = MemberFile::new(&args.data).read();
+        let sessions = match remembered.state.query(&Query::Nodes) {
+            Answer::Nodes(sessions) => sessions,
+            _ => Vec::new(),
+        };
+        let voter = |&node: &NodeId| {
+            let label = sessions.iter().find(|view| view.node == node).map(|view| view.offer.label.clone());
+            let at = |known: &Known| known.link.to_string();
+            Voter {
+                node,
+                label: label.filter(|label| !label.is_empty()).unwrap_or_else(|| short(node)),
+                link: known.iter().find(|known| known.node == node).map(at),
+            }
+        };
+        Self {
+            remembered,
+            folder: args.data.display().to_string(),
+            name,
+            written: recovery.written.and_then(|time| Timestamp::try_from(time).ok()),
+            damaged: recovery.damaged.as_deref(),
+            voters: remembered.voters.iter().map(voter).collect(),
+        }
+    }
+
+    /// Returns the error for a folder that was recovered already, and was not used since.
+    fn unused(&self) -> Diagnostic {
+        let why = format!("{} was recovered already, and no node has used it since", self.folder);
+        let start = format!("start it: `tenure node --cluster {} --data {}`", self.name, self.folder);
+        Diagnostic::new(Code::Conflict, why).hint(start)
+    }
+
+    /// Returns the voters that the new cluster will not have.
+    fn others(&self) -> Vec<String> {
+        let others = self.voters.iter().filter(|voter| voter.node != self.remembered.node);
+        others.map(Voter::in_words).collect()
+    }
+
+    fn show(&self, output: &Output) {
+        let Remembered { cluster, node, last, committed, epoch, .. } = self.remembered;
+        let line = |name: &str, value: String| {
+            output.line(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
+        };
+        line("folder", self.folder.clone());
+        line("cluster", format!("{}  {}", self.name, output.paint(Paint::Dim, &cluster.to_string())));
+        line("node", node.to_string());
+        let others = self.others();
+        line("others", if others.is_empty() { "none".into() } else { others.join(", ") });
+        let entry = format!("last entry {} of epoch {}", last.index, last.epoch);
+        line("log", format!("{entry}  known as committed up to {committed}  newest epoch {epoch}"));
+        if let Some(damaged) = self.damaged {
+            let missing = format!("entries from {} on are missing", last.index.next());
+            line("damaged", format!("{}: {missing}", damaged.display()));
+        }
+        if let Some(written) = self.written {
+            line("written", format!("{written:.0}"));
+        }
+        let held = self.remembered.summary();
+        let tasks = held.pending + held.assigned + held.done + held.failed;
+        line("holds", format!("{} keys  {tasks} tasks  {} rights  {} sessions", held.keys, held.rights, held.sessions));
+        if !self.remembered.has_vote() {
+            output.note("This node was not a voter. Writes did not wait for it, so it may lack many of them.");
+        }
+        if self.damaged.is_some() {
+            let from = last.index.next();
+            output.note(format!(
+                "The log is damaged. Writes from entry {from} on are missing, even if they were acknowledged."
+            ));
+            output.note("  The folder of another node may hold them.");
+        } else if self.remembered.is_alone() {
+            output.note("This node is the only voter of its cluster. Start it again: it needs no recovery.");
+            output.note("  Recover this folder only if it is a copy, to make a separate cluster from it.");
+        } else {
+            output.note(
+                "Writes may be missing that the other voters acknowledged while this node was disconnected or slow.",
+            );
+            output.note(
+                "  This folder does not show them. If `tenure status` or your monitoring showed a commit index above",
+            );
+            output.note(format!("  {}, the entries after that one are missing.", last.index));
+        }
+        if !self.remembered.is_alone() {
+            output.note("Recover the folder with the newest last entry: the highest epoch, then the highest index.");
+            output.note("  Check every folder that is left with --dry-run before you recover one.");
+        }
+        output.note("The recovery makes a new cluster with all data above, and with this node as its only voter.");
+        output.note(
+            "  New revisions and fences are above all old ones. Clients lose their sessions. The old files are kept.",
+        );
+        output.note(
+            "  The other voters must be lost for good. Otherwise the old cluster may continue beside the new one.",
+        );
+        output.note("  Other nodes join the new cluster with empty data folders. It does not accept old ones.");
+    }
+
+    fn report<'b>(&'b self, recovered: Option<Recovered<'b>>) -> Report<'b> {
+        let Remembered { cluster, node, last, committed, epoch, .. } = self.remembered;
+        let held = self.remembered.summary();
+        Report {
+            folder: &self.folder,
+            cluster: &self.name,
+            cluster_id: cluster.to_string(),
+            node: node.to_string(),
+            had_vote: self.remembered.has_vote(),
+            voters: &self.voters,
+            last_entry: last.index.0,
+            last_entry_epoch: last.epoch.0,
+            committed: committed.0,
+            epoch: epoch.0,
+            revision: held.revision.0,
+            written: self.written.map(|time| format!("{time:.0}")),
+            damaged: self.damaged.map(|log| Damaged { log, missing_from: last.index.next().0 }),
+            keys: held.keys,
+            tasks: held.pending + held.assigned + held.done + held.failed,
+            rights: held.rights,
+            sessions: held.sessions,
+            recovered,
+        }
+    }
+}
+
+impl Voter {
+    fn in_words(&self) -> String {
+        match &self.link {
+            Some(link) => format!("{} ({link})", self.label),
+            None => self.label.clone(),
+        }
+    }
+}
+
+fn as_text<S: Serializer>(node: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(node)
+}
+
+/// Writes a path that may not be UTF-8. The derived form of a path fails then, after the recovery is done.
+fn as_readable<S: Serializer>(path: &&Path, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&path.display())
+}
+
+/// Returns the name of the new cluster: the value of `--cluster`, or the name of the old cluster.
+fn name(args: &Args) -> Result<String, Diagnostic> {
+    args.cluster.clone().or_else(|| NameFile::new(&args.data).read()).ok_or_else(|| {
+        Diagnostic::new(Code::Usage, format!("{} does not contain the name of its cluster", args.data.display()))
+            .hint("set the name of the new cluster with --cluster")
+    })
+}
+
+/// Asks the operator for confirmation. Fails if there is no terminal to ask on.
+fn agrees(output: &Output) -> Result<bool, Diagnostic> {
+    if !std::io::stdin().is_terminal() || output.is_json() {
+        return Err(Diagnostic::new(
+            Code::Usage,
+            "nothing was changed: confirm that the other voters are lost for good",
+        )
+        .hint("check the folder with --dry-run, then add --yes"));
+    }
+    let mut err = std::io::stderr().lock();
+    let asked =
+        write!(err, "Are the other voters lost for good, and shall this be done? [y/N] ").and_then(|()| err.flush());
+    let mut answer = String::new();
+    let read = asked.and_then(|()| std::io::stdin().read_line(&mut answer));
+    read.map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read the answer: {error}")))?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+/// Returns the error for a folder that cannot be recovered, with a hint.
+fn refusal(error: &RecoveryError, args: &Args) -> Diagnostic {
+    let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
+    let folder = args.data.display();
+    match error {
+        RecoveryError::NoData(_) => diagnostic.hint("set the data folder of a node that is left with --data"),
+        RecoveryError::Unrecoverable { why: Unrecoverable::Unreadable(_), .. } => diagnostic.hint(OTHER_FOLDER),
+        RecoveryError::Unrecoverable { .. } => {
+            diagnostic.hint("recover the folder of a voter; `tenure members` shows the roles while a node runs")
+        }
+        RecoveryError::Store(StoreError::InUse { .. }) => {
+            diagnostic.hint(format!("stop that node first; its data stays in {folder}, even if it has no quorum"))
+        }
+        RecoveryError::Store(StoreError::Corrupt { .. } | StoreError::Retired { .. }) => diagnostic.hint(OTHER_FOLDER),
+        RecoveryError::Store(error) => failure(error),
+    }
+}
+
+/// Returns the error for a folder that could not be changed, with a hint.
+fn failure(error: &StoreError) -> Diagnostic {
+    let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
+    match error {
+        StoreError::Full { .. } => {
+            diagnostic.hint("free as much disk space as the folder uses, and try again; no data was lost")
+        }
+        StoreError::Format { .. } => diagnostic.hint("use the version of the program that wrote it"),
+        _ => diagnostic.hint("fix the cause, and try again; no data was lost"),
+    }
+}
+
+const OTHER_FOLDER: &str = "the folder was not changed; keep it, and recover the folder of another voter or a backup";

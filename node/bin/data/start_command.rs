@@ -1,0 +1,27 @@
+//! The command that `node recover` and `backup restore` suggest for the folder that they have written.
+
+use std::path::Path;
+
+use cli::shell::value::{cell, quoted};
+
+/// Returns the command that starts a node of a new cluster with this data folder, and the flags that it needs besides.
+pub(crate) fn starting(cluster: &str, data: &Path) -> String {
+    // The name comes from a file, which anyone may have written.
+    let word = |text: &str| quoted(&cell(Some(text), None));
+    let (cluster, data) = (word(cluster), word(&data.to_string_lossy()));
+    format!("tenure node --cluster {cluster} --data {data}     with --secret, --listen and --http as before")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_that_starts_a_node_can_be_copied_into_a_shell() {
+        let plain = starting("photos", Path::new("/srv/tenure"));
+        assert!(plain.starts_with("tenure node --cluster photos --data /srv/tenure  "), "{plain}");
+        let quoted = starting("my photos", Path::new("/srv/it's new"));
+        assert!(quoted.starts_with(r"tenure node --cluster 'my photos' --data '/srv/it'\''s new'  "), "{quoted}");
+        assert!(quoted.contains("--secret"), "{quoted}");
+    }
+}

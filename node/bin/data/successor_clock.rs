@@ -1,0 +1,39 @@
+//! The check of the wall clock, from which a restored or recovered cluster takes its first numbers.
+
+use cli::shell::output::Output;
+use jiff::Timestamp;
+use protocol::replica::is_clock_unfit;
+use protocol::state::State;
+
+/// Warns if the clock is evidently wrong for the successor of this state. `saved_ms` is the date of a backup.
+pub(crate) fn warn_of_clock(state: &State, saved_ms: Option<u64>, output: &Output) {
+    let Some(doubt) = doubt(state, saved_ms, actors::unix_ms()) else { return };
+    output.note(format!("warning: the clock of this machine shows {:.0}, {doubt}", Timestamp::now()));
+    output
+        .note("  The new fences may be below those of an earlier restore or recovery, and above those of a later one.");
+    output.note("  If the clock is wrong, set it, and make the new cluster again before you start a node.");
+}
+
+fn doubt(state: &State, saved_ms: Option<u64>, now_ms: u64) -> Option<&'static str> {
+    if saved_ms.is_some_and(|saved_ms| saved_ms.saturating_sub(now_ms) > SKEW_MS) {
+        return Some("which is before the backup was saved");
+    }
+    is_clock_unfit(state, now_ms).then_some("which does not fit the revisions in this data")
+}
+
+/// The difference between the clocks of two machines that is no reason for a warning.
+const SKEW_MS: u64 = 60_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_before_the_backup_or_in_1970_is_doubted() {
+        let (state, now_ms) = (State::default(), 1_800_000_000_000);
+        assert_eq!(doubt(&state, Some(now_ms + SKEW_MS), now_ms), None);
+        assert_eq!(doubt(&state, None, now_ms), None);
+        assert!(doubt(&state, Some(now_ms + SKEW_MS + 1), now_ms).is_some());
+        assert!(doubt(&state, None, 60_000).is_some());
+    }
+}

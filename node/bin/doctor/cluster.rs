@@ -1,0 +1,312 @@
+//! A running cluster: its nodes, voters, releases, quota and elections.
+
+use std::collections::BTreeMap;
+
+use api::client::Cluster;
+use api::diagnostic::Diagnostic;
+use api::types::{Member, Members, Part, Presence, Quota, RosterStatus, Seat};
+use protocol::version::Version;
+
+use super::clock::{self, Ahead};
+use super::finding::{Finding, Level, list, size};
+use super::nodes::{Answer, Nodes};
+
+/// The answers of a cluster.
+#[derive(Debug)]
+pub(super) struct Seen {
+    members: Vec<Member>,
+    /// `None` without a master.
+    roster: Option<RosterStatus>,
+    /// `None` without a master.
+    pub(super) quota: Option<Quota>,
+    nodes: Nodes,
+}
+
+impl Seen {
+    /// Asks the cluster, and then its nodes.
+    ///
+    /// # Errors
+    ///
+    /// If no node answers.
+    pub(super) async fn ask(client: &Cluster) -> Result<Self, Diagnostic> {
+        let answer: Members = client.get("/v1/members").await?;
+        let (roster, quota, nodes) = tokio::join!(
+            client.get::<RosterStatus>("/v1/roster"),
+            client.get::<Quota>("/v1/quota"),
+            Nodes::ask(client, &answer.members),
+        );
+        Ok(Self { members: answer.members, roster: roster.ok(), quota: quota.ok(), nodes })
+    }
+
+    /// Returns the name of the cluster, for people.
+    pub(super) fn name(&self) -> String {
+        let status = self.nodes.answers.first().map(|answer| &answer.status);
+        status.map_or_else(|| "a cluster".to_owned(), |status| format!("cluster {}", status.cluster))
+    }
+
+    /// Judges the answers. With `is_here`, the clock of this machine is compared with those of the nodes.
+    pub(super) fn judge(self, is_here: bool) -> Vec<Finding> {
+        let Self { members, roster, quota, nodes: Nodes { answers, missing } } = self;
+        let mut findings = missing;
+        findings.extend(judge_unready(&answers));
+        findings.extend(roster.iter().flat_map(judge_voters));
+        findings.extend(judge_members(&members));
+        findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
+        findings.extend(quota.iter().flat_map(judge_quota));
+        findings.extend(judge_election(&answers));
+        findings.extend(answers.iter().filter_map(Answer::judge_disk));
+        let clocks = answers.iter().filter_map(|answer| Some((answer.status.label.clone(), answer.clock?)));
+        let own = is_here.then(|| ("this machine".to_owned(), Ahead::NONE));
+        findings.extend(clock::judge(&clocks.chain(own).collect::<Vec<_>>()));
+        findings
+    }
+}
+
+/// A reason why nodes are not ready.
+struct Problem<'a> {
+    /// The names of the nodes.
+    nodes: Vec<&'a str>,
+    hint: Option<&'a str>,
+}
+
+/// Judges the conditions for readiness. Nodes with the same problem share a finding.
+fn judge_unready(answers: &[Answer]) -> Vec<Finding> {
+    let mut problems: BTreeMap<(&str, &str), Problem<'_>> = BTreeMap::new();
+    for Answer { status, .. } in answers {
+        // A node without a master gives the remedy only once, for all conditions.
+        let general = status.waits_for.as_ref().and_then(|wait| wait.hint.as_deref());
+        for unready in &status.unready {
+            let problem = problems.entry((unready.check.as_str(), unready.why.as_str()));
+            let hint = unready.hint.as_deref().or(general);
+            problem.or_insert_with(|| Problem { nodes: Vec::new(), hint }).nodes.push(&status.label);
+        }
+    }
+    if problems.is_empty() {
+        return vec![Finding::new(Level::Ok, "ready", "nodes that are ready", answers.len().to_string())];
+    }
+    let judged = problems.into_iter().map(|((check, why), Problem { nodes, hint })| {
+        // A node without its seat works, but may have to replace a voter.
+        let level = if check == "seat" { Level::Warning } else { Level::Fault };
+        let finding = Finding::new(level, "ready", list(&nodes), why).should_be("ready");
+        finding.remedy(hint.unwrap_or("see the log of the node"))
+    });
+    judged.collect()
+}
+
+/// Judges the number of voters, and each voter that does not answer.
+fn judge_voters(roster: &RosterStatus) -> Vec<Finding> {
+    let voters = roster.voters.len();
+    let more = if usize::from(roster.target) > voters {
+        "start more nodes with --join: they become voters"
+    } else {
+        "start more nodes with --join, then `tenure node promote NAME`"
+    };
+    let (level, remedy) = match voters {
+        0 => return Vec::new(),
+        1 => (Level::Warning, format!("all data is lost with the disk of this voter; {more}")),
+        2 => (Level::Warning, format!("nothing works without one of the two; {more}")),
+        4 | 6 => (Level::Note, "promote or demote one node: an even number survives no more failures".to_owned()),
+        _ => (Level::Ok, String::new()),
+    };
+    let count = Finding::new(level, "voters", "voters", voters.to_string()).should_be("3, 5 or 7").remedy(remedy);
+    let silent = roster.voters.iter().filter(|seat| seat.is_here == Some(false)).map(|Seat { label, .. }| {
+        let finding = Finding::new(Level::Fault, "voters", format!("voter {label}"), "does not answer the master");
+        finding.should_be("linked").remedy(format!(
+            "start it again, or check the network; if it is lost for good: `tenure node remove {label}`"
+        ))
+    });
+    std::iter::once(count).chain(silent).collect()
+}
+
+/// Judges the nodes without a vote. The roster shows the voters.
+fn judge_members(members: &[Member]) -> Vec<Finding> {
+    let is_voter = |member: &Member| matches!(member.role, Some(Part::Master | Part::Voter));
+    let is_foreign = |member: &Member| member.foreign_cluster.is_some();
+    let is_alive = |member: &Member| member.state == Some(Presence::Alive);
+    // Without a master, the sessions may be unknown.
+    let has_sessions = members.iter().any(|member| member.session.is_some());
+    let silent = labels(members, |member| member.state == Some(Presence::Unreachable) && !is_voter(member));
+    let unlinked = labels(members, |member| {
+        has_sessions && is_alive(member) && member.session.is_none() && !is_voter(member) && !is_foreign(member)
+    });
+    let problems = [
+        (silent, "no answer", "start them again, or take them away with `tenure node remove NAME`"),
+        (
+            unlinked,
+            "gossip (UDP), but no link (TCP)",
+            "let firewalls pass TCP at the port of --listen, between all nodes",
+        ),
+        (
+            labels(members, is_foreign),
+            "in another cluster of this name",
+            "start them with --join and an empty data folder",
+        ),
+    ];
+    let found = problems.into_iter().filter(|(names, ..)| !names.is_empty()).map(|(names, value, remedy)| {
+        Finding::new(Level::Warning, "members", list(&names), value).should_be("linked").remedy(remedy)
+    });
+    let found: Vec<Finding> = found.collect();
+    if found.is_empty() {
+        return vec![Finding::new(Level::Ok, "members", "nodes", members.len().to_string())];
+    }
+    found
+}
+
+/// Returns the names of the members that fulfil `is_meant`.
+fn labels(members: &[Member], is_meant: impl Fn(&Member) -> bool) -> Vec<&str> {
+    members.iter().filter(|member| is_meant(member)).map(|member| member.label.as_str()).collect()
+}
+
+/// Judges the releases of the nodes, and the version of the cluster if a node has told it.
+fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
+    let mut releases: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in members {
+        if let Some(build) = &member.build {
+            releases.entry(build).or_default().push(&member.label);
+        }
+    }
+    let named = releases.iter().map(|(release, names)| format!("{release} ({})", list(names)));
+    let named = named.collect::<Vec<_>>().join(", ");
+    let version_text = version.map_or(String::new(), |version| format!("; cluster version {version}"));
+    let is_own = releases.keys().eq([&env!("CARGO_PKG_VERSION")]);
+    let (level, remedy) = if releases.len() > 1 {
+        (Level::Note, "upgrade the others, one after the other")
+    } else if is_own && version.is_some_and(|version| version < Version::NEWEST.0) {
+        (Level::Note, "the version rises when every voter and learner runs: start them, or `tenure node remove NAME`")
+    } else {
+        (Level::Ok, "")
+    };
+    Finding::new(level, "releases", "releases of the nodes", format!("{named}{version_text}"))
+        .should_be("one release, and its cluster version")
+        .remedy(remedy)
+}
+
+fn judge_quota(quota: &Quota) -> Vec<Finding> {
+    let judge = |what: &str, taken: u64, limit: u64, remedy: &str| {
+        let level = if taken >= limit {
+            Level::Fault
+        } else if taken >= limit / 10 * 8 {
+            Level::Warning
+        } else {
+            Level::Ok
+        };
+        Finding::new(level, "quota", what, size(taken))
+            .should_be(format!("below 80 % of {}", size(limit)))
+            .remedy(remedy)
+    };
+    vec![
+        judge("data", quota.taken_bytes, quota.quota_bytes, "delete data, or raise the quota: `tenure quota SIZE`"),
+        judge(
+            "unfinished tasks",
+            quota.backlog_bytes,
+            quota.backlog_max_bytes,
+            "start more nodes, or `tenure task purge --kind KIND`",
+        ),
+    ]
+}
+
+/// Judges the time since the last election, if the nodes tell it. The first election of a cluster does not count.
+fn judge_election(answers: &[Answer]) -> Option<Finding> {
+    let epoch = answers.iter().map(|answer| answer.status.epoch).max().filter(|epoch| *epoch > FIRST_EPOCH)?;
+    // A node that has just started has just entered the epoch, although the election was earlier.
+    let current = answers.iter().filter(|answer| answer.status.epoch == epoch);
+    let age_s = current.filter_map(|answer| answer.epoch_age_s).max()?.max(0);
+    let level = if age_s < QUIET_S { Level::Note } else { Level::Ok };
+    let finding = Finding::new(level, "elections", "last election", format!("{age_s} s ago, epoch {epoch}"));
+    let remedy = "if no node was restarted, look for slow disks and links in the logs of the nodes";
+    Some(finding.should_be(format!("more than {QUIET_S} s ago")).remedy(remedy))
+}
+
+/// The epoch of the first leader of a cluster.
+const FIRST_EPOCH: u64 = 2;
+
+/// Time without an election after which a cluster counts as quiet, in seconds.
+const QUIET_S: i64 = 300;
+
+#[cfg(test)]
+mod tests {
+    use api::types::{Status, Unready};
+
+    use super::*;
+
+    fn levels(findings: &[Finding]) -> Vec<Level> {
+        findings.iter().map(|finding| finding.level).collect()
+    }
+
+    #[test]
+    fn an_odd_number_of_voters_from_three_on_is_good() {
+        let roster = |count: usize| RosterStatus { voters: vec![Seat::default(); count], ..RosterStatus::default() };
+        for (count, level) in
+            [(1, Level::Warning), (2, Level::Warning), (3, Level::Ok), (4, Level::Note), (5, Level::Ok)]
+        {
+            assert_eq!(levels(&judge_voters(&roster(count))), [level], "{count} voters");
+        }
+        let mut three = roster(3);
+        three.voters[1].is_here = Some(false);
+        assert_eq!(levels(&judge_voters(&three)), [Level::Ok, Level::Fault]);
+        assert!(judge_voters(&roster(0)).is_empty(), "there is no cluster yet");
+    }
+
+    #[test]
+    fn members_without_a_link_are_named() {
+        let member = |label: &str, session: Option<&str>, state| Member {
+            label: label.into(),
+            session: session.map(str::to_owned),
+            state: Some(state),
+            ..Member::default()
+        };
+        let good = member("n1", Some("s1"), Presence::Alive);
+        assert_eq!(levels(&judge_members(std::slice::from_ref(&good))), [Level::Ok]);
+        let unlinked = member("n2", None, Presence::Alive);
+        assert_eq!(levels(&judge_members(std::slice::from_ref(&unlinked))), [Level::Ok], "no session is known");
+        let dead = member("n3", Some("s3"), Presence::Unreachable);
+        assert_eq!(levels(&judge_members(&[good, unlinked, dead])), [Level::Warning; 2]);
+    }
+
+    #[test]
+    fn a_cluster_between_two_releases_is_noted() {
+        let member = |build: &str| Member { build: Some(build.into()), ..Member::default() };
+        let own = member(env!("CARGO_PKG_VERSION"));
+        let newest = Some(Version::NEWEST.0);
+        assert_eq!(judge_releases(&[own.clone(), own.clone()], newest).level, Level::Ok);
+        assert_eq!(judge_releases(&[own.clone(), member("0.0.1")], newest).level, Level::Note);
+        assert_eq!(judge_releases(&[own], Some(1)).level, Level::Note, "the version has not risen");
+    }
+
+    #[test]
+    fn a_full_cluster_is_a_fault() {
+        let quota = |taken_bytes, backlog_bytes| {
+            levels(&judge_quota(&Quota {
+                taken_bytes,
+                quota_bytes: 1000,
+                backlog_bytes,
+                backlog_max_bytes: 800,
+                ..Quota::default()
+            }))
+        };
+        assert_eq!(quota(700, 0), [Level::Ok, Level::Ok]);
+        assert_eq!(quota(800, 700), [Level::Warning, Level::Warning]);
+        assert_eq!(quota(1000, 800), [Level::Fault, Level::Fault]);
+    }
+
+    #[test]
+    fn nodes_with_the_same_problem_share_a_finding() {
+        let unready = |check: &str| Status {
+            unready: vec![Unready { check: check.into(), why: "why".into(), ..Unready::default() }],
+            ..Status::default()
+        };
+        let answers = ["master", "master", "seat"].map(|check| Answer::new(unready(check), None));
+        assert_eq!(levels(&judge_unready(&answers)), [Level::Fault, Level::Warning]);
+        assert_eq!(levels(&judge_unready(&[])), [Level::Ok]);
+    }
+
+    #[test]
+    fn an_election_is_noted_for_a_while() {
+        let at = |epoch, age| Answer::new(Status { epoch, ..Status::default() }, age);
+        let level = |answers: &[Answer]| judge_election(answers).map(|finding| finding.level);
+        assert_eq!(level(&[at(7, Some(20)), at(6, Some(900))]), Some(Level::Note));
+        assert_eq!(level(&[at(7, Some(20)), at(7, Some(900))]), Some(Level::Ok), "the first node was restarted");
+        assert_eq!(level(&[at(7, None)]), None);
+        assert_eq!(level(&[at(2, Some(20))]), None, "the first election");
+    }
+}

@@ -1,0 +1,296 @@
+//! The disk under the data folder: the time of small writes, the free space, and the kind of file system.
+
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use cli::shell::output::ms;
+use nix::sys::statvfs::statvfs;
+use protocol::profile::Profile;
+
+use super::finding::{Finding, Level, size};
+
+/// The measured values of a disk.
+#[derive(Debug)]
+pub(super) struct Disk {
+    /// The data folder, or the folder above it in which a node would create it.
+    folder: PathBuf,
+    /// The durations of the writes. `None` if the data folder does not exist, because nothing is written outside of it.
+    writes: Option<io::Result<Vec<Duration>>>,
+    space: io::Result<Space>,
+    /// The name of the file system, if it is known.
+    file_system: Option<String>,
+}
+
+/// The space of a file system.
+#[derive(Clone, Copy, Debug, Default)]
+struct Space {
+    /// The bytes that this user may still write.
+    free: u64,
+    /// The bytes that the data folder has taken already.
+    taken: u64,
+    /// The number of files that can exist. It is zero if there is no limit.
+    files: u64,
+    files_free: u64,
+}
+
+impl Disk {
+    /// Measures the disk. Writes to a temporary file in the data folder, and removes it.
+    pub(super) fn measure(data: &Path) -> Self {
+        let folder = existing(data);
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let place = folder.canonicalize().unwrap_or_else(|_| folder.clone());
+        Self {
+            writes: data.is_dir().then(|| write(data)),
+            space: space(&folder, data),
+            file_system: file_system(&mounts, &place).map(str::to_owned),
+            folder,
+        }
+    }
+
+    /// Judges the values. `quota` is the quota of the cluster in bytes.
+    pub(super) fn judge(&self, quota: u64) -> Vec<Finding> {
+        let folder = self.folder.display().to_string();
+        let mut findings = vec![match &self.writes {
+            Some(Ok(durations)) => judge_writes(&format!("small writes to {folder}"), durations),
+            Some(Err(error)) => refused(&folder, error),
+            None => Finding::new(Level::Note, "writes", "small writes to the data folder", "not measured")
+                .should_be("known")
+                .remedy("create the data folder for the user of the node, and run this command again"),
+        }];
+        match &self.space {
+            Ok(space) => findings.extend(judge_space(&folder, *space, quota)),
+            Err(error) => findings.push(
+                Finding::new(Level::Warning, "space", format!("free space in {folder}"), error.to_string())
+                    .should_be("known")
+                    .remedy("check that the disk is mounted"),
+            ),
+        }
+        findings.extend(self.file_system.as_ref().map(|name| judge_file_system(&folder, name)));
+        findings
+    }
+}
+
+/// Returns the finding for a folder in which no file can be written.
+fn refused(folder: &str, error: &io::Error) -> Finding {
+    let remedy = match error.kind() {
+        io::ErrorKind::PermissionDenied => "give the folder to the user of the node, and run this command as that user",
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
+        _ => "check that the disk is mounted, and that it works",
+    };
+    let finding = Finding::new(Level::Fault, "writes", format!("small writes to {folder}"), error.to_string());
+    finding.should_be("possible").remedy(remedy)
+}
+
+/// Returns the data folder, or the nearest folder above it that exists.
+fn existing(data: &Path) -> PathBuf {
+    let path = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
+    path.ancestors().find(|folder| folder.is_dir()).unwrap_or(&path).to_owned()
+}
+
+/// Writes as the journal of a node does: into a file of fixed length, with one sync for each write. Returns the
+/// durations.
+fn write(folder: &Path) -> io::Result<Vec<Duration>> {
+    // The file has a name, because some file systems do not sync a file without one.
+    let file = tempfile::Builder::new().prefix("tenure-doctor-").tempfile_in(folder)?;
+    let disk = file.as_file();
+    disk.write_all_at(&[0; WRITES * PAGE], 0)?;
+    disk.sync_all()?;
+    let begin = Instant::now();
+    let mut durations = Vec::with_capacity(WRITES);
+    for place in 0..WRITES {
+        let started = Instant::now();
+        disk.write_all_at(&[1; PAGE], (place * PAGE) as u64)?;
+        disk.sync_data()?;
+        durations.push(started.elapsed());
+        if begin.elapsed() >= WRITES_MAX {
+            break;
+        }
+    }
+    Ok(durations)
+}
+
+fn space(folder: &Path, data: &Path) -> io::Result<Space> {
+    let found = statvfs(folder)?;
+    let entries = std::fs::read_dir(data).into_iter().flatten().flatten().take(ENTRIES_MAX);
+    let taken = entries.filter_map(|entry| entry.metadata().ok()).filter(|file| file.is_file()).map(|file| file.len());
+    Ok(Space {
+        free: wide(found.blocks_available()).saturating_mul(wide(found.fragment_size())),
+        taken: taken.sum(),
+        files: wide(found.files()),
+        files_free: wide(found.files_available()),
+    })
+}
+
+/// Converts a number whose type depends on the platform.
+fn wide(number: impl Into<u64>) -> u64 {
+    number.into()
+}
+
+/// Returns the name of the file system that holds `path`. `mounts` is the content of `/proc/self/mountinfo`.
+fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
+    let mount = |line: &'a str| {
+        let (place, source) = line.split_once(" - ")?;
+        // Blanks in the path are written as octal numbers.
+        let point = place.split(' ').nth(4)?.replace("\\040", " ");
+        path.starts_with(&point).then_some((point.len(), source.split(' ').next()?))
+    };
+    // Of several mounts at the same place, the last one is visible.
+    mounts.lines().filter_map(mount).max_by_key(|(length, _)| *length).map(|(_, name)| name)
+}
+
+/// Judges the durations of writes that were measured here. There is at least one.
+fn judge_writes(what: &str, durations: &[Duration]) -> Finding {
+    let mut sorted = durations.to_vec();
+    sorted.sort_unstable();
+    let median = sorted.get(sorted.len() / 2).copied().unwrap_or_default();
+    let slowest = sorted.last().copied().unwrap_or_default();
+    let value = format!("median {:.1} ms, slowest {:.1} ms", ms(median), ms(slowest));
+    slow_writes(what, value, median, slowest)
+}
+
+/// Judges the duration of small writes. Every write to the cluster waits for the disks of most voters. A disk that
+/// finishes no write for an election timeout counts as stalled, and its node as unfit to lead.
+pub(super) fn slow_writes(what: &str, value: String, median: Duration, slowest: Duration) -> Finding {
+    let timeout = Profile::LAN.election_timeout;
+    let level = if slowest >= timeout {
+        Level::Fault
+    } else if median >= MEDIAN_MAX || slowest >= timeout / 2 {
+        Level::Warning
+    } else {
+        Level::Ok
+    };
+    Finding::new(level, "writes", what, value)
+        .should_be(format!("below {:.0} ms and {:.0} ms", ms(MEDIAN_MAX), ms(timeout / 2)))
+        .remedy("use a local SSD, and no disk to which other programs write a lot")
+}
+
+fn judge_space(folder: &str, space: Space, quota: u64) -> Vec<Finding> {
+    let needed = quota.saturating_mul(COPIES).saturating_sub(space.taken).max(FREE_MIN);
+    let level = if space.free < FREE_MIN {
+        Level::Fault
+    } else if space.free < needed {
+        Level::Warning
+    } else {
+        Level::Ok
+    };
+    let free = Finding::new(level, "space", format!("free space in {folder}"), size(space.free))
+        .should_be(format!("at least {}, for a quota of {}", size(needed), size(quota)))
+        .remedy("free some space, or lower the quota: `tenure quota SIZE`");
+    let mut findings = vec![free];
+    if space.files > 0 {
+        let level = if space.files_free < FILES_MIN { Level::Fault } else { Level::Ok };
+        let files = Finding::new(level, "inodes", format!("free inodes in {folder}"), space.files_free.to_string());
+        findings.push(files.should_be(format!("at least {FILES_MIN}")).remedy("delete files that are not needed"));
+    }
+    findings
+}
+
+fn judge_file_system(folder: &str, name: &str) -> Finding {
+    let is_remote = NETWORK.contains(&name) || name.starts_with("fuse.");
+    let (level, remedy) = match name {
+        "tmpfs" | "ramfs" => {
+            (Level::Warning, "use a folder on a disk: this one is empty after a restart of the machine")
+        }
+        "overlay" => (Level::Warning, "mount a volume there: this folder is removed with its container"),
+        _ if is_remote => {
+            (Level::Warning, "use a local disk: each write waits for the network, and locks may not work")
+        }
+        _ => (Level::Ok, ""),
+    };
+    Finding::new(level, "file-system", format!("file system of {folder}"), name)
+        .should_be("a local disk")
+        .remedy(remedy)
+}
+
+/// Number and size of the writes that are measured.
+const WRITES: usize = 40;
+const PAGE: usize = 4096;
+
+/// Time after which no further write begins.
+const WRITES_MAX: Duration = Duration::from_secs(3);
+
+/// The slowest median that is good enough. SSDs need less than 2 ms.
+const MEDIAN_MAX: Duration = Duration::from_millis(10);
+
+/// The data folder can hold this many copies of the data: the last snapshot, the one before it, and the next one.
+const COPIES: u64 = 3;
+
+/// Free space that a node needs in any case, for its log.
+const FREE_MIN: u64 = 64 * 1024 * 1024;
+
+/// Free inodes that a node needs. It has few files, but its tasks may create some.
+const FILES_MIN: u64 = 100;
+
+/// Number of files in the data folder whose size is read.
+const ENTRIES_MAX: usize = 1000;
+
+/// Names of file systems on other machines.
+const NETWORK: [&str; 8] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "lustre"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const QUOTA: u64 = 512 << 20;
+
+    #[test]
+    fn slow_writes_are_compared_with_the_election_timeout() {
+        let level = |durations: &[u64]| {
+            let durations: Vec<Duration> = durations.iter().map(|ms| Duration::from_millis(*ms)).collect();
+            judge_writes("writes", &durations).level
+        };
+        assert_eq!(level(&[1, 9, 1, 1, 200]), Level::Ok);
+        assert_eq!(level(&[12, 12, 12]), Level::Warning, "the median counts");
+        assert_eq!(level(&[1, 1, 260]), Level::Warning);
+        assert_eq!(level(&[1, 1, 500]), Level::Fault);
+    }
+
+    #[test]
+    fn the_disk_has_room_for_the_quota() {
+        let levels = |space| judge_space("data", space, QUOTA).iter().map(|finding| finding.level).collect::<Vec<_>>();
+        let space = Space { free: 2 << 30, taken: 0, files: 1000, files_free: 900 };
+        assert_eq!(levels(space), [Level::Ok, Level::Ok]);
+        assert_eq!(levels(Space { free: 1 << 30, ..space })[0], Level::Warning);
+        assert_eq!(levels(Space { free: 1 << 30, taken: 1 << 30, ..space })[0], Level::Ok, "its own files count");
+        assert_eq!(levels(Space { free: 1 << 20, taken: 4 << 30, ..space })[0], Level::Fault);
+        assert_eq!(levels(Space { files_free: 3, ..space })[1], Level::Fault);
+        assert_eq!(levels(Space { files: 0, files_free: 0, ..space }), [Level::Ok], "without a limit");
+    }
+
+    #[test]
+    fn the_innermost_and_last_mount_holds_a_folder() {
+        let mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
+                      23 22 0:5 / /srv rw shared:3 - xfs /dev/sdb rw\n\
+                      24 22 0:6 / /srv rw - nfs4 host:/srv rw\n\
+                      25 22 0:7 / /my\\040disk rw - tmpfs tmpfs rw\n";
+        for (path, name) in [("/var", "ext4"), ("/srv/a/b", "nfs4"), ("/srvice", "ext4"), ("/my disk/a", "tmpfs")] {
+            assert_eq!(file_system(mounts, Path::new(path)), Some(name), "{path}");
+        }
+        assert_eq!(file_system("", Path::new("/")), None);
+        for (name, level) in [("ext4", Level::Ok), ("nfs4", Level::Warning), ("fuse.sshfs", Level::Warning)] {
+            assert_eq!(judge_file_system("data", name).level, level, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_measurement_leaves_nothing_behind() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = Disk::measure(folder.path());
+        assert!(disk.writes.is_some_and(|writes| writes.is_ok_and(|durations| !durations.is_empty())));
+        assert!(disk.space.is_ok());
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn nothing_is_written_above_a_missing_data_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = Disk::measure(&folder.path().join("not/there"));
+        assert_eq!(disk.folder, folder.path());
+        assert!(disk.writes.is_none() && disk.space.is_ok());
+        let findings = disk.judge(QUOTA);
+        let writes = findings.iter().find(|finding| finding.check == "writes").unwrap();
+        assert_eq!((writes.level, writes.value.as_str()), (Level::Note, "not measured"));
+    }
+}

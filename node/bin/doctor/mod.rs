@@ -1,0 +1,249 @@
+//! `tenure doctor`: checks this machine before a node starts, and a running cluster. Each finding has its remedy.
+//!
+//! Each subject has a module. It measures, and a function without effects judges the measured values.
+//!
+//! # Invariants
+//!
+//! * The checks run side by side, and each has a time limit. One that hangs does not delay the report of the others.
+//! * Nothing stays changed. The address of a node is bound for a moment, and a temporary file is written in its folder.
+//! * Only addresses that the user or the cluster names are asked.
+
+mod certificates;
+mod clock;
+mod cluster;
+mod disk;
+mod finding;
+mod folder;
+mod limits;
+mod nodes;
+mod peers;
+mod ports;
+mod settings;
+
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use cli::shell::contexts;
+use cli::shell::exit::Exit;
+use cli::shell::frame::Frame;
+use cluster::Seen;
+use disk::Disk;
+use finding::{Finding, Level, Report};
+use folder::Folder;
+use ports::Ports;
+use security::{Files, TlsFiles};
+use tokio::time::timeout;
+
+use crate::node::StartArgs;
+use crate::sources::{Source, Sources};
+
+/// Flags of `doctor`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = NOTES)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    node: StartArgs,
+    /// Also print what is in order
+    #[arg(short, long)]
+    verbose: bool,
+}
+
+const NOTES: &str = "\
+Before a start, with all flags of the node:
+
+    tenure doctor --data /var/lib/tenure --listen 10.0.0.1:7400 --secret tenure.secret
+    tenure doctor --config /etc/tenure/tenure.toml
+
+A running cluster, from any machine that reaches a node:
+
+    tenure doctor --node 10.0.0.1:7480
+
+With --node and no other flag, this machine is not checked. The exit code is 1 if there is a fault.";
+
+impl Args {
+    /// Returns true if a flag or the environment describes the node on this machine.
+    fn names_machine(&self, sources: &Sources) -> bool {
+        // Clients have variables, too, for example with the name of the cluster.
+        let has_flag = sources.given.values().any(|(source, _)| matches!(source, Source::Flag));
+        has_flag || self.node.config.is_some() || ["listen", "http", "join", "data"].iter().any(|key| sources.has(key))
+    }
+
+    /// Returns the files with the secret and the certificate, if the node encrypts.
+    fn files(&self) -> Option<Files> {
+        let tls = self.node.tls_cert.clone().zip(self.node.tls_key.clone()).zip(self.node.tls_ca.clone());
+        let tls = tls.map(|((certificate, key), authority)| TlsFiles { certificate, key, authority });
+        Some(Files { secret: self.node.secret.clone()?, tls })
+    }
+}
+
+pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let limit = frame.timeout.unwrap_or(LIMIT);
+    // A check asks up to three questions, one after the other.
+    let client = frame.cluster()?.timeout(limit / 3);
+    let is_here = !frame.names_nodes() || args.names_machine(sources);
+    let machine = async { if is_here { Some(Machine::measure(&args, sources, &client, limit).await) } else { None } };
+    let (seen, machine) = tokio::join!(timeout(limit, Seen::ask(&client)), machine);
+    let seen = seen.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {limit:?}"))));
+    let mut findings = Vec::new();
+    let mut checked = Vec::new();
+    if let Some(machine) = machine {
+        let quota = seen.as_ref().ok().and_then(|seen| seen.quota.as_ref()).map(|quota| quota.quota_bytes);
+        findings.extend(machine.judge(quota.unwrap_or(tenure::Quota::default().0)));
+        checked.push("this machine".to_owned());
+    }
+    match seen {
+        Ok(seen) => {
+            checked.push(seen.name());
+            findings.extend(seen.judge(is_here));
+        }
+        Err(error) => findings.push(unreached(&error, &client, is_expected(frame))),
+    }
+    let checked = if checked.is_empty() { "no node".to_owned() } else { checked.join(" and ") };
+    let report = Report::new(checked, findings, args.verbose);
+    report.show(&frame.output);
+    Ok(if report.has_faults() { Exit::FAILED } else { Exit::OK })
+}
+
+/// Returns true if the user has named nodes or saved them in a context, so that one should answer.
+fn is_expected(frame: &Frame) -> bool {
+    let has_context = || matches!(contexts::find(frame.credentials.context.as_deref()), Ok(Some(_)));
+    frame.names_nodes() || std::env::var_os("TENURE_NODES").is_some_and(|nodes| !nodes.is_empty()) || has_context()
+}
+
+/// Returns the finding about a cluster that does not answer. Before the first start, there is none.
+fn unreached(error: &Diagnostic, client: &Cluster, is_expected: bool) -> Finding {
+    let is_protected = error.code == Code::Unauthorized || error.message.contains(peers::HTTPS_PORT);
+    let level = match error.code {
+        _ if is_expected => Level::Fault,
+        Code::Unreachable => Level::Ok,
+        // A node runs here, and this user has no credentials for it.
+        _ if is_protected => Level::Note,
+        _ => Level::Fault,
+    };
+    let finding = Finding::new(level, "cluster", client.nodes().join(", "), &error.message).should_be("a node");
+    finding.remedy(error.hint.as_deref().unwrap_or("see the log of the node"))
+}
+
+/// The measured values of this machine. A value is missing if its check took too long.
+struct Machine {
+    /// The refusal or the warnings of a node with these settings.
+    settings: Option<Result<Vec<Diagnostic>, Diagnostic>>,
+    /// True if the user has named the cluster.
+    has_cluster: bool,
+    is_ephemeral: bool,
+    /// True if the data folder was named or exists.
+    has_folder: bool,
+    folder: Option<Folder>,
+    disk: Option<Disk>,
+    ports: Option<Ports>,
+    peers: Option<Vec<Finding>>,
+    /// The findings about the secret and the certificate. Empty if the node has none.
+    certificates: Option<Vec<Finding>>,
+}
+
+impl Machine {
+    async fn measure(args: &Args, sources: &Sources, client: &Cluster, limit: Duration) -> Self {
+        let node = &args.node;
+        let (data, place) = (node.data.clone(), node.data.clone());
+        let rehearsed = (node.clone(), sources.clone());
+        let settings = tokio::task::spawn_blocking(move || rehearsed.0.rehearse(&rehearsed.1));
+        // A file system that hangs blocks these threads, but not the others.
+        let folder = tokio::task::spawn_blocking(move || Folder::read(&place));
+        let disk = tokio::task::spawn_blocking(move || Disk::measure(&data));
+        let files = args.files();
+        let certificates = tokio::task::spawn_blocking(|| files.map_or_else(Vec::new, certificates::check));
+        let own: Vec<&str> = std::iter::once(node.listen.as_str()).chain(node.advertise.as_deref()).collect();
+        let (settings, folder, disk, ports, peers, certificates) = tokio::join!(
+            timeout(limit, settings),
+            timeout(limit, folder),
+            timeout(limit, disk),
+            timeout(limit, ports::check(&node.listen, &node.http, client)),
+            timeout(limit, peers::check(&node.join, &own, client)),
+            timeout(limit, certificates),
+        );
+        let mut ports = ports.ok();
+        if let Some((ports, address)) = ports.as_mut().zip(node.zookeeper.as_deref()) {
+            // If the name server hangs, the check of the settings reports that.
+            let _ = timeout(limit, ports.add_zookeeper(address)).await;
+        }
+        let folder = folder.ok().and_then(Result::ok);
+        Self {
+            settings: settings.ok().and_then(Result::ok),
+            has_cluster: sources.has("cluster"),
+            is_ephemeral: node.is_ephemeral(sources),
+            has_folder: sources.has("data") || folder.as_ref().is_none_or(Folder::exists),
+            folder,
+            disk: disk.ok().and_then(Result::ok),
+            ports,
+            peers: peers.ok(),
+            certificates: certificates.ok().and_then(Result::ok),
+        }
+    }
+
+    /// Judges the values. `quota` is the quota of the cluster in bytes.
+    fn judge(self, quota: u64) -> Vec<Finding> {
+        let has_node = self.ports.as_ref().is_some_and(|ports| ports.has_node);
+        let late = |check, what: &str, remedy: &str| {
+            vec![Finding::new(Level::Fault, check, what, "no result in time").should_be("known").remedy(remedy)]
+        };
+        let hangs = "check that the disk is mounted, and that it works";
+        let names = "check the name servers in /etc/resolv.conf";
+        let mut findings = limits::check(quota);
+        findings.extend(self.ports.map_or_else(|| late("listen-tcp", "addresses", names), |ports| ports.findings));
+        findings.extend(self.peers.unwrap_or_else(|| late("join", "addresses in --join", names)));
+        findings.extend(self.certificates.unwrap_or_else(|| late("secret", "secret and certificates", hangs)));
+        // The folder of a node that runs already may be anywhere.
+        if !self.is_ephemeral && (self.has_folder || !has_node) {
+            let folder = self.folder.map(|folder| folder.judge(has_node));
+            let disk = self.disk.map(|disk| disk.judge(quota));
+            findings.extend(folder.unwrap_or_else(|| late("data", "data folder", hangs)));
+            findings.extend(disk.unwrap_or_else(|| late("writes", "disk of the data folder", hangs)));
+        }
+        let settings = self.settings.map(|result| settings::judge(result, has_node && !self.has_cluster, &findings));
+        findings.extend(settings.unwrap_or_else(|| late("settings", "settings", names)));
+        findings
+    }
+}
+
+/// Time limit for each check.
+const LIMIT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_must_answer_only_if_it_was_named() {
+        let client = Cluster::new(["127.0.0.1:1".to_owned()]);
+        let error = Diagnostic::new(Code::Unreachable, "no node was reached");
+        let level = |error: &Diagnostic, is_expected| unreached(error, &client, is_expected).level;
+        assert_eq!([level(&error, false), level(&error, true)], [Level::Ok, Level::Fault]);
+        let frozen = Diagnostic::new(Code::Deadline, "no answer in time");
+        assert_eq!(level(&frozen, false), Level::Fault, "a program listens there");
+        for protected in [
+            Diagnostic::new(Code::Unauthorized, "a token is needed"),
+            Diagnostic::new(Code::Usage, "this address speaks only HTTPS"),
+        ] {
+            assert_eq!([level(&protected, false), level(&protected, true)], [Level::Note, Level::Fault]);
+        }
+    }
+
+    #[test]
+    fn a_check_that_hangs_is_a_fault_and_the_others_are_reported() {
+        let machine = Machine {
+            settings: Some(Ok(Vec::new())),
+            has_cluster: false,
+            is_ephemeral: false,
+            has_folder: true,
+            folder: None,
+            disk: None,
+            ports: None,
+            peers: Some(Vec::new()),
+            certificates: None,
+        };
+        let findings = machine.judge(0);
+        assert_eq!(findings.iter().filter(|finding| finding.level == Level::Fault).count(), 4, "{findings:?}");
+        assert!(findings.iter().any(|finding| finding.check == "open-files"));
+    }
+}

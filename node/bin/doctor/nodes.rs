@@ -1,0 +1,203 @@
+//! The nodes of a cluster, each asked over HTTP for its status, its clock and its metrics.
+//!
+//! A node may serve HTTP only on its own machine. Such a node is not asked from another one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Member, Presence, Status};
+use cli::cluster::node_facts::{address, epoch_age_s};
+use cli::shell::output::ms;
+use futures_util::future::join_all;
+
+use super::clock::Ahead;
+use super::disk::slow_writes;
+use super::finding::{Finding, Level, list};
+
+/// The answers of the nodes.
+#[derive(Debug, Default)]
+pub(super) struct Nodes {
+    /// One for each node that answered.
+    pub(super) answers: Vec<Answer>,
+    /// The findings about nodes that did not answer.
+    pub(super) missing: Vec<Finding>,
+}
+
+/// The answers of one node.
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) status: Status,
+    pub(super) clock: Option<Ahead>,
+    /// The durations of its writes, if it has written often enough.
+    writes: Option<Histogram>,
+    /// The time since it entered its epoch, in seconds.
+    pub(super) epoch_age_s: Option<i64>,
+}
+
+impl Nodes {
+    /// Asks the nodes at the addresses of `client`, and all members that can be reached from here.
+    pub(super) async fn ask(client: &Cluster, members: &[Member]) -> Self {
+        let alive: Vec<&Member> = members.iter().filter(|member| is_alive(member)).collect();
+        let reachable = |member: &&Member| Some((address(member)?, member.node.clone()));
+        let targets: Vec<(String, String)> = alive.iter().filter_map(reachable).take(ASKED_MAX).collect();
+        let known: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect();
+        let others = client.nodes().iter().map(String::as_str).filter(|address| !known.contains(address));
+        let addresses: Vec<&str> = known.iter().copied().chain(others.take(ASKED_MAX)).collect();
+        let asked = join_all(addresses.iter().map(|address| ask(client, address))).await;
+        let mut errors: Vec<(&str, Diagnostic)> = Vec::new();
+        let mut answers: Vec<Answer> = Vec::new();
+        for (address, answer) in addresses.iter().copied().zip(asked) {
+            match answer {
+                // Several addresses may lead to the same node.
+                Ok(answer) if answers.iter().any(|other| other.status.node == answer.status.node) => {}
+                Ok(answer) => answers.push(answer),
+                // The node speaks HTTPS, and this command has no authority. It has come in by the socket of its own node.
+                Err(error) if error.code == Code::Usage => {}
+                Err(error) => errors.push((address, error)),
+            }
+        }
+        let silent = |member: &Member| {
+            let (address, _) = targets.iter().find(|(_, node)| *node == member.node)?;
+            errors.iter().find(|(other, _)| *other == address.as_str()).map(|(_, error)| error)
+        };
+        let is_answered = |member: &Member| answers.iter().any(|answer| answer.status.node == member.node);
+        let (mut missing, mut unasked) = (Vec::new(), Vec::new());
+        for member in alive.into_iter().filter(|member| !is_answered(member)) {
+            match silent(member) {
+                Some(error) => missing.push(judge_silent(&member.label, error)),
+                None => unasked.push(member.label.as_str()),
+            }
+        }
+        missing.extend(judge_unasked(&unasked));
+        Self { answers, missing }
+    }
+}
+
+impl Answer {
+    /// Creates an answer without metrics of the disk.
+    #[cfg(test)]
+    pub(super) fn new(status: Status, epoch_age_s: Option<i64>) -> Self {
+        Self { status, clock: None, writes: None, epoch_age_s }
+    }
+
+    /// Judges the disk of the node.
+    pub(super) fn judge_disk(&self) -> Option<Finding> {
+        let writes = self.writes.as_ref()?;
+        let (median, slowest) = (writes.quantile(0.5), writes.quantile(0.999));
+        let value = format!("half take {:.1} ms or more, one in 1000 {:.1} ms or more", ms(median), ms(slowest));
+        Some(slow_writes(&format!("writes of {} to its disk", self.status.label), value, median, slowest))
+    }
+}
+
+fn is_alive(member: &Member) -> bool {
+    member.state == Some(Presence::Alive) && member.foreign_cluster.is_none()
+}
+
+async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
+    // This answer takes the node the least time, so it is the best one for the clock.
+    let sent = actors::unix_ms();
+    let reply = client.send_to(address, Request::get("/")).await?;
+    let received = actors::unix_ms();
+    let clock = reply.header("date").and_then(|date| Ahead::new(date, sent, received));
+    let (status, metrics) = tokio::join!(
+        client.send_to(address, Request::get("/v1/status")),
+        client.send_to(address, Request::get("/metrics")),
+    );
+    let status = status?.json()?;
+    // Without metrics, some checks are left out.
+    let Ok(metrics) = metrics else { return Ok(Answer { status, clock, writes: None, epoch_age_s: None }) };
+    let writes = Histogram::read(&String::from_utf8_lossy(&metrics.body));
+    Ok(Answer { status, clock, writes, epoch_age_s: epoch_age_s(&metrics) })
+}
+
+fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
+    let why = error.causes.first().unwrap_or(&error.message);
+    Finding::new(Level::Warning, "http", format!("HTTP of {label}"), why)
+        .should_be("an answer")
+        .remedy("look at the log of that node, and at the firewalls between")
+}
+
+/// Returns the finding about living nodes that serve no HTTP for this machine.
+fn judge_unasked(labels: &[&str]) -> Option<Finding> {
+    let finding = Finding::new(Level::Note, "http", "nodes that cannot be asked from here", list(labels));
+    (!labels.is_empty())
+        .then(|| finding.remedy("run `tenure doctor` on their machines, too, or with a context that reaches them"))
+}
+
+/// The durations of many writes.
+#[derive(Clone, Debug, PartialEq)]
+struct Histogram {
+    /// Upper ends in seconds, each with the number of writes that were not slower.
+    buckets: Vec<(f64, u64)>,
+}
+
+impl Histogram {
+    /// Reads the histogram from the metrics of a node. Returns `None` if there are too few writes.
+    fn read(metrics: &str) -> Option<Self> {
+        let bucket = |line: &str| {
+            let (end, count) = line.strip_prefix(COMMITS)?.split_once("\"} ")?;
+            Some((end.parse().ok()?, count.trim().parse().ok()?))
+        };
+        let buckets: Vec<(f64, u64)> = metrics.lines().filter_map(bucket).take(BUCKETS_MAX).collect();
+        buckets.last().is_some_and(|(_, count)| *count >= COMMITS_MIN).then_some(Self { buckets })
+    }
+
+    /// Returns the duration that this share of the writes does not exceed. It is rounded down to the end of a bucket.
+    fn quantile(&self, share: f64) -> Duration {
+        let all = self.buckets.last().map_or(0, |(_, count)| *count) as f64;
+        let faster = self.buckets.iter().take_while(|(_, count)| (*count as f64) < all * share);
+        faster.last().and_then(|(end, _)| Duration::try_from_secs_f64(*end).ok()).unwrap_or_default()
+    }
+}
+
+/// Maximum number of members that are asked, and of other addresses.
+const ASKED_MAX: usize = 64;
+
+/// The metric with the durations of all commits of a node.
+const COMMITS: &str = "tenure_store_commit_seconds_bucket{le=\"";
+
+/// Number of commits from which on slow ones are no accident.
+const COMMITS_MIN: u64 = 1_000;
+
+/// Tenure's own histograms have fifteen buckets.
+const BUCKETS_MAX: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(link: &str, http: &str) -> Member {
+        Member { link: Some(link.into()), http: Some(Some(http.into())), ..Member::default() }
+    }
+
+    #[test]
+    fn a_node_is_asked_only_where_this_machine_reaches_it() {
+        let address = |link, http| address(&member(link, http));
+        assert_eq!(address("10.0.0.1:7400", "10.0.0.1:7480").as_deref(), Some("10.0.0.1:7480"));
+        assert_eq!(address("10.0.0.1:7400", "0.0.0.0:7480").as_deref(), Some("10.0.0.1:7480"));
+        assert_eq!(address("127.0.0.1:7400", "127.0.0.1:7480").as_deref(), Some("127.0.0.1:7480"));
+        assert_eq!(address("10.0.0.1:7400", "127.0.0.1:7480"), None, "this would be another node");
+        assert_eq!(address("", "x"), None);
+    }
+
+    #[test]
+    fn slow_disks_are_seen_in_the_metrics() {
+        let metrics = |fast: u64, slow: u64| {
+            let bucket = |end: &str, count: u64| format!("{COMMITS}{end}\"}} {count}\n");
+            let buckets = [("0.001", 0), ("0.01", fast), ("0.25", slow), ("1", 2000), ("+Inf", 2000)];
+            let buckets: String = buckets.map(|(end, count)| bucket(end, count)).concat();
+            format!("# TYPE tenure_store_commit_seconds histogram\n{buckets}tenure_store_commit_seconds_sum 3\n")
+        };
+        let level = |metrics: &str| {
+            let answer = Answer { writes: Histogram::read(metrics), ..Answer::new(Status::default(), None) };
+            answer.judge_disk().map(|finding| finding.level)
+        };
+        assert_eq!(level(&metrics(1990, 2000)), Some(Level::Ok));
+        assert_eq!(level(&metrics(900, 2000)), Some(Level::Warning), "the median is above 10 ms");
+        assert_eq!(level(&metrics(1900, 1990)), Some(Level::Warning), "some take longer than 250 ms");
+        assert_eq!(level("tenure_store_commit_seconds_bucket{le=\"+Inf\"} 7\n"), None, "too few");
+        assert_eq!(level(""), None);
+    }
+}

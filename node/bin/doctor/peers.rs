@@ -1,0 +1,150 @@
+//! The addresses of the join list: their names, and the programs that answer there.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use api::client::{Cluster, Request};
+use api::diagnostic::Code;
+use futures_util::future::join_all;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+use super::finding::{Finding, Level};
+
+/// The program behind an address of the join list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Peer {
+    /// A Tenure node, on its port for links.
+    Node,
+    /// A Tenure node, on its port for HTTP.
+    Http,
+    /// A program that accepts connections.
+    Unknown,
+    /// The node of this machine, which does not run.
+    Own,
+    /// Nothing accepts connections, for this reason.
+    Silent(io::ErrorKind, String),
+    /// The name has no address, for this reason.
+    Nameless(String),
+}
+
+/// Checks the join list of a node with these addresses. `client` has the time limit for each address.
+pub(super) async fn check(join: &[String], own: &[&str], client: &Cluster) -> Vec<Finding> {
+    let own = join_all(own.iter().map(lookup_host)).await;
+    let own: Vec<SocketAddr> = own.into_iter().flatten().flatten().collect();
+    let own = &own;
+    let judged = join.iter().take(JOIN_MAX).map(|address| async move {
+        let peer = timeout(client.patience(), find(address, own, client)).await;
+        judge(address, &peer.unwrap_or_else(|_| Peer::Nameless("the name was not found in time".to_owned())))
+    });
+    let mut findings = join_all(judged).await;
+    if join.len() > JOIN_MAX {
+        let long = Finding::new(Level::Fault, "join", "addresses in --join", join.len().to_string());
+        findings.push(long.should_be(format!("at most {JOIN_MAX}")).remedy("list only the first nodes"));
+    }
+    findings
+}
+
+async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> Peer {
+    let found: Vec<SocketAddr> = match lookup_host(address).await {
+        Ok(found) => found.collect(),
+        Err(error) => return Peer::Nameless(error.to_string()),
+    };
+    if found.is_empty() {
+        return Peer::Nameless("the name has no address".to_owned());
+    }
+    match timeout(CONNECT_MAX, TcpStream::connect(&found[..])).await {
+        Ok(Ok(_)) => identify(address, client).await,
+        _ if found.iter().any(|address| own.contains(address)) => Peer::Own,
+        Ok(Err(error)) => Peer::Silent(error.kind(), error.to_string()),
+        Err(_) => Peer::Silent(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_MAX:?}")),
+    }
+}
+
+/// Returns the kind of program that accepts connections at an address. `client` has the time limit.
+///
+/// A node answers plain HTTP on both of its ports, also if it encrypts. The request has no token, because any program may
+/// listen there.
+pub(super) async fn identify(address: &str, client: &Cluster) -> Peer {
+    let client = Cluster::new([address.to_owned()]).timeout(client.patience());
+    match client.send_to(address, Request::get("/")).await {
+        Ok(reply) if reply.body.starts_with(HTTP_PORT.as_bytes()) => Peer::Http,
+        Err(error) if error.message.contains(LINK_PORT) => Peer::Node,
+        Err(error) if error.code == Code::Unauthorized || error.message.contains(HTTPS_PORT) => Peer::Http,
+        _ => Peer::Unknown,
+    }
+}
+
+fn judge(address: &str, peer: &Peer) -> Finding {
+    let port = address.rsplit_once(':').map_or("", |(_, port)| port);
+    let (level, value, remedy) = match peer {
+        Peer::Node => (Level::Ok, "a node answers".to_owned(), String::new()),
+        Peer::Unknown => (Level::Ok, "accepts connections".to_owned(), String::new()),
+        Peer::Own => (Level::Ok, "the address of this node".to_owned(), String::new()),
+        Peer::Http => {
+            let remedy = "use the address of that node's --listen, by default with port 7400".to_owned();
+            (Level::Fault, "the HTTP address of a node".to_owned(), remedy)
+        }
+        Peer::Silent(io::ErrorKind::ConnectionRefused, error) => {
+            (Level::Note, error.clone(), "start the node there".to_owned())
+        }
+        Peer::Silent(_, error) => {
+            let remedy = format!("check that the machine runs, and that firewalls pass port {port} (TCP and UDP)");
+            (Level::Warning, error.clone(), remedy)
+        }
+        Peer::Nameless(error) => {
+            let remedy = "correct the address (HOST:PORT), or add the name to DNS or /etc/hosts".to_owned();
+            (Level::Fault, error.clone(), remedy)
+        }
+    };
+    Finding::new(level, "join", format!("{address} in --join"), value).should_be("a node that answers").remedy(remedy)
+}
+
+/// The beginning of the text that a node serves at `/`.
+const HTTP_PORT: &str = "This is Tenure";
+
+/// A part of the answer to an HTTP request at the port for links.
+const LINK_PORT: &str = "links between Tenure nodes";
+
+/// The answer to a plain HTTP request at a port for HTTPS.
+pub(super) const HTTPS_PORT: &str = "this address speaks only HTTPS";
+
+/// Maximum length of the join list of a node.
+const JOIN_MAX: usize = 64;
+
+/// Time limit for a connection. Within a data centre, it takes milliseconds.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_are_not_started_yet_are_no_fault() {
+        let level = |peer| judge("a:7400", &peer).level;
+        let silent = |kind| Peer::Silent(kind, String::new());
+        assert_eq!([Peer::Node, Peer::Own, Peer::Unknown].map(level), [Level::Ok; 3]);
+        assert_eq!(level(silent(io::ErrorKind::ConnectionRefused)), Level::Note);
+        assert_eq!(level(silent(io::ErrorKind::TimedOut)), Level::Warning);
+        assert_eq!([Peer::Http, Peer::Nameless(String::new())].map(level), [Level::Fault; 2]);
+    }
+
+    #[tokio::test]
+    async fn a_list_names_each_address_that_cannot_work() {
+        // Bound, so that no other process can listen on this port, but not listening.
+        let sockets = [(); 2].map(|()| {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            socket
+        });
+        let [own, other] = sockets.each_ref().map(|socket| socket.local_addr().unwrap().to_string());
+        let client = Cluster::new([own.clone()]).timeout(Duration::from_secs(5));
+        let findings = check(&[own.clone(), other, "no port".into()], &[&own], &client).await;
+        let levels: Vec<Level> = findings.iter().map(|finding| finding.level).collect();
+        assert_eq!(levels, [Level::Ok, Level::Note, Level::Fault]);
+        let long: Vec<String> = (0..65).map(|_| "no port".to_owned()).collect();
+        let long = check(&long, &[&own], &client).await;
+        assert_eq!((long.len(), long[64].value.as_str()), (65, "65"));
+    }
+}

@@ -1,0 +1,189 @@
+//! The addresses at which a node of this machine listens: one for links (TCP) and gossip (UDP), and one for HTTP.
+//!
+//! Each address is bound for a moment. If it is in use, the program behind it is asked if it is a Tenure node.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+
+use api::client::{Cluster, Request};
+use api::types::{Members, Status};
+use tokio::net::lookup_host;
+
+use super::finding::{Finding, Level};
+use super::peers::{Peer, identify};
+
+/// The findings about the addresses.
+#[derive(Debug)]
+pub(super) struct Ports {
+    pub(super) findings: Vec<Finding>,
+    /// True if a Tenure node listens for links at the address.
+    pub(super) has_node: bool,
+}
+
+/// The result of an attempt to listen at an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Port {
+    Free,
+    /// This Tenure node listens there.
+    Node(String),
+    /// Another program listens there.
+    Taken,
+    /// The system refuses the address.
+    Refused(io::ErrorKind, String),
+}
+
+/// Checks the addresses of `--listen` and `--http`. `client` has the time limit for questions to other programs.
+pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
+    let (link, gossip) = match resolved(listen).await {
+        Ok(address) => (bound(TcpListener::bind(address)), Some(bound(UdpSocket::bind(address)))),
+        Err(error) => (refused(&error), None),
+    };
+    let web = match resolved(http).await {
+        Ok(address) => bound(TcpListener::bind(address)),
+        Err(error) => refused(&error),
+    };
+    // Each question may take as long as `client` waits.
+    let (answering, has_node, serves_http) = tokio::join!(
+        async { if web == Port::Taken { node(http, client).await } else { None } },
+        async { link == Port::Taken && identify(listen, client).await == Peer::Node },
+        async { web == Port::Taken && identify(http, client).await == Peer::Http },
+    );
+    let link = if has_node {
+        let name = answering.as_ref().and_then(|node| node.name_of(listen));
+        Port::Node(name.unwrap_or_else(|| "a node".to_owned()))
+    } else {
+        link
+    };
+    let web = match answering {
+        Some(node) => Port::Node(node.name),
+        // It wants a token or HTTPS, and this command has no credentials for it.
+        None if serves_http => Port::Node("a node".to_owned()),
+        None => web,
+    };
+    let mut findings = vec![judge("listen-tcp", &format!("{listen} (TCP)"), "--listen", &link)];
+    // One finding about a node is enough.
+    if let Some(gossip) = gossip.filter(|_| !has_node) {
+        findings.push(judge("listen-udp", &format!("{listen} (UDP)"), "--listen", &gossip));
+    }
+    if !has_node || !matches!(web, Port::Node(_)) {
+        findings.push(judge("http", &format!("{http} (HTTP)"), "--http", &web));
+    }
+    Ports { findings, has_node }
+}
+
+impl Ports {
+    /// Checks the address of `--zookeeper`, unless a node runs here and may listen there.
+    pub(super) async fn add_zookeeper(&mut self, address: &str) {
+        if !self.has_node {
+            let port = resolved(address).await.map_or_else(|error| refused(&error), |at| bound(TcpListener::bind(at)));
+            self.findings.push(judge("zookeeper", &format!("{address} (ZooKeeper)"), "--zookeeper", &port));
+        }
+    }
+}
+
+/// Returns the first address of `host:port`, which is the one that a node uses.
+async fn resolved(text: &str) -> io::Result<SocketAddr> {
+    let found = lookup_host(text).await?.next();
+    found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
+}
+
+/// Converts the result of an attempt to listen, and closes the socket.
+fn bound<T>(socket: io::Result<T>) -> Port {
+    match socket {
+        Ok(_) => Port::Free,
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Port::Taken,
+        Err(error) => refused(&error),
+    }
+}
+
+fn refused(error: &io::Error) -> Port {
+    Port::Refused(error.kind(), error.to_string())
+}
+
+/// A node that answers over HTTP.
+struct Answering {
+    name: String,
+    cluster: String,
+    members: Members,
+}
+
+impl Answering {
+    /// Returns the name of the node that has this address for links.
+    fn name_of(&self, listen: &str) -> Option<String> {
+        let member = self.members.members.iter().find(|member| member.link.as_deref() == Some(listen))?;
+        Some(format!("node {} of cluster {}", member.label, self.cluster))
+    }
+}
+
+/// Returns the node that serves HTTP at this address, if there is one.
+async fn node(http: &str, client: &Cluster) -> Option<Answering> {
+    let status: Status = client.send_to(http, Request::get("/v1/status")).await.ok()?.json().ok()?;
+    // Any JSON object is a status, because all of its fields may be missing.
+    if status.node.is_empty() {
+        return None;
+    }
+    let members = client.send_to(http, Request::get("/v1/members")).await.ok();
+    let members = members.and_then(|members| members.json().ok()).unwrap_or_default();
+    let name = format!("node {} of cluster {}", status.label, status.cluster);
+    Some(Answering { name, cluster: status.cluster, members })
+}
+
+fn judge(check: &'static str, what: &str, flag: &str, port: &Port) -> Finding {
+    let another = format!("choose another address with {flag}");
+    let (level, value, remedy) = match port {
+        Port::Free => (Level::Ok, "free".to_owned(), String::new()),
+        Port::Node(name) => {
+            (Level::Note, format!("{name} runs here already"), format!("to start another node here, {another}"))
+        }
+        Port::Taken => {
+            let find = "`ss -lnptu` shows the program that uses it";
+            (Level::Fault, "in use by another program".to_owned(), format!("{another}; {find}"))
+        }
+        Port::Refused(kind, error) => {
+            let remedy = match kind {
+                io::ErrorKind::AddrNotAvailable if flag != "--listen" => {
+                    "use an address of this machine: `ip address` lists them".to_owned()
+                }
+                io::ErrorKind::AddrNotAvailable => "use an address of this machine: `ip address` lists them; if other \
+                     nodes reach it at another one, name that with --advertise"
+                    .to_owned(),
+                io::ErrorKind::PermissionDenied => "use a port from 1024 on".to_owned(),
+                _ => format!("correct the address after {flag} (HOST:PORT), or add the name to DNS or /etc/hosts"),
+            };
+            (Level::Fault, error.clone(), remedy)
+        }
+    };
+    Finding::new(level, check, what, value).should_be("free").remedy(remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_runs_already_is_no_fault() {
+        let level = |port| judge("http", "127.0.0.1:1", "--http", &port).level;
+        assert_eq!(level(Port::Free), Level::Ok);
+        assert_eq!(level(Port::Node("node n1".into())), Level::Note);
+        assert_eq!(level(Port::Taken), Level::Fault);
+        assert_eq!(level(Port::Refused(io::ErrorKind::AddrNotAvailable, "no".into())), Level::Fault);
+    }
+
+    #[tokio::test]
+    async fn another_program_is_told_from_a_free_port() {
+        // This program closes each connection without an answer.
+        let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let taken = other.local_addr().unwrap().to_string();
+        let served = tokio::spawn(async move { while other.accept().await.is_ok() {} });
+        let client = Cluster::new([taken.clone()]).timeout(Duration::from_secs(5));
+        let ports = check(&taken, "127.0.0.1:0", &client).await;
+        let levels: Vec<_> = ports.findings.iter().map(|finding| (finding.check, finding.level)).collect();
+        assert_eq!(levels, [("listen-tcp", Level::Fault), ("listen-udp", Level::Ok), ("http", Level::Ok)]);
+        assert!(!ports.has_node);
+        let wrong = check("nonsense", "127.0.0.1:0", &client).await;
+        assert_eq!(wrong.findings[0].level, Level::Fault);
+        served.abort();
+    }
+}

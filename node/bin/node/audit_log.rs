@@ -1,0 +1,116 @@
+//! `tenure node --audit-log`: writes the audit log to a file of its own.
+//!
+//! # Invariants
+//!
+//! * Only the owner can read a file that this process creates.
+//! * A slow disk does not delay the node. A thread writes the lines, and the node does not wait for it.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::escaping;
+use nix::unistd::{AccessFlags, eaccess};
+use security::audit;
+
+/// The file. Dropping it writes the lines that wait.
+pub(crate) struct AuditLog {
+    path: PathBuf,
+    file: Arc<Mutex<File>>,
+    writer: Option<JoinHandle<()>>,
+}
+
+impl AuditLog {
+    /// Opens or creates the file, and begins to write.
+    pub(crate) fn start(path: PathBuf) -> Result<Self, Diagnostic> {
+        let unusable = |error| unusable(&path, &error);
+        let file = Arc::new(Mutex::new(open(&path).map_err(unusable)?));
+        let (lines, target) = (audit::follow(), file.clone());
+        let writer = std::thread::Builder::new().name("tenure-audit".into()).spawn(move || {
+            let mut is_lost = false;
+            for line in lines {
+                let mut file = target.lock().unwrap_or_else(PoisonError::into_inner);
+                let written = file.write_all(format!("{}\n", escaping::json(&line)).as_bytes());
+                if let Err(error) = &written
+                    && !is_lost
+                {
+                    tracing::error!(%error, "the audit log cannot be written; lines are lost");
+                }
+                is_lost = written.is_err();
+            }
+        });
+        let writer = writer.map_err(unusable)?;
+        Ok(Self { path, file, writer: Some(writer) })
+    }
+
+    /// Returns the error that [`AuditLog::start`] would return, without creating the file.
+    pub(crate) fn rehearse(path: &Path) -> Result<(), Diagnostic> {
+        let allowed = match path.metadata() {
+            Ok(file) if file.is_dir() => Err(nix::Error::EISDIR),
+            Ok(_) => eaccess(path, AccessFlags::W_OK),
+            Err(_) => eaccess(&path.with_file_name("."), AccessFlags::W_OK),
+        };
+        allowed.map_err(|error| unusable(path, &error.into()))
+    }
+
+    /// Opens the file again, because another program may have moved it.
+    pub(crate) fn reopen(&self) {
+        match open(&self.path) {
+            Ok(file) => *self.file.lock().unwrap_or_else(PoisonError::into_inner) = file,
+            Err(error) => {
+                let path = self.path.display();
+                tracing::error!(%error, "cannot open the audit log {path} again; the old file stays in use");
+            }
+        }
+    }
+}
+
+impl Drop for AuditLog {
+    fn drop(&mut self) {
+        audit::end();
+        if let Some(writer) = self.writer.take() {
+            // A panic of the writer was reported already.
+            let _ = writer.join();
+        }
+    }
+}
+
+fn unusable(path: &Path, error: &io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Config, format!("cannot write the audit log {}: {error}", path.display()))
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().append(true).create(true).mode(0o600).open(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn lines_are_appended_and_the_file_can_be_moved() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, moved) = (folder.path().join("audit.log"), folder.path().join("audit.log.1"));
+        std::fs::write(&path, "earlier\n").unwrap();
+        let log = AuditLog::start(path.clone()).unwrap();
+        let event = |node: &str| audit::Event::NodeLeft { node: node.into(), name: "n1".into() };
+        audit::record(&event("first"));
+        let has = |path: &Path, text: &str| std::fs::read_to_string(path).unwrap_or_default().contains(text);
+        while !has(&path, "first") {
+            std::thread::yield_now();
+        }
+        std::fs::rename(&path, &moved).unwrap();
+        log.reopen();
+        audit::record(&event("second"));
+        drop(log);
+        assert!(has(&moved, "earlier") && has(&moved, "first") && !has(&moved, "second"));
+        assert!(has(&path, "second"));
+        assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
+    }
+}

@@ -1,0 +1,150 @@
+//! Settings of `tenure node` that exclude each other, need each other, or have no effect.
+//!
+//! The builder checks the values. This module checks what only the command line knows: where a value comes from, and how
+//! it was written.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use api::diagnostic::{Code, Diagnostic};
+
+use super::StartArgs;
+use crate::sources::Sources;
+
+impl StartArgs {
+    /// Returns true if the node stores nothing on disk. A data folder from a source that takes precedence prevents that.
+    pub(crate) fn is_ephemeral(&self, sources: &Sources) -> bool {
+        self.ephemeral && sources.of("ephemeral").rank() >= sources.of("data").rank()
+    }
+
+    /// Decides between settings that exclude each other. Returns warnings about settings that do not do what they seem to.
+    pub(super) fn resolve(&mut self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
+        self.check_certificate(sources)?;
+        let mut warnings = Vec::from_iter(self.choose_storage(sources)?);
+        self.check_paths(sources)?;
+        warnings.extend(self.without_zookeeper(sources));
+        warnings.extend(self.odd_labels());
+        warnings.extend(without_unit(sources));
+        warnings.extend(for_clients(sources));
+        warnings.extend(misnamed_variables());
+        Ok(warnings)
+    }
+
+    fn choose_storage(&mut self, sources: &Sources) -> Result<Option<Diagnostic>, Diagnostic> {
+        if !self.ephemeral || !sources.has("data") {
+            return Ok(None);
+        }
+        let (ephemeral, data) = (sources.name("ephemeral"), sources.name("data"));
+        if sources.of("ephemeral").rank() == sources.of("data").rank() {
+            return Err(wrong(format!("{ephemeral} and {data} exclude each other"))
+                .cause("an ephemeral node stores nothing on disk")
+                .hint("remove the first to keep the data, or the second to lose it at each restart"));
+        }
+        self.ephemeral = self.is_ephemeral(sources);
+        Ok(Some(if self.ephemeral {
+            wrong(format!("{data} has no effect, because {ephemeral} takes precedence: nothing is stored on disk"))
+                .hint(format!("remove {ephemeral} to keep the data"))
+        } else {
+            wrong(format!("{ephemeral} has no effect, because {data} takes precedence")).hint("remove one of them")
+        }))
+    }
+
+    /// Refuses a path that the node would write, if another setting names it, too.
+    fn check_paths(&self, sources: &Sources) -> Result<(), Diagnostic> {
+        let data = Some(&self.data).filter(|_| !self.ephemeral);
+        let written = [("audit-log", self.audit_log.as_ref()), ("http-socket", self.http_socket.as_ref())];
+        let others = [
+            ("data", data),
+            ("config", self.config.as_ref()),
+            ("secret", self.secret.as_ref()),
+            ("join-token", self.join_token.as_ref()),
+            ("tls-cert", self.tls_cert.as_ref()),
+            ("tls-key", self.tls_key.as_ref()),
+            ("tls-ca", self.tls_ca.as_ref()),
+        ];
+        let place = |path: Option<&PathBuf>| path?.canonicalize().ok().or_else(|| std::path::absolute(path?).ok());
+        for (one, path) in written {
+            let Some(path) = place(path) else { continue };
+            let is_same = |(other, its): &(&str, _)| *other != one && place(*its).as_ref() == Some(&path);
+            if let Some((other, _)) = written.into_iter().chain(others).find(is_same) {
+                let (one, other) = (sources.name(one), sources.name(other));
+                return Err(wrong(format!("{one} and {other} both name {}", path.display()))
+                    .hint("give each of them a path of its own"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a part of the three files that a certificate needs.
+    fn check_certificate(&self, sources: &Sources) -> Result<(), Diagnostic> {
+        let files = [("tls-cert", &self.tls_cert), ("tls-key", &self.tls_key), ("tls-ca", &self.tls_ca)];
+        let first = |is_given: bool| files.iter().find(|(_, file)| file.is_some() == is_given).map(|(key, _)| *key);
+        let Some((given, missing)) = first(true).zip(first(false)) else { return Ok(()) };
+        Err(wrong(format!("{} needs --{missing}", sources.name(given)))
+            .hint("set --tls-cert, --tls-key and --tls-ca, or none of them"))
+    }
+
+    fn without_zookeeper(&self, sources: &Sources) -> Vec<Diagnostic> {
+        let idle = sources.given.keys().filter(|key| key.starts_with("zookeeper-") && self.zookeeper.is_none());
+        let warning = |key: &String| {
+            wrong(format!("{} has no effect without --zookeeper", sources.name(key)))
+                .hint("name the address for ZooKeeper's clients with --zookeeper")
+        };
+        idle.map(warning).collect()
+    }
+
+    fn odd_labels(&self) -> Vec<Diagnostic> {
+        let (mut seen, mut warnings) = (BTreeMap::new(), Vec::new());
+        for (key, value) in &self.label {
+            if let Some(earlier) = seen.insert(key, value).filter(|earlier| *earlier != value) {
+                let why = format!("the label `{key}={earlier}` has no effect, because `{key}={value}` follows it");
+                warnings.push(wrong(why).hint("a label has one value; use two names"));
+            }
+            if key.trim() != key || value.trim() != value {
+                let why = format!("the blanks in the label `{key}={value}` are a part of its name or value");
+                warnings.push(wrong(why).hint(format!("write {}={}", key.trim(), value.trim())));
+            }
+        }
+        warnings
+    }
+}
+
+/// Returns warnings about numbers that were probably meant in another unit. ZooKeeper's own settings are in milliseconds.
+fn without_unit(sources: &Sources) -> Vec<Diagnostic> {
+    let number = |key: &str| sources.text(key)?.trim().parse::<u64>().ok();
+    let warning = |key: &str, number: u64, unit: &str, example: &str| {
+        wrong(format!("{} has no unit, so it means {number} {unit}", sources.name(key)))
+            .hint(format!("add a unit, as in {number}{example}"))
+    };
+    let times = ["drain", "zookeeper-min-session", "zookeeper-max-session"].into_iter().filter_map(|key| {
+        number(key).filter(|number| *number >= 1000).map(|number| warning(key, number, "seconds", "ms"))
+    });
+    let sizes = ["task-log", "all-task-logs"].into_iter().filter_map(|key| {
+        number(key).filter(|number| (1..=1024).contains(number)).map(|number| warning(key, number, "bytes", "MiB"))
+    });
+    times.chain(sizes).collect()
+}
+
+/// Returns warnings about flags that every verb accepts, but that look like settings of a node.
+fn for_clients(sources: &Sources) -> impl Iterator<Item = Diagnostic> {
+    sources.client_flags.iter().filter_map(|flag| {
+        let similar = match flag.as_str() {
+            "node" | "context" => "--join names the other nodes",
+            "ca" => "--tls-ca names the authority of its certificate",
+            "token-file" => "--join-token names the file with a join token",
+            _ => return None,
+        };
+        Some(wrong(format!("--{flag} is for clients, and has no effect on a node")).hint(similar))
+    })
+}
+
+/// Returns warnings about variables that are named like a flag whose variable has another name.
+fn misnamed_variables() -> impl Iterator<Item = Diagnostic> {
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let warning = |name| wrong(format!("{name} has no effect")).hint(format!("name the file with {name}_FILE"));
+    ["TENURE_SECRET", "TENURE_JOIN_TOKEN"].into_iter().filter(is_set).map(warning)
+}
+
+fn wrong(message: String) -> Diagnostic {
+    Diagnostic::new(Code::Config, message)
+}

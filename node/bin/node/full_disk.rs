@@ -1,0 +1,49 @@
+//! A node whose disk is full, and which is the only voter.
+//!
+//! Any other node ends then, and the rest of its cluster goes on. This one has the only data, and its data is the newest
+//! that there is. So it serves reads until there is room, and then starts again, because a failed store stays failed.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, io};
+
+use nix::fcntl::posix_fallocate;
+use tenure::Node;
+
+/// Returns true if a node that has stopped for this reason can still serve reads.
+pub(crate) async fn leaves_reads(node: &Node, why: &str) -> bool {
+    why.starts_with("disk full") && node.status().await.is_some_and(|status| status.voters == [node.id()])
+}
+
+/// Serves reads until the disk of this folder has room, and then replaces this process by a new one. Returns only if
+/// that fails.
+pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
+    node.serve_only_reads();
+    tracing::error!("{why}; this node serves only reads, until there is room on its disk");
+    tokio::time::sleep(LOOK).await;
+    while try_to_write(folder).is_err() {
+        tokio::time::sleep(LOOK).await;
+    }
+    tracing::info!("there is room on the disk, so this node starts again");
+    let error = match std::env::current_exe() {
+        Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    };
+    tracing::error!(%error, "this node cannot start again");
+}
+
+/// Returns an error unless the folder has room for its largest file once more, or for [`ROOM`]. The number of free bytes
+/// would not show a quota or a lack of inodes.
+fn try_to_write(folder: &Path) -> io::Result<()> {
+    let sizes = fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
+    let size = sizes.max().unwrap_or(ROOM).min(ROOM);
+    Ok(posix_fallocate(tempfile::tempfile_in(folder)?, 0, size.cast_signed())?)
+}
+
+/// The room that is enough for data of any size, in bytes.
+const ROOM: u64 = 64 << 20;
+
+/// Interval between two looks at the disk.
+const LOOK: Duration = Duration::from_secs(1);

@@ -1,0 +1,75 @@
+//! The first process of a container: it collects ended processes and passes signals on.
+//!
+//! In a container, a process that loses its parent becomes a child of the first process. After its end it stays a
+//! zombie until the first process collects it. In an image whose command is `tenure …`, the first process is
+//! `tenure`. It therefore starts itself a second time, and does nothing but collect ended processes and pass signals
+//! on. The second process does the work. It knows all of its children, and no other process collects their exit
+//! status.
+//!
+//! An application that embeds a node is itself the first process. It needs `docker run --init`, or must collect ended
+//! processes itself.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
+
+use nix::errno::Errno;
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signalfd::SignalFd;
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Runs this program a second time and returns its exit code. Returns `None` if that is not possible; then this
+/// process must do the work itself.
+pub(crate) fn run() -> Option<ExitCode> {
+    let all = SigSet::all();
+    let signals = SignalFd::new(&all).ok()?;
+    // The second process unblocks the signals for itself (see `main`).
+    all.thread_block().ok()?;
+    heed_children();
+    let started = Command::new("/proc/self/exe").arg0("tenure").args(std::env::args_os().skip(1)).spawn();
+    let program = started.ok().and_then(|child| i32::try_from(child.id()).ok()).map(Pid::from_raw);
+    let Some(program) = program else {
+        let _ = all.thread_unblock();
+        return None;
+    };
+    loop {
+        if let Some(code) = collect(program) {
+            return Some(ExitCode::from(code));
+        }
+        let Ok(Some(arrived)) = signals.read_signal() else { continue };
+        let signal = i32::try_from(arrived.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok());
+        // The program itself gets the signals that a terminal sends.
+        if let Some(signal) = signal.filter(|signal| *signal != Signal::SIGCHLD && arrived.ssi_code != SI_KERNEL) {
+            let _ = kill(program, signal);
+        }
+    }
+}
+
+/// Makes the kernel report the end of children. It does not while SIGCHLD is ignored, and some programs pass this
+/// setting on to the processes that they start. A handler changes it. The handler is never called, because the signal
+/// is blocked.
+fn heed_children() {
+    if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() {
+        let _entered = runtime.enter();
+        let _ = signal(SignalKind::child());
+    }
+}
+
+/// Collects all children that have ended. Returns the exit code of the program if it is among them.
+fn collect(program: Pid) -> Option<u8> {
+    loop {
+        match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::Exited(child, code)) if child == program => return Some(u8::try_from(code).unwrap_or(1)),
+            Ok(WaitStatus::Signaled(child, signal, _)) if child == program => return Some(128 + signal as u8),
+            Ok(WaitStatus::StillAlive) => return None,
+            // No child is left, so the program has ended with an unknown exit code. This can happen if there is no
+            // handler for SIGCHLD.
+            Err(Errno::ECHILD) => return Some(1),
+            _ => {}
+        }
+    }
+}
+
+/// The origin (`si_code`) of a signal that a terminal sends.
+const SI_KERNEL: i32 = 0x80;

@@ -1,0 +1,454 @@
+//! `tenure node`: runs one node until it is told to stop. The verbs under it are in [`roster`](cli::cluster::roster).
+
+pub(crate) mod audit_log;
+mod conflicts;
+pub(crate) mod full_disk;
+pub(crate) mod init;
+pub(crate) mod log;
+pub(crate) mod memory;
+pub(crate) mod notify;
+pub(crate) mod traces;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use cli::cluster::roster::NodeVerb;
+use cli::shell::exit::Exit;
+use cli::shell::frame::Frame;
+use cli::shell::signals::{arrival, closed, hangup, has_terminal};
+use protocol::effects::Role;
+use protocol::replica::Compaction;
+use protocol::{ClusterId, Profile};
+use tenure::cluster::node_access::name_of;
+use tenure::{Node, SNAPSHOT_EVERY_MIN, ZooKeeperPort};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use self::audit_log::AuditLog;
+use self::notify::Notifier;
+use self::traces::Export;
+use crate::sources::Sources;
+
+/// A verb of `node`, or the flags of a node to run.
+#[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    #[command(flatten)]
+    Roster(NodeVerb),
+    /// Make a new cluster from this node's data folder when a majority of the voters is lost for good
+    Recover(crate::data::recover::Args),
+}
+
+/// Flags of a node to run.
+///
+/// Each flag is also a key of the configuration file (see [`config`](crate::config)). A flag whose value is a secret
+/// must have `hide_env_values`. Then no output contains the value.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct StartArgs {
+    /// Configuration file in TOML; its keys are the flags below, without dashes. Flags and environment variables take
+    /// precedence
+    #[arg(long, env = "TENURE_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The cluster's name, the same on every node
+    #[arg(long, env = "TENURE_CLUSTER", default_value = "tenure")]
+    cluster: String,
+    /// Folder for the data of this node
+    #[arg(long, env = "TENURE_DATA", default_value = "tenure-data", value_name = "FOLDER")]
+    pub(crate) data: PathBuf,
+    /// Store nothing on disk: after a restart, this is a new node; excludes --data
+    #[arg(long, env = "TENURE_EPHEMERAL")]
+    ephemeral: bool,
+    /// Address at which this node listens for other nodes, over TCP and UDP
+    #[arg(long, env = "TENURE_LISTEN", default_value = "127.0.0.1:7400", value_name = "ADDR")]
+    pub(crate) listen: String,
+    /// Address at which other nodes reach this one, for a node in a container or behind NAT [default: that of --listen]
+    #[arg(long, env = "TENURE_ADVERTISE", value_name = "ADDR")]
+    pub(crate) advertise: Option<String>,
+    /// Address at which this node serves HTTP; beyond this machine, it speaks HTTPS, and clients need a token
+    #[arg(long, env = "TENURE_HTTP", default_value = api::client::DEFAULT_NODE, value_name = "ADDR")]
+    pub(crate) http: String,
+    /// HTTP address that other nodes show for this one [default: that of --http]
+    #[arg(long, env = "TENURE_ADVERTISE_HTTP", value_name = "ADDR")]
+    advertise_http: Option<String>,
+    /// Addresses of the first nodes, the same list on every node; without it, a cluster of one node
+    #[arg(long, env = "TENURE_JOIN", value_delimiter = ',', value_name = "ADDR,ADDR,…")]
+    pub(crate) join: Vec<String>,
+    /// Number of nodes in --join that vote; used only when the cluster is created
+    #[arg(long, env = "TENURE_VOTERS", value_parser = clap::value_parser!(u8).range(1..=7))]
+    voters: Option<u8>,
+    /// Label of this node, which tasks can require; `name=NAME` sets the node's display name
+    #[arg(long, env = "TENURE_LABEL", value_delimiter = ',', value_parser = parse::label, value_name = "KEY=VALUE")]
+    label: Vec<(String, String)>,
+    /// Number of tasks that may run here at once [default: one per processor]
+    #[arg(long, env = "TENURE_SLOTS", value_parser = clap::value_parser!(u32).range(0..=4096))]
+    slots: Option<u32>,
+    /// Profile for all timers, the same on every node
+    #[arg(long, env = "TENURE_PROFILE", value_enum, default_value = "lan")]
+    profile: ProfileName,
+    /// Run commands as tasks of kind `exec`: any client that needs no token, or whose token has the role `operator`, can
+    /// then run any command here
+    #[arg(long, env = "TENURE_ALLOW_EXEC")]
+    allow_exec: bool,
+    /// File with the secret of the cluster, which encrypts all traffic between nodes: see `tenure secret new`; SIGHUP
+    /// reads it again
+    #[arg(long, env = "TENURE_SECRET_FILE", value_name = "FILE")]
+    pub(crate) secret: Option<PathBuf>,
+    /// Certificate of this node from an authority of your own, in place of the one that follows from --secret; gossip
+    /// is still encrypted with --secret
+    #[arg(long, env = "TENURE_TLS_CERT", value_name = "FILE")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// Private key of --tls-cert
+    #[arg(long, env = "TENURE_TLS_KEY", value_name = "FILE")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// Authority for --tls-cert; each of its certificates is accepted, so it must serve this cluster only
+    #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// File with the line that `tenure join-token new` has printed on a member, or `-` for standard input; this node
+    /// joins as a worker without the secret, and needs the line only once
+    #[arg(long, env = "TENURE_JOIN_TOKEN_FILE", value_name = "FILE")]
+    join_token: Option<PathBuf>,
+    /// File to which the audit log is written, in addition to the log: who joined, left or was refused, and who changed
+    /// voters, tokens or secrets; SIGHUP opens it again
+    #[arg(long, env = "TENURE_AUDIT_LOG", value_name = "FILE")]
+    audit_log: Option<PathBuf>,
+    /// Allow addresses outside this machine although traffic is not encrypted; with --secret, this concerns only HTTP,
+    /// which then needs no token
+    #[arg(long, env = "TENURE_INSECURE")]
+    insecure: bool,
+    /// Time that a voter may be unreachable before another member takes its place
+    #[arg(long, env = "TENURE_REPLACE_AFTER", value_parser = parse::duration, default_value = "5m", value_name = "TIME")]
+    replace_after: Duration,
+    /// Number of log entries after which the node writes a snapshot and deletes old entries
+    #[arg(
+        long,
+        env = "TENURE_SNAPSHOT_EVERY",
+        value_parser = clap::value_parser!(u64).range(SNAPSHOT_EVERY_MIN..),
+        default_value_t = Compaction::default().entries,
+        value_name = "ENTRIES"
+    )]
+    snapshot_every: u64,
+    /// Size of the output that this node keeps of one run of a task, for `tenure task logs`; the oldest is removed first
+    #[arg(long, env = "TENURE_TASK_LOG", value_parser = parse::size, default_value = "64MiB", value_name = "SIZE")]
+    task_log: u64,
+    /// Size of the output that this node keeps of all tasks together
+    #[arg(long, env = "TENURE_ALL_TASK_LOGS", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
+    all_task_logs: u64,
+    /// Time to wait for running tasks when the node is told to stop
+    #[arg(long, env = "TENURE_DRAIN", value_parser = parse::duration, default_value = "30s", value_name = "TIME")]
+    drain: Duration,
+    /// Format of log lines
+    #[arg(long, env = "TENURE_LOG_FORMAT", value_enum, default_value = "pretty")]
+    log_format: crate::node::log::Format,
+    /// Make HTTP clients on this machine use a token, too, except at the Unix socket; needs --secret, because other
+    /// users could otherwise connect like another node
+    #[arg(long, env = "TENURE_REQUIRE_TOKEN")]
+    require_token: bool,
+    /// Serve HTTPS instead of HTTP on this machine, too
+    #[arg(long, env = "TENURE_HTTPS")]
+    https: bool,
+    /// Path of the Unix socket at which root and the user of this node need no token [default: with HTTPS or tokens,
+    /// `http.sock` in the data folder]
+    #[arg(long, env = "TENURE_HTTP_SOCKET", value_name = "PATH")]
+    http_socket: Option<PathBuf>,
+    /// Answer the clients of ZooKeeper at this address, for example 127.0.0.1:2181
+    #[arg(long, env = "TENURE_ZOOKEEPER", value_name = "ADDR")]
+    pub(crate) zookeeper: Option<String>,
+    /// Accept ZooKeeper's clients only from these networks; needed unless --zookeeper is a loopback address
+    #[arg(long, env = "TENURE_ZOOKEEPER_ALLOW", value_delimiter = ',', value_name = "NETWORK,NETWORK,…")]
+    zookeeper_allow: Vec<String>,
+    /// Shortest session timeout that a client of ZooKeeper gets
+    #[arg(long, env = "TENURE_ZOOKEEPER_MIN_SESSION", value_parser = parse::duration, default_value = "4s", value_name = "TIME")]
+    zookeeper_min_session: Duration,
+    /// Longest session timeout that a client of ZooKeeper gets
+    #[arg(long, env = "TENURE_ZOOKEEPER_MAX_SESSION", value_parser = parse::duration, default_value = "40s", value_name = "TIME")]
+    zookeeper_max_session: Duration,
+    /// Largest reply to a read of ZooKeeper's clients; Java clients accept only what their jute.maxbuffer allows
+    #[arg(long, env = "TENURE_ZOOKEEPER_MAX_REPLY", value_parser = parse::size, default_value = "1048575", value_name = "SIZE")]
+    zookeeper_max_reply: u64,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum ProfileName {
+    /// For trials on one machine
+    Dev,
+    /// One data centre
+    Lan,
+    /// Several data centres
+    Wan,
+}
+
+impl StartArgs {
+    /// Returns the error with which a node would refuse these settings, or else its warnings. Changes nothing.
+    pub(crate) fn rehearse(mut self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
+        crate::node::log::filter("info")?;
+        let mut warnings = self.resolve(sources)?;
+        self.audit_log.as_deref().map_or(Ok(()), AuditLog::rehearse)?;
+        let builder = builder(self);
+        warnings.extend(builder.doubts());
+        builder.rehearse()?;
+        Ok(warnings)
+    }
+}
+
+pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match args.verb {
+        Some(Verb::Roster(verb)) => cli::cluster::roster::node(verb, frame).await,
+        Some(Verb::Recover(args)) => crate::data::recover::run(args, frame),
+        None => start(args.start, sources, frame).await,
+    }
+}
+
+async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+    crate::node::log::start(args.log_format, &frame.output)?;
+    if let Some(file) = &args.config {
+        tracing::info!(file = %file.display(), "read the configuration file; `tenure config show` lists all settings");
+    }
+    for Diagnostic { message, hint, .. } in args.resolve(sources)? {
+        tracing::warn!(remedy = hint, "{message}");
+    }
+    tenure::http::monitoring::metrics::install();
+    let audit_log = args.audit_log.clone().map(AuditLog::start).transpose()?;
+    let (drain, has_secret, data) = (args.drain, args.secret.is_some(), args.data.clone());
+    let is_worker = args.join_token.is_some() || (!args.ephemeral && tenure::cluster::joining::is_worker(&args.data));
+    if has_secret || is_worker {
+        forbid_core_files();
+    }
+    let notifier = Notifier::from_env();
+    // A service manager sends SIGHUP to all of its nodes, also to those that have nothing to read again.
+    let reads_again = has_secret || is_worker || audit_log.is_some() || notifier.has_receiver();
+    // From here on, a signal does not end the process by itself.
+    let mut signals = Signals::new(reads_again)?;
+    // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
+    let mut hangups = if reads_again { signal(SignalKind::hangup()).ok() } else { None };
+    let traces = Export::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
+    let start = traces.of(builder(args)).start();
+    let node = tokio::select! {
+        node = start => node.map_err(|error| error.diagnostic().clone())?,
+        exit = signals.next() => return Ok(exit),
+        () = notifier.loading() => unreachable!("it never ends"),
+    };
+    let http = node.http_address().map(|address| address.to_string()).unwrap_or_default();
+    let zookeeper = node.zookeeper_address().map(tracing::field::display);
+    tracing::info!(node = %node.id(), run = node.incarnation().0, listen = %node.address(), http, zookeeper, "started as {}", node.name());
+    let fatal = async {
+        let why = node.fatal().await;
+        if full_disk::leaves_reads(&node, &why).await {
+            full_disk::serve_reads(&node, &data, &why).await;
+        }
+        why
+    };
+    let exit = tokio::select! {
+        why = fatal => Err(why),
+        exit = signals.next() => Ok(exit),
+        () = node.removed() => {
+            tracing::warn!(
+                "an operator removed this node from the cluster, so it stops; `tenure node demote` admits a member \
+                 again, and another join token a worker"
+            );
+            Ok(Exit::OK)
+        }
+        () = notifier.started(report_ready(&node), async || describe(&node).await) => unreachable!("it never ends"),
+        () = read_again(&node, &mut hangups, has_secret, audit_log.as_ref()) => unreachable!("it never ends"),
+    };
+    let exit = match exit {
+        Ok(_) => Exit::OK,
+        Err(why) => {
+            // The data that the node has promised to keep may be in doubt. It stops at once and sends nothing.
+            let status = node.status().await;
+            let is_lost = status.is_some_and(|status| status.cluster == ClusterId::NONE && status.role != Role::Halted);
+            frame.output.error(&obituary(&why, is_lost));
+            return Ok(Exit::FAILED);
+        }
+    };
+    notifier.stopping(drain);
+    tracing::info!(
+        drain_s = drain.as_secs_f64(),
+        "stopping: accepts no new tasks and waits for running ones; send the signal again to stop at once"
+    );
+    tokio::select! {
+        () = node.shutdown(drain) => tracing::info!("stopped"),
+        exit = signals.next() => return Ok(exit),
+    }
+    traces.end();
+    Ok(exit)
+}
+
+/// Returns the error for a node that has stopped by itself.
+fn obituary(why: &str, is_lost: bool) -> Diagnostic {
+    if is_lost {
+        return Diagnostic::new(Code::WrongCluster, format!("the node stopped before it joined a cluster: {why}"))
+            .hint("--cluster, --join and --voters must be the same on every node");
+    }
+    Diagnostic::new(Code::Fatal, format!("the node stopped because of an error: {why}"))
+        .hint("acknowledged writes are safe as long as a majority of the voters has its data")
+}
+
+/// Waits until the node is ready, and logs that.
+async fn report_ready(node: &Node) {
+    node.seated().await;
+    if let Some(status) = node.status().await {
+        let master = status.leader.map(|master| {
+            let members = node.members().snapshot();
+            name_of(&members, master)
+        });
+        tracing::info!(
+            epoch = status.epoch.0,
+            master = master.unwrap_or_default(),
+            voters = status.voters.len(),
+            "ready"
+        );
+    }
+}
+
+/// Keeps the memory of this process, which contains keys, out of core files and debuggers.
+fn forbid_core_files() {
+    if let Err(error) = nix::sys::prctl::set_dumpable(false) {
+        tracing::warn!(%error, "a crash of this process may write its secret into a core file");
+    }
+}
+
+/// Opens the audit log and reads the secret again at each SIGHUP.
+async fn read_again(node: &Node, hangups: &mut Option<Signal>, has_secret: bool, audit_log: Option<&AuditLog>) {
+    loop {
+        arrival(hangups).await;
+        if let Some(audit_log) = audit_log {
+            audit_log.reopen();
+        }
+        if !has_secret {
+            continue;
+        }
+        match node.reload_secret() {
+            Ok(()) => tracing::info!("the secret was read again; `tenure status` shows which nodes know it"),
+            Err(error) => {
+                let remedy = error.hint.unwrap_or_default();
+                tracing::error!(remedy, "the old secret and certificates stay in use: {}", error.message);
+            }
+        }
+    }
+}
+
+/// Describes the node in one line, for the service manager. Returns `None` if the node's actors do not answer.
+async fn describe(node: &Node) -> Option<String> {
+    let status = node.status().await?;
+    Some(match status.leader.filter(|_| status.master_fresh) {
+        Some(master) => {
+            let name = name_of(&node.members().snapshot(), master);
+            format!("the master is {name}, in epoch {}", status.epoch.0)
+        }
+        None => "waits for a master; `tenure status` gives the reason".to_owned(),
+    })
+}
+
+fn builder(args: StartArgs) -> tenure::Builder {
+    let mut builder = Node::builder(args.cluster)
+        .listen(args.listen)
+        .http(args.http)
+        .join(args.join)
+        .replace_after(args.replace_after)
+        .snapshot_every(args.snapshot_every)
+        .task_logs(args.task_log, args.all_task_logs)
+        .profile(match args.profile {
+            ProfileName::Dev => Profile::DEV,
+            ProfileName::Lan => Profile::LAN,
+            ProfileName::Wan => Profile::WAN,
+        });
+    builder = if args.ephemeral { builder.ephemeral() } else { builder.data_dir(args.data) };
+    for (key, value) in args.label {
+        builder = builder.label(key, value);
+    }
+    if let Some(address) = args.advertise {
+        builder = builder.advertise(address);
+    }
+    if let Some(address) = args.advertise_http {
+        builder = builder.advertise_http(address);
+    }
+    if let Some(voters) = args.voters {
+        builder = builder.voters(voters);
+    }
+    if let Some(slots) = args.slots {
+        builder = builder.slots(slots);
+    }
+    if args.allow_exec {
+        builder = builder.allow_exec_wrapped();
+    }
+    if let Some(secret) = args.secret {
+        builder = builder.secret_file(secret);
+    }
+    if let (Some(certificate), Some(key), Some(authority)) = (args.tls_cert, args.tls_key, args.tls_ca) {
+        builder = builder.certificates(certificate, key, authority);
+    }
+    if let Some(file) = args.join_token {
+        let is_stdin = file.as_os_str() == "-";
+        builder = builder.join_token_file(if is_stdin { tenure::cluster::joining::STDIN.into() } else { file });
+    }
+    if args.insecure {
+        builder = builder.insecure();
+    }
+    if args.require_token {
+        builder = builder.require_token();
+    }
+    if args.https {
+        builder = builder.https();
+    }
+    if let Some(socket) = args.http_socket {
+        builder = builder.http_socket(socket);
+    }
+    if let Some(address) = args.zookeeper {
+        let port = ZooKeeperPort::at(address)
+            .session_timeouts(args.zookeeper_min_session, args.zookeeper_max_session)
+            .max_reply(usize::try_from(args.zookeeper_max_reply).unwrap_or(usize::MAX));
+        let networks = args.zookeeper_allow.iter().flat_map(|networks| parse::list(networks));
+        builder = builder.zookeeper(networks.fold(port, ZooKeeperPort::allow));
+    }
+    builder
+}
+
+/// The signals that ask a process to end.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+    /// Counts only once, because a shell and the kernel may both report that the terminal was closed.
+    hangup: Option<Signal>,
+    /// True if SIGHUP ends the process only when its terminal was closed. Otherwise it reads files again.
+    needs_closed_terminal: bool,
+}
+
+impl Signals {
+    fn new(reads_again: bool) -> Result<Self, Diagnostic> {
+        let listen = |kind| {
+            signal(kind)
+                .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot install signal handlers: {error}")))
+        };
+        let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        // Without a terminal, as under systemd, SIGHUP cannot mean that it was closed.
+        let hangup = if reads_again && !has_terminal() {
+            // This leaves a handler behind, so the signal does not end the process by itself.
+            drop(listen(SignalKind::hangup())?);
+            None
+        } else {
+            hangup()
+        };
+        Ok(Self { interrupt, terminate, hangup, needs_closed_terminal: reads_again })
+    }
+
+    /// Waits for a signal, and returns the exit code of a process that ends at once because of it.
+    async fn next(&mut self) -> Exit {
+        tokio::select! {
+            _ = self.interrupt.recv() => Exit::INTERRUPTED,
+            _ = self.terminate.recv() => Exit::TERMINATED,
+            () = closed(&mut self.hangup, self.needs_closed_terminal) => {
+                self.hangup = None;
+                Exit::HUNG_UP
+            }
+        }
+    }
+}

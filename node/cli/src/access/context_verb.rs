@@ -1,0 +1,100 @@
+//! `tenure context`: adds, chooses and lists [saved contexts](crate::shell::contexts).
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use serde_json::json;
+
+use crate::shell::contexts::{Contexts, SavedContext, path};
+use crate::shell::credentials::SecretArgs;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// The verbs under `context`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Save a context, or replace the one with this name
+    ///
+    /// --node names its nodes, --token-file its token, and --ca the authority of its certificates. --secret replaces the
+    /// last two. The first context is chosen at once. It reads the files of --ca and --secret again for each command.
+    Add {
+        /// Name of the context
+        name: String,
+        #[command(flatten)]
+        secret: SecretArgs,
+    },
+    /// Choose the context for all commands that name no nodes, or choose none
+    Use {
+        /// Name of the context [default: none]
+        name: Option<String>,
+    },
+    /// List the contexts
+    #[command(alias = "list")]
+    Ls,
+}
+
+pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let path = path()?;
+    let mut all = Contexts::read(&path)?;
+    match verb {
+        Verb::Add { name, secret } => {
+            let context = given(frame, secret)?;
+            // Finds mistakes in the credentials now and not with the next command.
+            context.credentials()?;
+            all.current.get_or_insert_with(|| name.clone());
+            all.contexts.insert(name, context);
+            all.write(&path)?;
+        }
+        Verb::Use { name } => {
+            if let Some(name) = &name {
+                all.get(name)?;
+            }
+            all.current = name;
+            all.write(&path)?;
+        }
+        Verb::Ls => show(&all, frame),
+    }
+    Ok(Exit::OK)
+}
+
+/// Returns a context with the nodes and the credentials that the user has given.
+fn given(frame: &Frame, secret: SecretArgs) -> Result<SavedContext, Diagnostic> {
+    let nodes = frame.listed_nodes();
+    if nodes.is_empty() {
+        return Err(Diagnostic::new(Code::Usage, "a context needs nodes").hint("add --node HOST:PORT"));
+    }
+    Cluster::checked(nodes.clone(), "--node")?;
+    let token = frame.credentials.token()?.filter(|_| secret.secret.is_none());
+    let token = token.map(|token| token.as_str().to_owned());
+    let authority = frame.credentials.authority()?;
+    // The file of the contexts is text.
+    let authority_file = frame.credentials.lasting_authority_file().filter(|file| file.to_str().is_some());
+    let SecretArgs { secret, cluster } = secret;
+    let secret = secret
+        .map(std::path::absolute)
+        .transpose()
+        .map_err(|error| Diagnostic::new(Code::Config, format!("the path of the secret cannot be used: {error}")))?;
+    let cluster = secret.is_some().then_some(cluster);
+    Ok(SavedContext { nodes, token, authority, authority_file, secret, cluster })
+}
+
+fn show(all: &Contexts, frame: &Frame) {
+    let row = |(name, context): (&String, &SavedContext)| {
+        let is_current = all.current.as_ref() == Some(name);
+        json!({
+            "name": name, "is_current": is_current, "nodes": context.nodes, "credentials": context.kind(),
+        })
+    };
+    let rows: Vec<_> = all.contexts.iter().map(row).collect();
+    let text = |row: &serde_json::Value, field: &str| row[field].as_str().unwrap_or_default().to_owned();
+    let mut list = frame.output.list("contexts", &["CONTEXT", "CHOSEN", "NODES", "CREDENTIALS"]);
+    list.page(
+        &rows,
+        |row| row["name"].as_str().unwrap_or_default(),
+        |row| {
+            let chosen = if row["is_current"] == true { "yes" } else { "-" };
+            let nodes = all.contexts[&text(row, "name")].nodes.join(",");
+            vec![text(row, "name"), chosen.to_owned(), nodes, text(row, "credentials")]
+        },
+    );
+    list.end(json!({}));
+}

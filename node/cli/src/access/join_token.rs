@@ -1,0 +1,60 @@
+//! `tenure join-token`: lets workers join without the secret of the cluster.
+
+use std::time::Duration;
+
+use api::client::Request;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::{Document, JoinToken, WantedJoinToken, millis};
+
+use crate::access::secret::protect_stdout;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+
+/// The verbs under `join-token`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Print a line with which one worker can join
+    ///
+    /// Write the line into a file on the machine of the worker, and start it with `tenure node --join-token FILE`. The
+    /// member that answers must have the secret, and serve HTTPS, or HTTP on loopback.
+    New {
+        /// Role of the node that joins. A worker runs tasks, and never holds the log or votes
+        #[arg(long, value_enum, default_value = "worker")]
+        role: Role,
+        /// Time for which the line can be used, up to 12h
+        #[arg(long, value_parser = parse::duration, default_value = "10m", value_name = "TIME")]
+        ttl: Duration,
+    },
+}
+
+/// The role of a node that joins with a token.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum Role {
+    /// Runs tasks.
+    Worker,
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (Verb::New { role, ttl }, output) = (verb, &frame.output);
+    protect_stdout()?;
+    let role = match role {
+        Role::Worker => "worker".to_owned(),
+    };
+    let wanted = WantedJoinToken { role, ttl_ms: millis(ttl) };
+    let reply = frame.cluster()?.send(Request::post("/v1/join-tokens").json(&wanted)).await?;
+    let token: Document<JoinToken> = reply.json()?;
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(token),
+        Format::Name | Format::Table | Format::Wide => {
+            output.line(&token.token);
+            output.note(format!(
+                "write this line into a file on the new machine, and start it with `tenure node --cluster {} \
+                 --join-token FILE --listen ADDR`",
+                token.cluster
+            ));
+        }
+    }
+    Ok(Exit::OK)
+}

@@ -1,0 +1,110 @@
+//! `tenure secret`: creates the secret that the nodes of a cluster share, and shows the authority that follows from it.
+
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use api::diagnostic::{Code, Diagnostic};
+use security::{Files, Keyring, Secret};
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// The verbs under `secret`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Print a new secret, or write it into a new file
+    ///
+    /// All nodes of a cluster need the same file: `tenure node --secret FILE`. Only the owner of the file can read it,
+    /// also if the output is redirected to it.
+    New {
+        /// The file to create [default: print the secret]
+        file: Option<PathBuf>,
+    },
+    /// Print the authority that follows from a secret, in PEM format
+    ///
+    /// HTTP clients need it to check the certificates of the nodes: `tenure --ca FILE`, `curl --cacert FILE`. It is not
+    /// secret.
+    Authority {
+        /// The file with the secret
+        file: PathBuf,
+        /// The cluster's name
+        #[arg(long, env = "TENURE_CLUSTER", default_value = "tenure", value_name = "NAME")]
+        cluster: String,
+    },
+}
+
+pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let file = match verb {
+        Verb::New { file } => file,
+        Verb::Authority { file, cluster } => {
+            frame.output.bytes(authorities(&cluster, file)?.as_bytes());
+            return Ok(Exit::OK);
+        }
+    };
+    match file {
+        Some(path) => {
+            create(&path)?;
+            frame.output.note(format!("copy {} to every machine of the cluster", path.display()));
+        }
+        None => {
+            protect_stdout()?;
+            frame.output.line(Secret::generate().to_text().as_str());
+        }
+    }
+    Ok(Exit::OK)
+}
+
+/// Returns the authorities that follow from the secrets in a file.
+fn authorities(cluster: &str, file: PathBuf) -> Result<String, Diagnostic> {
+    let keyring = Keyring::open(cluster, Files { secret: file, tls: None }).map_err(|error| {
+        let diagnostic = Diagnostic::new(Code::Config, error.to_string());
+        error.remedy().into_iter().fold(diagnostic, |diagnostic, remedy| diagnostic.hint(remedy))
+    })?;
+    Ok(keyring.authorities())
+}
+
+/// Writes a new secret into a new file, which only its owner can read.
+///
+/// # Errors
+///
+/// If the file exists or cannot be written.
+pub fn create(path: &Path) -> Result<(), Diagnostic> {
+    write(path, &Secret::generate().to_text()).map_err(|error| refused(path, &error))
+}
+
+fn write(path: &Path, secret: &str) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
+    file.write_all(secret.as_bytes())?;
+    file.write_all(b"\n")?;
+    file.sync_all()
+}
+
+fn refused(path: &Path, error: &io::Error) -> Diagnostic {
+    let path = path.display();
+    if error.kind() == ErrorKind::AlreadyExists {
+        return Diagnostic::new(Code::Conflict, format!("{path} exists already, and nothing was changed"))
+            .hint(format!("to replace the secret of a running cluster, begin with `tenure secret new >> {path}`"));
+    }
+    Diagnostic::new(Code::Config, format!("cannot write {path}: {error}"))
+}
+
+/// If stdout is a file, lets only its owner read it.
+pub(crate) fn protect_stdout() -> Result<(), Diagnostic> {
+    let protect = || -> io::Result<()> {
+        let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        if stdout.metadata()?.is_file() {
+            stdout.set_permissions(Permissions::from_mode(PRIVATE))?;
+        }
+        Ok(())
+    };
+    protect().map_err(|error| {
+        Diagnostic::new(Code::Config, format!("cannot hide the output from other users: {error}"))
+            .hint("write into a file of your own")
+    })
+}
+
+/// Permissions of a file that only its owner can read.
+const PRIVATE: u32 = 0o600;

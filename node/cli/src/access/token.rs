@@ -1,0 +1,113 @@
+//! `tenure token`: the tokens of HTTP clients.
+
+use std::time::Duration;
+
+use api::client::{Cluster, Request, escape};
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::{CreatedToken, Document, NewToken, RevokedToken, Token, Tokens, millis};
+use axum::http::Method;
+use protocol::access::ClientRole;
+use serde_json::json;
+
+use crate::access::secret::protect_stdout;
+use crate::shell::credentials::SecretArgs;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+
+/// The verbs under `token`. They need the role `admin`, or the secret of the cluster.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Create a token, and print it once
+    ///
+    /// The first token of a cluster needs no other one: use --secret, or a node on this machine that serves plain HTTP or a
+    /// Unix socket. If the output is redirected to a file, only the owner of the file can read it.
+    New {
+        /// Name with which the token is listed and revoked
+        name: String,
+        /// Permissions of its clients: `observer` reads, `submitter` also submits tasks and changes keys, `operator` also
+        /// runs commands and changes the voters, `admin` also creates tokens and backups
+        #[arg(long, value_name = "ROLE")]
+        role: ClientRole,
+        /// Only for names that begin with this text, such as keys and kinds of task [default: all names]
+        #[arg(long, default_value = "", hide_default_value = true, value_name = "PREFIX")]
+        prefix: String,
+        /// Time after which the token expires [default: never]
+        #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+        ttl: Option<Duration>,
+        #[command(flatten)]
+        secret: SecretArgs,
+    },
+    /// List the tokens, without the secret texts
+    #[command(alias = "list")]
+    Ls {
+        #[command(flatten)]
+        secret: SecretArgs,
+    },
+    /// Revoke a token. Nodes that reach a majority refuse it at once, and other nodes within five minutes
+    #[command(aliases = ["rm", "delete"])]
+    Revoke {
+        /// Name of the token
+        name: String,
+        #[command(flatten)]
+        secret: SecretArgs,
+    },
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::New { name, role, prefix, ttl, secret } => {
+            let ttl_ms = ttl.map(millis);
+            create(NewToken { name, role: role.to_string(), prefix, ttl_ms }, &secret, frame).await?;
+        }
+        Verb::Ls { secret } => {
+            let all: Tokens<Document<Token>> = cluster(frame, &secret)?.get("/v1/tokens").await?;
+            let mut list = frame.output.list("tokens", &["TOKEN", "ROLE", "PREFIX", "EXPIRES"]);
+            list.page(&all.tokens, |token| &token.name, |token| cells(token));
+            list.end(json!({}));
+        }
+        Verb::Revoke { name, secret } => {
+            let request = Request::new(Method::DELETE, format!("/v1/tokens/{}", escape(&name)));
+            let revoked: Document<RevokedToken> = cluster(frame, &secret)?.send(request).await?.json()?;
+            if frame.output.is_json() {
+                frame.output.json(revoked);
+            } else {
+                frame.output.note(format!("{name} is revoked"));
+            }
+        }
+    }
+    Ok(Exit::OK)
+}
+
+/// Creates a token and prints it. With `-o json`, the document also has its name.
+async fn create(new: NewToken, secret: &SecretArgs, frame: &Frame) -> Result<(), Diagnostic> {
+    let cluster = cluster(frame, secret)?;
+    // If this fails, there must not be a token that no one has seen.
+    protect_stdout()?;
+    let created: CreatedToken = cluster.send(Request::post("/v1/tokens").json(&new)).await?.json()?;
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => frame.output.json(created),
+        Format::Table | Format::Wide | Format::Name => frame.output.line(&created.token),
+    }
+    Ok(())
+}
+
+/// Returns the cluster. If the user has given its secret, no token is needed.
+fn cluster(frame: &Frame, secret: &SecretArgs) -> Result<Cluster, Diagnostic> {
+    let cluster = frame.cluster()?;
+    Ok(match frame.credentials.with_secret(secret)? {
+        Some(credentials) => cluster.with(credentials),
+        None => cluster,
+    })
+}
+
+fn cells(token: &Token) -> Vec<String> {
+    let expires = match token.left_ms {
+        None => "never".to_owned(),
+        Some(0) => "expired".to_owned(),
+        Some(left) => format!("in {:.0?}", Duration::from_secs(left.div_ceil(1000))),
+    };
+    let prefix = if token.prefix.is_empty() { "-" } else { &token.prefix };
+    vec![token.name.clone(), token.role.clone(), prefix.to_owned(), expires]
+}

@@ -1,0 +1,105 @@
+//! `tenure events`: what has happened in the cluster, and what happens from now on.
+//!
+//! # Invariants
+//!
+//! * Each event is printed once, even if the node that answers is lost meanwhile. Missing events are noted.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use api::client::{Cluster, escape};
+use api::diagnostic::Diagnostic;
+use api::types::{ClusterEvent, ClusterEvents, Document};
+use serde_json::json;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output};
+use crate::shell::signals::{interrupted, unread};
+
+/// Flags of `events`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Also print further events as they happen, until Ctrl-C
+    #[arg(short, long)]
+    follow: bool,
+    /// Print only the events after this one, such as 120-1 [default: the oldest one that the node still has]
+    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
+    after: String,
+}
+
+pub async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let mut reader = Reader { cluster, output, after, gap: None };
+    if !follow {
+        return reader.list().await.map(|()| Exit::OK);
+    }
+    tokio::select! {
+        result = reader.follow() => result.map(|never| match never {}),
+        exit = interrupted() => Ok(exit),
+        exit = unread() => Ok(exit),
+    }
+}
+
+struct Reader<'a> {
+    cluster: Cluster,
+    output: &'a Output,
+    /// The id of the last event that was printed.
+    after: String,
+    /// The gap that was noted last.
+    gap: Option<String>,
+}
+
+impl Reader<'_> {
+    /// Reads the next events. Waits for one if there are none yet.
+    async fn page(&mut self, wait: Duration) -> Result<ClusterEvents<Document<ClusterEvent>>, Diagnostic> {
+        let path = format!("/v1/events?after={}&wait={}ms", escape(&self.after), wait.as_millis());
+        let page: ClusterEvents<Document<ClusterEvent>> = self.cluster.wait(path, wait).await?;
+        self.after.clone_from(&page.next);
+        if page.missing_up_to.is_some() && page.missing_up_to != self.gap {
+            self.gap.clone_from(&page.missing_up_to);
+            let gap = self.gap.as_deref().unwrap_or_default();
+            self.output.note(format!("events up to {gap} may be missing: the node no longer has all of them"));
+        }
+        Ok(page)
+    }
+
+    async fn list(&mut self) -> Result<(), Diagnostic> {
+        let output = self.output;
+        let mut list = output.list("events", &["ID", "DATE", "EVENT", "TEXT"]);
+        loop {
+            let page = self.page(Duration::ZERO).await?;
+            list.page(&page.events, |event| &event.id, |event| cells(event));
+            if !page.has_more {
+                list.end(json!({ "next": page.next, "missing_up_to": self.gap }));
+                return Ok(());
+            }
+        }
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, Diagnostic> {
+        let mut wait = Duration::ZERO;
+        loop {
+            let page = self.page(wait).await?;
+            for event in page.events {
+                match self.output.format() {
+                    Format::Json | Format::Jsonl => self.output.json_line(&event),
+                    Format::Name => self.output.line(&event.id),
+                    Format::Table | Format::Wide => self.output.line(cells(&event).join("  ")),
+                }
+            }
+            if wait.is_zero() {
+                // The cluster was there, so it is expected to come back.
+                self.cluster = self.cluster.clone().patient();
+                wait = TURN;
+            }
+        }
+    }
+}
+
+fn cells(event: &ClusterEvent) -> Vec<String> {
+    vec![event.id.clone(), event.date.clone(), event.name.clone(), event.text.clone()]
+}
+
+/// Time of one wait for the next event.
+const TURN: Duration = Duration::from_secs(20);

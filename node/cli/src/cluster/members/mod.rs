@@ -1,0 +1,104 @@
+//! `tenure members`: the nodes, as the node that answers sees them.
+
+mod watch;
+
+use api::diagnostic::Diagnostic;
+use api::types::{Document, Failing, Member, Members, Part, Presence};
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint, or_dash};
+
+/// Flags of `members`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// After the list, print changes as they happen; with `-o json`, one object per line
+    #[arg(long)]
+    watch: bool,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    if args.watch {
+        return watch::run(frame).await;
+    }
+    let answer: Document<Members<Document<Member>>> = frame.cluster()?.get("/v1/members").await?;
+    match frame.output.format() {
+        Format::Json => frame.output.json(answer),
+        _ => show(&answer.members, &frame.output),
+    }
+    Ok(Exit::OK)
+}
+
+fn show(members: &[Document<Member>], output: &Output) {
+    match output.format() {
+        Format::Json | Format::Jsonl => members.iter().for_each(|member| output.json(member)),
+        Format::Name => members.iter().for_each(|member| output.line(&member.node)),
+        Format::Table | Format::Wide => {
+            let is_wide = output.format() == Format::Wide;
+            let mut head = vec!["NAME", "NODE", "BUILD", "LISTEN", "HTTP", "ROLE", "STATE", "TASKS"];
+            if is_wide {
+                head.extend(["RTT", "INCARNATION", "SESSION", "KINDS"]);
+            }
+            let rows: Vec<Vec<String>> = members
+                .iter()
+                .map(|member| {
+                    let role = if member.foreign_cluster.is_some() {
+                        output.paint(Paint::Odd, "other cluster")
+                    } else if member.role == Some(Part::Master) {
+                        output.paint(Paint::Good, &format!("{} master", output.symbol("★")))
+                    } else {
+                        or_dash(member.role.as_ref())
+                    };
+                    let (paint, symbol) = match member.state {
+                        Some(Presence::Alive) => (Paint::Good, "●"),
+                        Some(Presence::Suspect) => (Paint::Odd, "○"),
+                        _ => (Paint::Bad, "✕"),
+                    };
+                    let state = or_dash(member.state.as_ref());
+                    let mut row = vec![
+                        member.label.clone(),
+                        member.node.clone(),
+                        or_dash(member.build.as_ref()),
+                        or_dash(member.link.as_ref()),
+                        or_dash(member.http.clone().flatten()),
+                        role,
+                        output.paint(paint, &format!("{} {state}", output.symbol(symbol))),
+                        format!("{}/{}", or_dash(member.assigned), or_dash(member.slots)),
+                    ];
+                    if is_wide {
+                        let kinds: Vec<&str> = member.kinds.iter().map(String::as_str).collect();
+                        row.extend([
+                            or_dash(member.rtt_ms.flatten().map(|rtt| format!("{rtt:.2} ms"))),
+                            member.incarnation.to_string(),
+                            or_dash(member.session.as_ref()),
+                            kinds.join(","),
+                        ]);
+                    }
+                    row
+                })
+                .collect();
+            output.table(&head, &rows);
+            for member in members.iter().filter(|member| member.is_drained) {
+                output.note(format!("{} is drained: `tenure worker undrain` gives it tasks again", member.label));
+            }
+            for member in members {
+                if let Some(Some(failing)) = &member.failing {
+                    output.note(format!("{} {}", member.label, failure(failing)));
+                }
+            }
+        }
+    }
+}
+
+/// Returns a text that says which kind of task fails on a node, since when, and why.
+fn failure(failing: &Failing) -> String {
+    let since = failing.for_ms.flatten().map_or(String::new(), |for_ms| match for_ms / 1000 {
+        seconds @ 0..120 => format!(" for {seconds} s"),
+        seconds @ 120..7200 => format!(" for {} min", seconds / 60),
+        seconds => format!(" for {} h", seconds / 3600),
+    });
+    format!(
+        "gets few tasks of kind `{}`: they have failed there{since} and succeed on other nodes; last failure: {}",
+        failing.kind, failing.last_failure
+    )
+}

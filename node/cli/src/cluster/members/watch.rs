@@ -1,0 +1,226 @@
+//! `tenure members --watch`: changes among the members, as the node that answers sees them.
+//!
+//! A node keeps no history of its view. So the list is read again and again, from any node that answers, and compared
+//! with the previous list.
+//!
+//! # Invariants
+//!
+//! * The printed changes lead from the previous list to the new one. A state that lasted only for a moment may be
+//!   missing.
+//! * Nodes may have different views. If another node answers than before, the differences are printed as changes.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::Diagnostic;
+use api::types::{Document, Member, Members, Part, Presence};
+use serde::Serialize;
+use serde_json::json;
+
+use super::{failure, show};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint};
+use crate::shell::signals::{interrupted, unread};
+
+/// Prints changes until the user interrupts it, the reader closes the pipe, or no node has answered for as long as
+/// `--timeout` says.
+pub(super) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
+    tokio::select! {
+        result = follow(frame) => result.map(|never| match never {}),
+        exit = interrupted() => Ok(exit),
+        exit = unread() => Ok(exit),
+    }
+}
+
+async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
+    let (output, cluster) = (&frame.output, frame.cluster()?);
+    let mut known = list(&cluster).await?;
+    if output.is_json() {
+        output.json_line(json!({ "event": "snapshot", "members": known }));
+    } else {
+        show(&known, output);
+    }
+    // Nodes that have answered once may come back.
+    let cluster = cluster.patient();
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        let now = list(&cluster).await?;
+        for change in changes(&known, &now) {
+            tell(&change, output);
+        }
+        known = now;
+    }
+}
+
+async fn list(cluster: &Cluster) -> Result<Vec<Document<Member>>, Diagnostic> {
+    let answer: Members<Document<Member>> = cluster.get("/v1/members").await?;
+    Ok(answer.members)
+}
+
+/// A change of one member, named like the library's `MemberEvent`.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+struct Change {
+    event: &'static str,
+    /// The description for people.
+    #[serde(skip)]
+    what: String,
+    /// The member in the new list, or in the old list if the new one does not contain it.
+    #[serde(flatten)]
+    member: Document<Member>,
+}
+
+/// Returns the changes between two lists, in the order of the lists.
+fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<Change> {
+    let mut earlier: BTreeMap<&str, &Document<Member>> =
+        before.iter().map(|member| (member.node.as_str(), member)).collect();
+    let mut all = Vec::new();
+    for member in now {
+        all.extend(difference(earlier.remove(member.node.as_str()), member));
+    }
+    let gone = before.iter().filter(|member| earlier.contains_key(member.node.as_str()));
+    all.extend(gone.map(|member| Change {
+        event: "forgotten",
+        what: "is no longer listed".into(),
+        member: member.clone(),
+    }));
+    all
+}
+
+/// Returns the changes of one member: first its presence, then everything else.
+fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<Change> {
+    let change = |event, what: &str| Change { event, what: what.into(), member: now.clone() };
+    let has_same_incarnation = before.is_some_and(|before| before.incarnation == now.incarnation);
+    let presence = || match now.state {
+        Some(Presence::Alive) if before.is_none() => change("up", "is alive"),
+        Some(Presence::Alive) if has_same_incarnation => change("up", "answers again"),
+        Some(Presence::Alive) => change("up", "has restarted"),
+        Some(Presence::Suspect) => change("suspect", "missed a probe"),
+        Some(Presence::Left) => change("left", "left the cluster"),
+        _ => change("down", "does not answer"),
+    };
+    let is_present_as_before = has_same_incarnation && before.is_some_and(|before| before.state == now.state);
+    let mut all: Vec<Change> = (!is_present_as_before).then(presence).into_iter().collect();
+    let Some(before) = before else { return all };
+    let mut told = Vec::new();
+    if let Some(role) = now.role.as_ref().filter(|_| before.role != now.role) {
+        told.push(format!("is now {role}"));
+    }
+    // If only its session tells of a node, its HTTP address is unknown.
+    if let Some(Some(http)) = now.http.as_ref().filter(|_| before.http != now.http) {
+        told.push(format!("now serves HTTP at {http}"));
+    }
+    if before.label != now.label {
+        told.push(format!("was renamed from {}", before.label));
+    }
+    if !told.is_empty() {
+        all.push(change("changed", &told.join(", ")));
+    }
+    match (&before.failing, &now.failing) {
+        (None, Some(Some(failing))) => all.push(change("failing", &failure(failing))),
+        (Some(_), None) if now.session.is_some() => {
+            all.push(change("changed", "gets as many tasks as the other nodes again"))
+        }
+        _ => {}
+    }
+    all
+}
+
+fn tell(change: &Change, output: &Output) {
+    let Change { event, what, member } = change;
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json_line(change),
+        Format::Name => output.line(&member.node),
+        Format::Table | Format::Wide => {
+            let (paint, symbol) = match *event {
+                "up" => (Paint::Good, "●"),
+                "suspect" | "failing" => (Paint::Odd, "○"),
+                "down" => (Paint::Bad, "✕"),
+                _ if member.role == Some(Part::Master) => (Paint::Good, "★"),
+                _ => (Paint::Dim, "·"),
+            };
+            let symbol = output.paint(paint, output.symbol(symbol));
+            output.line(format!("{symbol} {} {what}", member.label));
+        }
+    }
+}
+
+/// Pause between two requests for the list.
+const PAUSE: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use api::types::Failing;
+
+    use super::*;
+
+    fn member(node: &str, state: Presence, incarnation: u64, role: Part) -> Member {
+        let (role, state) = (Some(role), Some(state));
+        Member { node: node.into(), label: node.into(), state, incarnation, role, ..Member::default() }
+    }
+
+    /// Returns the members as a node sends them.
+    fn sent<const N: usize>(members: [Member; N]) -> [Document<Member>; N] {
+        members.map(|member| serde_json::from_value(json!(member)).unwrap())
+    }
+
+    #[test]
+    fn every_difference_has_a_word_and_what_comes_and_goes_with_every_answer_has_none() {
+        let before = sent([
+            member("a", Presence::Alive, 1, Part::Master),
+            member("b", Presence::Alive, 1, Part::Voter),
+            member("c", Presence::Unreachable, 1, Part::Voter),
+            member("d", Presence::Suspect, 1, Part::Member),
+            member("e", Presence::Unreachable, 1, Part::Member),
+        ]);
+        let master =
+            Member { assigned: Some(3), rtt_ms: Some(Some(0.2)), ..member("b", Presence::Alive, 1, Part::Master) };
+        let now = sent([
+            member("a", Presence::Suspect, 1, Part::Voter),
+            master.clone(),
+            member("c", Presence::Alive, 2, Part::Voter),
+            member("d", Presence::Alive, 1, Part::Voter),
+            member("f", Presence::Alive, 1, Part::Member),
+        ]);
+        let told: Vec<String> = changes(&before, &now)
+            .into_iter()
+            .map(|Change { event, what, member }| format!("{event}: {} {what}", member.label))
+            .collect();
+        assert_eq!(
+            told,
+            [
+                "suspect: a missed a probe",
+                "changed: a is now voter",
+                "changed: b is now master",
+                "up: c has restarted",
+                "up: d answers again",
+                "changed: d is now voter",
+                "up: f is alive",
+                "forgotten: e is no longer listed",
+            ]
+        );
+        let events = |before: &[Document<Member>], now: &[Document<Member>]| -> Vec<&'static str> {
+            changes(before, now).into_iter().map(|change| change.event).collect()
+        };
+        let well =
+            sent([Member { rtt_ms: Some(Some(0.9)), session: Some("s7".into()), failing: Some(None), ..master }]);
+        assert_eq!(changes(&now[1..2], &well), []);
+        let failing =
+            Failing { kind: "exec".into(), since_ms: 1000, last_failure: "no such file".into(), for_ms: Some(None) };
+        let failing = sent([Member { failing: Some(Some(failing)), ..well[0].clone().into_answer() }]);
+        assert_eq!((events(&well, &failing), events(&failing, &well)), (vec!["failing"], vec!["changed"]));
+        let gone =
+            sent([member("c", Presence::Left, 2, Part::Voter), member("d", Presence::Unreachable, 1, Part::Voter)]);
+        assert_eq!(events(&now[2..4], &gone), ["left", "down"]);
+    }
+
+    #[test]
+    fn a_change_is_printed_with_everything_that_the_node_sent() {
+        let sent = json!({ "node": "a", "state": "alive", "colour": "blue" });
+        let member: Document<Member> = serde_json::from_value(sent).unwrap();
+        let printed = json!(difference(None, &member));
+        assert_eq!(printed, json!([{ "event": "up", "node": "a", "state": "alive", "colour": "blue" }]));
+    }
+}

@@ -1,0 +1,9 @@
+//! The cluster: its nodes, its master and its events.
+
+pub mod events;
+pub mod members;
+pub mod node_facts;
+pub mod quota;
+pub mod roster;
+pub mod status;
+pub mod top;

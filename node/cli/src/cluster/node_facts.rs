@@ -1,0 +1,34 @@
+//! Facts about a node that follow from its answers.
+
+use std::net::SocketAddr;
+
+use api::client::Reply;
+use api::types::Member;
+use jiff::fmt::rfc2822::DateTimeParser;
+
+/// Returns the HTTP address at which this machine reaches a node. Returns `None` if it is only for the node's own
+/// machine, which is another one.
+pub fn address(member: &Member) -> Option<String> {
+    let link: SocketAddr = member.link.as_ref()?.parse().ok()?;
+    let http: SocketAddr = member.http.as_ref()?.as_ref()?.parse().ok()?;
+    if http.ip().is_unspecified() {
+        return Some(SocketAddr::new(link.ip(), http.port()).to_string());
+    }
+    (!http.ip().is_loopback() || link.ip().is_loopback()).then(|| http.to_string())
+}
+
+/// Returns the time since a node entered its epoch, in seconds, from its answer to `/metrics`.
+pub fn epoch_age_s(metrics: &Reply) -> Option<i64> {
+    let now = seconds(metrics.header("date")?)?;
+    let text = String::from_utf8_lossy(&metrics.body);
+    let since = text.lines().find_map(|line| line.strip_prefix(EPOCH_SINCE)?.trim().parse::<f64>().ok())?;
+    Some(now.saturating_sub(since as i64))
+}
+
+/// The metric with the time at which a node entered its epoch, in seconds since 1970.
+const EPOCH_SINCE: &str = "tenure_epoch_since_seconds ";
+
+/// Returns the seconds since 1970 of a header `Date`.
+pub fn seconds(date: &str) -> Option<i64> {
+    DateTimeParser::new().parse_timestamp(date).ok().map(|time| time.as_second())
+}

@@ -1,0 +1,43 @@
+//! `tenure quota`: shows or sets the memory that all kept data may take.
+
+use api::client::Request;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::{Document, NewQuota, Quota};
+use axum::http::Method;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+
+/// Flags of `quota`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// New quota, from 64MiB to 1TiB, such as 4GiB [default: leave it as it is]
+    #[arg(value_parser = parse::size, value_name = "SIZE")]
+    size: Option<u64>,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let request = match args.size {
+        Some(quota_bytes) => Request::new(Method::PUT, "/v1/quota").json(&NewQuota { quota_bytes }).repeatable(),
+        None => Request::get("/v1/quota"),
+    };
+    let quota: Document<Quota> = cluster.send(request).await?.json()?;
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(quota),
+        Format::Name => output.line(quota.quota_bytes.to_string()),
+        Format::Table | Format::Wide => {
+            let row = |data: &str, taken, limit| vec![data.to_owned(), mib(taken), mib(limit)];
+            let all = row("all", quota.taken_bytes, quota.quota_bytes);
+            let tasks = row("unfinished tasks", quota.backlog_bytes, quota.backlog_max_bytes);
+            output.table(&["DATA", "TAKEN", "LIMIT"], &[all, tasks]);
+        }
+    }
+    Ok(Exit::OK)
+}
+
+fn mib(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}

@@ -1,0 +1,182 @@
+//! `tenure node promote|demote|remove|found` and `tenure master`: change the voters and the master.
+//!
+//! A verb waits until the cluster has made the change, and prints what the cluster waits for. If the time of the verb
+//! runs out, the cluster still continues with the change.
+
+use std::time::{Duration, Instant};
+
+use api::client::{Request, escape};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Document, RosterStatus, Seat, Status, TransferTarget, Transferred, WaitsFor, Without};
+use serde::Serialize;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, or_dash};
+
+/// The verbs under `master`.
+#[derive(Debug, clap::Subcommand)]
+pub enum MasterVerb {
+    /// Print the current master
+    Show,
+    /// Transfer the master's role to another voter, and wait until that is done
+    Transfer {
+        /// Name or id of the new master [default: the voter that holds most of the log]
+        #[arg(id = "heir", value_name = "NODE")]
+        to: Option<String>,
+    },
+}
+
+/// The verbs under `node` that change the cluster.
+#[derive(Debug, clap::Subcommand)]
+pub enum NodeVerb {
+    /// Make a member a voter, in addition to the present voters
+    Promote(Whom),
+    /// Make a node a member without a vote; no other node takes its place
+    Demote(Whom),
+    /// Remove a node from the cluster; it stops, and another member gets its vote if there is one
+    Remove(Whom),
+    /// Create the cluster although some addresses of the join list will not answer
+    Found {
+        /// The addresses that will not answer, as written in the join list. Use this only for nodes that will never
+        /// return: if one of them has promised to create or join another cluster, there may be two clusters
+        #[arg(long, value_delimiter = ',', required = true, value_name = "ADDR,ADDR,…")]
+        without: Vec<String>,
+    },
+}
+
+/// The node to change.
+#[derive(Debug, clap::Args)]
+pub struct Whom {
+    /// Name or id of the node
+    #[arg(id = "whom", value_name = "NODE")]
+    pub(crate) node: String,
+}
+
+pub async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        MasterVerb::Show => {
+            let status: Document<Status> = frame.cluster()?.get("/v1/status").await?;
+            let Some(master) = &status.master else {
+                return Err(Diagnostic::new(Code::NoQuorum, "no master is known"));
+            };
+            print_master(&status, master, &or_dash(status.master_label.as_ref()), status.epoch, frame);
+        }
+        MasterVerb::Transfer { to } => {
+            let request = Request::post("/v1/master/transfer").json(&TransferTarget { to }).waits(WAIT);
+            let answer: Document<Transferred> = frame.cluster()?.send(request).await?.json()?;
+            print_master(&answer, &answer.master, &answer.master_label, answer.epoch, frame);
+        }
+    }
+    Ok(Exit::OK)
+}
+
+/// Prints the master that an answer names.
+fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, frame: &Frame) {
+    let output = &frame.output;
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(answer),
+        Format::Name => output.line(master),
+        Format::Table | Format::Wide => output.line(format!("{label}  epoch {epoch}")),
+    }
+}
+
+pub async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        NodeVerb::Promote(Whom { node }) => change("promote", &node, frame).await,
+        NodeVerb::Demote(Whom { node }) => change("demote", &node, frame).await,
+        NodeVerb::Remove(Whom { node }) => change("remove", &node, frame).await,
+        NodeVerb::Found { without } => found(without, frame).await,
+    }
+}
+
+async fn change(verb: &str, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    // Asking for the same change twice has the same effect as asking once.
+    let request = Request::post(format!("/v1/nodes/{}/{verb}", escape(node))).repeatable();
+    let mut roster: Document<RosterStatus> = cluster.send(request).await?.json()?;
+    let number = roster.node.clone().unwrap_or_default();
+    if let Some(Some(note)) = &roster.note {
+        frame.output.note(note);
+    }
+    let wants_vote = verb == "promote";
+    let begin = Instant::now();
+    let patience = frame.timeout.unwrap_or(PATIENCE);
+    let mut told = String::new();
+    let has = |list: &[Seat]| list.iter().any(|seat| seat.node == number);
+    loop {
+        if if wants_vote { has(&roster.voters) } else { !has(&roster.voters) && !has(&roster.learners) } {
+            break;
+        }
+        let waits = roster.waits_for.clone().unwrap_or_else(|| "the change of voters".to_owned());
+        if begin.elapsed() >= patience {
+            return Err(Diagnostic::new(
+                Code::Timeout,
+                format!("not done within {patience:?}: the cluster waits for {waits}"),
+            )
+            .hint("the cluster continues with the change; `tenure node promote` or `demote` reverses it"));
+        }
+        if told != waits {
+            frame.output.note(format!("waiting for {waits}"));
+            told = waits;
+        }
+        tokio::time::sleep(POLL).await;
+        // During a leadership transfer, the cluster does not answer for a moment.
+        match cluster.get("/v1/roster").await {
+            Ok(answer) => roster = answer,
+            Err(error) if error.is_retryable() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let output = &frame.output;
+    if !wants_vote && roster.voters.len() == 2 {
+        output
+            .note("two voters are left, and the cluster needs both: `tenure node promote` a third one, or a new node");
+    }
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(roster),
+        Format::Name => output.line(&number),
+        Format::Table | Format::Wide => {
+            let names: Vec<&str> = roster.voters.iter().map(|seat| seat.label.as_str()).collect();
+            output.line(format!("voters: {}", names.join(", ")));
+        }
+    }
+    Ok(Exit::OK)
+}
+
+async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    cluster.send(Request::post("/v1/found").json(&Without { without }).repeatable()).await?;
+    let begin = Instant::now();
+    let patience = frame.timeout.unwrap_or(PATIENCE);
+    let mut told = String::new();
+    loop {
+        let status: Status = cluster.get("/v1/status").await?;
+        if status.cluster_id.bytes().any(|digit| digit != b'0') {
+            frame.output.line(status.cluster_id);
+            return Ok(Exit::OK);
+        }
+        if let Some(WaitsFor { why, .. }) = &status.waits_for
+            && told != *why
+        {
+            frame.output.note(why);
+            told.clone_from(why);
+        }
+        if begin.elapsed() >= patience {
+            let late = Diagnostic::new(Code::Timeout, format!("no cluster was created within {patience:?}"));
+            return Err(match status.waits_for {
+                Some(WaitsFor { why, hint: Some(hint), .. }) => late.cause(why).hint(hint),
+                _ => late.hint("run this command at the first node left in the join list, and read its log"),
+            });
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Time limit for a change, unless `--timeout` is given.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Time that a node may take to answer a request for a leadership transfer.
+const WAIT: Duration = Duration::from_secs(5);
+
+const POLL: Duration = Duration::from_millis(100);

@@ -1,0 +1,224 @@
+//! `tenure status`: the state of the cluster on one screen, even if the cluster does not work. The exit code says if
+//! it does.
+
+mod watch;
+
+use std::time::{Duration, Instant};
+
+use api::client::Request;
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Document, Members, Part, RosterStatus, Secret, Status};
+use protocol::version::Version;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint, or_dash};
+
+/// Flags of `status`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Wait until the node is ready: it has its final role and the data; at most --timeout (30 s)
+    #[arg(long)]
+    exit_when_ready: bool,
+    /// Print the status again when it changes: in place on a terminal, and otherwise one line for each change
+    #[arg(long, conflicts_with = "exit_when_ready")]
+    watch: bool,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    if args.watch {
+        return watch::run(frame).await;
+    }
+    let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
+    show(&status, &frame.output);
+    if let Some(why) = unled(&status) {
+        return Err(why);
+    }
+    if let [voter] = &status.voters[..] {
+        hint_at_growth(&status.cluster, voter, frame).await;
+    }
+    Ok(Exit::OK)
+}
+
+async fn status(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
+    frame.cluster()?.get("/v1/status").await
+}
+
+/// Returns the reason why this node cannot serve any request, if there is one. The status is shown in any case.
+fn unled(status: &Status) -> Option<Diagnostic> {
+    let wait = status.waits_for.as_ref()?;
+    let diagnostic = Diagnostic::new(Code::NoQuorum, &wait.why).hint(wait.hint.as_ref()?);
+    Some(wait.causes.iter().fold(diagnostic, Diagnostic::cause))
+}
+
+/// Prints how to add voters. A cluster with one voter works, but does not survive the loss of that voter.
+async fn hint_at_growth(cluster: &str, voter: &str, frame: &Frame) {
+    let Ok(nodes) = frame.cluster() else { return };
+    let Ok(answer) = nodes.get::<Members>("/v1/members").await else { return };
+    let voter = answer.members.iter().find(|member| member.node == voter);
+    let (Some(voter), Format::Table | Format::Wide) = (voter, frame.output.format()) else { return };
+    let link = or_dash(voter.link.as_ref());
+    frame.output.note(
+        "there is only one voter: without that node, nothing works; without its disk, all data is lost. To add voters:",
+    );
+    if let Some(missing) = missing(frame).await {
+        let node = format!("tenure node --cluster {cluster} --data FOLDER --listen HOST:PORT --join {link}");
+        return frame.output.note(format!("  {node}     {missing} times; the new nodes become voters automatically"));
+    }
+    if answer.members.len() < 3 {
+        frame.output.note(format!(
+            "  tenure node --cluster {cluster} --data FOLDER --listen HOST:PORT --join {link}     twice"
+        ));
+    }
+    frame.output.note("  tenure node promote NAME     for each of two members; `tenure members` lists them");
+}
+
+/// Returns the number of voters that the cluster wants in addition to the only one, if it wants any.
+async fn missing(frame: &Frame) -> Option<u8> {
+    let roster: RosterStatus = frame.cluster().ok()?.get("/v1/roster").await.ok()?;
+    roster.target.checked_sub(1).filter(|missing| *missing > 0)
+}
+
+/// Waits until the node is ready, and returns its status.
+async fn ready(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
+    let begin = Instant::now();
+    let patience = frame.timeout.unwrap_or(Duration::from_secs(30));
+    let mut ready_since = None;
+    loop {
+        wait_until_ready(begin, patience, frame).await?;
+        let status = status(frame).await?;
+        let may_rise = ready_since.get_or_insert_with(Instant::now).elapsed() < RISE_PATIENCE;
+        // The master may have died since the node was ready.
+        let is_complete = unled(&status).is_none() && !(may_rise && is_about_to_rise(&status, frame).await);
+        if is_complete || begin.elapsed() >= patience {
+            return Ok(status);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Returns true if the cluster version will probably rise, because no node runs another release than this program. This
+/// is so in a new cluster, which refuses schedules and limits until then.
+async fn is_about_to_rise(status: &Status, frame: &Frame) -> bool {
+    if status.version.is_none_or(|version| version >= Version::NEWEST.0) {
+        return false;
+    }
+    let Ok(cluster) = frame.cluster() else { return false };
+    let Ok(answer) = cluster.get::<Members>("/v1/members").await else { return false };
+    // Nodes without a session have not announced their release yet.
+    answer.members.iter().all(|member| member.build.as_deref().is_none_or(|build| build == env!("CARGO_PKG_VERSION")))
+}
+
+async fn wait_until_ready(begin: Instant, patience: Duration, frame: &Frame) -> Result<(), Diagnostic> {
+    let cluster = frame.cluster()?.timeout(Duration::from_secs(1));
+    let mut told = String::new();
+    loop {
+        let Err(error) = cluster.send(Request::get("/readyz")).await else { return Ok(()) };
+        if begin.elapsed() >= patience {
+            // A node that is not ready answers with one reason per line. If no node was reached, there is one cause
+            // per address.
+            let lines = error.message.lines().map(|line| line.trim_start_matches("the node answered 503: "));
+            let late = Diagnostic::new(Code::Timeout, format!("not ready within {patience:?}"));
+            let late = lines.fold(late, Diagnostic::cause);
+            return Err(error.causes.iter().fold(late, |late, cause| late.cause(cause)));
+        }
+        let why = error.message.lines().next().unwrap_or_default().trim_start_matches("the node answered 503: ");
+        if begin.elapsed() >= QUIET && told != why {
+            frame.output.note(format!("not ready: {why}"));
+            why.clone_into(&mut told);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn show(status: &Document<Status>, output: &Output) {
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(status),
+        Format::Name => output.line(or_dash(status.master.as_ref())),
+        Format::Table | Format::Wide => lines(status, output).iter().for_each(|line| output.line(line)),
+    }
+}
+
+/// Returns the status as people read it.
+fn lines(status: &Status, output: &Output) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut line = |name: &str, value: String| {
+        lines.push(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
+    };
+    let label = or_dash(status.master_label.as_ref());
+    let master = match (&status.master, status.master_is_fresh) {
+        (Some(_), true) => output.paint(Paint::Good, &format!("{} {label}", output.symbol("★"))),
+        (Some(_), false) => output.paint(Paint::Odd, &format!("{label} (no answer)")),
+        (None, _) => output.paint(Paint::Bad, "none"),
+    };
+    let (voters, heard) = (status.voters.len(), status.heard.len());
+    let version = status.version.map(|version| format!("  version {version}")).unwrap_or_default();
+    let id = output.paint(Paint::Dim, &status.cluster_id);
+    line("cluster", format!("{}  {id}{version}", status.cluster));
+    // A node without the log has no role in consensus.
+    let role = if status.part == Part::Member { status.part.as_str() } else { status.role.as_str() };
+    line("node", format!("{}  {role}  {}", status.label, output.paint(Paint::Dim, &status.node)));
+    line("master", format!("{master}  epoch {}", status.epoch));
+    if heard > 0 {
+        line("quorum", format!("{heard} of {voters} voters answer  lease {} ms", status.lease_ms));
+    } else {
+        line("voters", voters.to_string());
+    }
+    line("log", format!("commit {}  applied {}  revision {}", status.commit, status.applied, status.revision));
+    if status.snapshot != 0 {
+        line("snapshot", format!("at {}  log begins after {}", status.snapshot, status.log_base));
+    }
+    if let Some(image) = &status.fetching {
+        line("fetching", format!("snapshot at {}: {} of {} chunks", image.last, image.staged, image.count));
+    }
+    line("state hash", status.state_hash.clone());
+    for secret in &status.secrets {
+        let usage = if secret.is_sending { "in use" } else { "accepted" };
+        line("secret", format!("{}  {usage}  {}", secret.id, nodes_with(secret)));
+    }
+    // If the node has no master, the error below the status gives the reasons.
+    for check in status.unready.iter().filter(|_| status.waits_for.is_none()) {
+        line("not ready", check.why.clone());
+        check.causes.iter().chain(&check.hint).for_each(|text| line("", text.clone()));
+    }
+    for (name, list) in [("drained", &status.drained), ("paused", &status.paused_kinds)] {
+        if !list.is_empty() {
+            line(name, list.join(", "));
+        }
+    }
+    if let Some(tasks) = &status.tasks {
+        let cancelled = or_dash(tasks.cancelled);
+        line(
+            "tasks",
+            format!(
+                "{} pending  {} assigned  {} done  {} failed  {cancelled} cancelled  ({} late results refused)",
+                tasks.pending, tasks.assigned, tasks.done, tasks.failed, tasks.results_refused
+            ),
+        );
+    }
+    lines
+}
+
+/// Returns the nodes that know a secret, in words.
+fn nodes_with(secret: &Secret) -> String {
+    let Secret { known_by, unknown_to, .. } = secret;
+    let known = format!("known to {known_by} of {} nodes", known_by + unknown_to.len());
+    match unknown_to.get(..NAMES_SHOWN) {
+        Some(some) if unknown_to.len() > NAMES_SHOWN => format!("{known}, not to {} and others", some.join(", ")),
+        _ if unknown_to.is_empty() => known,
+        _ => format!("{known}, not to {}", unknown_to.join(", ")),
+    }
+}
+
+/// Maximum number of names in a line.
+const NAMES_SHOWN: usize = 5;
+
+/// Pause between two requests while the node is not ready.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Longest wait for the newest cluster version after the node is ready. It takes less than a second with the profile
+/// `lan`, and does not end while a voter is down.
+const RISE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A wait that is shorter than this is not mentioned.
+const QUIET: Duration = Duration::from_secs(2);

@@ -1,0 +1,113 @@
+//! `tenure status --watch`: the status of the node that answers, printed again when it changes.
+//!
+//! # Invariants
+//!
+//! * On a terminal, the whole status stays up to date. A pipe gets a line only if the master, the voters, the readiness
+//!   or the number of tasks has changed, because the log and the lease change all the time.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Document, Status};
+
+use super::lines;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::live_screen::{can_redraw, replace};
+use crate::shell::output::{Format, Output, or_dash};
+use crate::shell::signals::{interrupted, unread};
+
+/// Prints the status until the user interrupts it, the reader closes the pipe, or no node has answered for as long as
+/// `--timeout` says.
+pub(super) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
+    tokio::select! {
+        result = follow(frame) => result.map(|never| match never {}),
+        exit = interrupted() => Ok(exit),
+        exit = unread() => Ok(exit),
+    }
+}
+
+async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
+    let (output, mut cluster) = (&frame.output, frame.cluster()?);
+    let is_in_place = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
+    let (mut shown, mut last) = (0, None);
+    loop {
+        let document: Document<Status> = cluster.get("/v1/status").await?;
+        // Nodes that have answered once may come back.
+        cluster = cluster.patient();
+        let status: &Status = &document;
+        if is_in_place {
+            shown = replace(shown, &all_lines(status, output))
+                .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
+        } else {
+            let is_name = output.format() == Format::Name;
+            let line = if is_name { or_dash(status.master.as_ref()) } else { in_a_line(status) };
+            if last.as_ref() != Some(&line) {
+                if output.is_json() {
+                    output.json_line(&document)
+                } else {
+                    output.line(&line)
+                }
+                last = Some(line);
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Returns the status with the reason why there is no master, which `tenure status` prints as an error.
+fn all_lines(status: &Status, output: &Output) -> Vec<String> {
+    let mut lines = lines(status, output);
+    if let Some(wait) = &status.waits_for {
+        lines.push(String::new());
+        lines.push(wait.why.clone());
+        lines.extend(wait.causes.iter().chain(&wait.hint).map(|text| format!("  {text}")));
+    }
+    lines
+}
+
+/// Returns the parts of a status that matter to a reader of many of them.
+fn in_a_line(status: &Status) -> String {
+    let master = match (&status.master_label, &status.waits_for) {
+        (Some(master), None) => format!("master {master}"),
+        (_, Some(wait)) => format!("no master: {}", wait.why),
+        (None, None) => "no master".to_owned(),
+    };
+    let mut line = format!("{}  {master}  epoch {}  {} voters", status.label, status.epoch, status.voters.len());
+    if let Some(tasks) = &status.tasks {
+        line.push_str(&format!("  {} pending  {} assigned", tasks.pending, tasks.assigned));
+    }
+    if let (Some(check), None) = (status.unready.first(), &status.waits_for) {
+        line.push_str(&format!("  not ready: {}", check.why));
+    }
+    line
+}
+
+/// Pause between two requests.
+const PAUSE: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use api::types::{Counts, WaitsFor};
+
+    use super::*;
+
+    #[test]
+    fn a_line_tells_what_matters_and_nothing_that_always_changes() {
+        let status = Status {
+            label: "n1".into(),
+            master_label: Some("n2".into()),
+            epoch: 3,
+            voters: vec!["a".into(), "b".into(), "c".into()],
+            tasks: Some(Counts { pending: 4, assigned: 1, ..Counts::default() }),
+            ..Status::default()
+        };
+        let line = in_a_line(&status);
+        assert_eq!(line, "n1  master n2  epoch 3  3 voters  4 pending  1 assigned");
+        assert_eq!(in_a_line(&Status { commit: 7, applied: 7, lease_ms: 80, ..status.clone() }), line);
+        let why = WaitsFor { why: "no quorum".into(), ..WaitsFor::default() };
+        let unled = Status { waits_for: Some(why), tasks: None, ..status };
+        assert_eq!(in_a_line(&unled), "n1  no master: no quorum  epoch 3  3 voters");
+    }
+}

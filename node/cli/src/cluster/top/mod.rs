@@ -1,0 +1,144 @@
+//! `tenure top`: a view of the cluster that stays up to date.
+//!
+//! One future reads the cluster again and again, and another one draws. So keys work while no node answers.
+
+mod snapshot;
+mod view;
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::ExplainedTask;
+use protocol::TaskId;
+use snapshot::{Answers, Snapshot, epoch_age};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+use view::View;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::live_screen;
+use crate::shell::live_screen::{Key, LiveScreen};
+use crate::shell::output::{Format, Output};
+use crate::shell::signals::{arrival, interrupted};
+use crate::tasks::explain;
+
+/// News for the view.
+#[derive(Debug)]
+enum News {
+    Snapshot(Box<Snapshot>),
+    /// The time since an epoch began.
+    Age {
+        epoch: u64,
+        age: Duration,
+    },
+    /// No node answers, for this reason.
+    Silence(Diagnostic),
+    /// The explanation of a task, or the reason why there is none.
+    Explained(Vec<String>),
+}
+
+pub async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (output, cluster) = (&frame.output, frame.cluster()?);
+    let answers = Answers::read(&cluster).await?;
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(answers.document()),
+        Format::Table | Format::Wide if live_screen::is_possible() => {
+            return live(Snapshot::new(answers)?, cluster, output).await;
+        }
+        format => {
+            let first = Snapshot::new(answers)?;
+            if format == Format::Name {
+                first.running.iter().for_each(|task| output.line(&task.id));
+            } else {
+                let epoch = first.status.epoch;
+                let mut view = View::new(first);
+                view.set_age(epoch, epoch_age(&cluster, epoch).await);
+                view.lines(None, output).iter().for_each(|line| output.line(line));
+            }
+        }
+    }
+    Ok(Exit::OK)
+}
+
+/// Shows the view until the user ends it.
+async fn live(first: Snapshot, cluster: Cluster, output: &Output) -> Result<Exit, Diagnostic> {
+    let broken = |error: io::Error| Diagnostic::new(Code::Internal, format!("cannot use the terminal: {error}"));
+    let mut interrupted = pin!(interrupted());
+    let mut resized = signal(SignalKind::window_change()).ok();
+    let (sender, mut incoming) = mpsc::channel(16);
+    let mut following = pin!(follow(cluster.clone().also(first.addresses()), sender.clone()));
+    let mut view = View::new(first);
+    let screen = LiveScreen::open().map_err(broken)?;
+    let mut keys = live_screen::keys();
+    loop {
+        screen.draw(&view.lines(Some(live_screen::rows()), output)).map_err(broken)?;
+        let key = tokio::select! {
+            exit = &mut interrupted => return Ok(exit),
+            never = &mut following => match never {},
+            Some(news) = incoming.recv() => {
+                view.take(news);
+                continue;
+            }
+            () = arrival(&mut resized) => continue,
+            key = keys.recv() => key,
+        };
+        match key {
+            None | Some(Key::Char('q')) => return Ok(Exit::OK),
+            Some(Key::Enter) if !view.is_explaining() => {
+                if let Some(task) = view.selected().and_then(|task| parse::task(task).ok()) {
+                    let nodes = cluster.clone().also(view.snapshot().addresses());
+                    tokio::spawn(explain_task(task, nodes, output.clone(), sender.clone()));
+                }
+            }
+            Some(key) => view.press(key),
+        }
+    }
+}
+
+/// Reads the cluster again and again.
+async fn follow(mut cluster: Cluster, news: mpsc::Sender<News>) -> Infallible {
+    let mut known_epoch = None;
+    loop {
+        let next = match Answers::read(&cluster).await.and_then(Snapshot::new) {
+            Ok(snapshot) => {
+                // If the named nodes end, their cluster may go on.
+                if cluster.nodes().len() < NODES_MAX {
+                    cluster = cluster.also(snapshot.addresses());
+                }
+                News::Snapshot(Box::new(snapshot))
+            }
+            Err(error) => News::Silence(error),
+        };
+        let epoch = if let News::Snapshot(snapshot) = &next { Some(snapshot.status.epoch) } else { None };
+        // The view has the other end as long as it polls this future.
+        let _ = news.send(next).await;
+        if let Some(epoch) = epoch.filter(|_| epoch != known_epoch) {
+            known_epoch = Some(epoch);
+            if let Some(age) = epoch_age(&cluster, epoch).await {
+                let _ = news.send(News::Age { epoch, age }).await;
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc::Sender<News>) {
+    let lines = match cluster.get::<ExplainedTask>(format!("/v1/tasks/{task}/explain")).await {
+        Ok(explained) => explain::lines(&explained.explanation, &output),
+        Err(error) => vec![error.message],
+    };
+    // The view may have ended.
+    let _ = news.send(News::Explained(lines)).await;
+}
+
+/// Pause between two looks at the cluster.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Maximum number of addresses to ask, about.
+const NODES_MAX: usize = 32;

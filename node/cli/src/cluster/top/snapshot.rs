@@ -1,0 +1,132 @@
+//! The answers from which `top` makes its view.
+//!
+//! # Invariants
+//!
+//! * Everything but the status and the members is read from one node, even if its data is old. So the view costs the
+//!   master nothing, and works without a quorum.
+
+use std::time::{Duration, Instant};
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Kind, Kinds, Limit, Limits, Member, Members, Presence, Status, Task, Tasks};
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::cluster::node_facts::{address, epoch_age_s};
+
+/// The documents that the nodes have sent.
+#[derive(Clone, Debug)]
+pub(super) struct Answers {
+    /// The address of the node that sent the status.
+    pub(super) node: String,
+    status: Value,
+    /// The other documents are null if they could not be read, for example because a token does not allow it.
+    members: Value,
+    kinds: Value,
+    limits: Value,
+    running: Value,
+}
+
+/// The state of a cluster at one moment.
+#[derive(Clone, Debug)]
+pub(super) struct Snapshot {
+    /// The time at which the answers had arrived.
+    pub(super) at: Instant,
+    /// The address of the node that sent the status.
+    pub(super) node: String,
+    pub(super) status: Status,
+    pub(super) members: Vec<Member>,
+    pub(super) kinds: Vec<Kind>,
+    pub(super) limits: Vec<Limit>,
+    /// Tasks that run, at most [`RUNNING_MAX`].
+    pub(super) running: Vec<Task>,
+}
+
+impl Answers {
+    /// Asks the cluster.
+    pub(super) async fn read(cluster: &Cluster) -> Result<Self, Diagnostic> {
+        let reader = &cluster.clone().stale(true).timeout(PART_PATIENCE);
+        let running = format!("/v1/tasks?state=assigned&limit={RUNNING_MAX}");
+        let (status, members, kinds, limits, running) = tokio::join!(
+            cluster.send(Request::get("/v1/status")),
+            part(reader, "/v1/members"),
+            part(reader, "/v1/kinds?limit=1000"),
+            part(reader, "/v1/limits?limit=1000"),
+            part(reader, &running),
+        );
+        let status = status?;
+        Ok(Self { status: status.json()?, node: status.node, members, kinds, limits, running })
+    }
+
+    /// Returns one document with all of them.
+    pub(super) fn document(&self) -> Value {
+        let Self { status, members, kinds, limits, running, .. } = self;
+        json!({
+            "status": status,
+            "members": members["members"],
+            "kinds": kinds["kinds"],
+            "limits": limits["limits"],
+            "running": running["tasks"],
+        })
+    }
+}
+
+impl Snapshot {
+    pub(super) fn new(answers: Answers) -> Result<Self, Diagnostic> {
+        let Answers { node, status, members, kinds, limits, running } = answers;
+        Ok(Self {
+            at: Instant::now(),
+            node,
+            status: read(status)?,
+            members: read::<Members>(or_empty(members))?.members,
+            kinds: read::<Kinds>(or_empty(kinds))?.kinds,
+            limits: read::<Limits>(or_empty(limits))?.limits,
+            running: read::<Tasks>(or_empty(running))?.tasks,
+        })
+    }
+
+    /// Returns the HTTP addresses of the members that this machine reaches.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = String> {
+        let is_here = |member: &&Member| {
+            member.state == Some(Presence::Alive) && member.foreign_cluster.as_ref().is_none_or(Option::is_none)
+        };
+        self.members.iter().filter(is_here).filter_map(address)
+    }
+}
+
+fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
+    serde_json::from_value(document)
+        .map_err(|error| Diagnostic::new(Code::Internal, format!("the answer of the node cannot be read: {error}")))
+}
+
+/// Returns the time since the epoch began. Nodes that started later know only a part of it, so this is the longest time
+/// that a node of the epoch tells.
+pub(super) async fn epoch_age(cluster: &Cluster, epoch: u64) -> Option<Duration> {
+    let reader = &cluster.clone().timeout(PART_PATIENCE);
+    let nodes = reader.nodes().iter().take(ASKED_MAX);
+    let answers = join_all(nodes.map(|node| reader.send_to(node, Request::get("/metrics")))).await;
+    let own = format!("tenure_epoch {epoch}");
+    let is_current = |text: &str| text.lines().any(|line| line == own);
+    let current = answers.iter().flatten().filter(|reply| is_current(&String::from_utf8_lossy(&reply.body)));
+    current.filter_map(epoch_age_s).max().map(|age_s| Duration::from_secs(u64::try_from(age_s).unwrap_or_default()))
+}
+
+async fn part(cluster: &Cluster, path: &str) -> Value {
+    cluster.get(path).await.unwrap_or_default()
+}
+
+/// An answer that is missing looks like one without rows.
+fn or_empty(document: Value) -> Value {
+    if document.is_null() { json!({}) } else { document }
+}
+
+/// Maximum number of running tasks that are read, those that were submitted first.
+pub(super) const RUNNING_MAX: u32 = 300;
+
+/// Maximum number of nodes that are asked for the age of an epoch.
+const ASKED_MAX: usize = 16;
+
+/// Time limit for each part of the view but the status.
+const PART_PATIENCE: Duration = Duration::from_secs(2);

@@ -1,0 +1,343 @@
+//! The lines of `top`, made from the latest snapshot and the keys that were pressed.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use api::types::{Kind, KindState, Limit, Member, Part, Presence, Task};
+
+use super::News;
+use super::snapshot::{RUNNING_MAX, Snapshot};
+use crate::shell::live_screen::Key;
+use crate::shell::output::{Output, Paint, or_dash};
+
+/// The state of the view.
+#[derive(Debug)]
+pub(super) struct View {
+    snapshot: Snapshot,
+    /// The results per second between the last two snapshots.
+    rate: Option<f64>,
+    /// The epoch, and the time at which it began.
+    epoch: Option<(u64, Instant)>,
+    /// A change of the node that answers, and its time.
+    moved: Option<(Instant, String)>,
+    /// The reason why no node answers, if none does.
+    silence: Option<String>,
+    order: Order,
+    /// The id of the selected task. Empty if there is none.
+    selected: String,
+    /// The explanation of a task, while the user reads it.
+    explanation: Option<Vec<String>>,
+}
+
+/// The order of the running tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Order {
+    Time,
+    Kind,
+    Node,
+}
+
+impl View {
+    pub(super) fn new(snapshot: Snapshot) -> Self {
+        let mut view = Self {
+            snapshot,
+            rate: None,
+            epoch: None,
+            moved: None,
+            silence: None,
+            order: Order::Time,
+            selected: String::new(),
+            explanation: None,
+        };
+        view.sort();
+        view
+    }
+
+    pub(super) fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// Returns the id of the selected task.
+    pub(super) fn selected(&self) -> Option<&str> {
+        self.place().map(|place| self.snapshot.running[place].id.as_str())
+    }
+
+    /// Returns true while an explanation is shown. The next key closes it.
+    pub(super) fn is_explaining(&self) -> bool {
+        self.explanation.is_some()
+    }
+
+    /// Sets the time since an epoch began.
+    pub(super) fn set_age(&mut self, epoch: u64, age: Option<Duration>) {
+        self.epoch = age.and_then(|age| Some((epoch, Instant::now().checked_sub(age)?)));
+    }
+
+    pub(super) fn take(&mut self, news: News) {
+        match news {
+            News::Snapshot(snapshot) => self.replace(*snapshot),
+            News::Age { epoch, age } => self.set_age(epoch, Some(age)),
+            News::Silence(why) => {
+                let causes =
+                    if why.causes.is_empty() { String::new() } else { format!(" ({})", why.causes.join("; ")) };
+                self.silence = Some(format!("{}{causes}", why.message));
+            }
+            News::Explained(lines) => self.explanation = Some(lines),
+        }
+    }
+
+    fn replace(&mut self, next: Snapshot) {
+        let before = std::mem::replace(&mut self.snapshot, next);
+        let now = &self.snapshot;
+        let results = |snapshot: &Snapshot| snapshot.status.tasks.as_ref().map(|tasks| tasks.results_recorded);
+        let seconds = now.at.duration_since(before.at).as_secs_f64();
+        // Another node may have applied less than the one before.
+        let done = results(now).zip(results(&before)).map(|(now, before)| now.saturating_sub(before));
+        self.rate = done.filter(|_| seconds > 0.0).map(|done| done as f64 / seconds);
+        if now.node != before.node {
+            let text = format!("{} did not answer; {} answers instead", before.node, now.node);
+            self.moved = Some((now.at, text));
+        }
+        self.silence = None;
+        self.sort();
+    }
+
+    /// Reacts to a key.
+    pub(super) fn press(&mut self, key: Key) {
+        if self.explanation.take().is_some() {
+            return;
+        }
+        match key {
+            Key::Up | Key::Char('k') => self.step(-1),
+            Key::Down | Key::Char('j') => self.step(1),
+            Key::PageUp => self.step(-10),
+            Key::PageDown => self.step(10),
+            Key::Char('s') => {
+                self.order = match self.order {
+                    Order::Time => Order::Kind,
+                    Order::Kind => Order::Node,
+                    Order::Node => Order::Time,
+                };
+                self.sort();
+            }
+            _ => {}
+        }
+    }
+
+    /// Selects the task that is this many lines below the selected one. The first step selects the first task.
+    fn step(&mut self, by: isize) {
+        let place = self.place().map_or(0, |place| place.saturating_add_signed(by));
+        let task = self.snapshot.running.get(place).or(self.snapshot.running.last());
+        self.selected = task.map(|task| task.id.clone()).unwrap_or_default();
+    }
+
+    /// Returns the place of the selected task, if it still runs.
+    fn place(&self) -> Option<usize> {
+        self.snapshot.running.iter().position(|task| task.id == self.selected)
+    }
+
+    fn sort(&mut self) {
+        let running = &mut self.snapshot.running;
+        running.sort_by_key(|task| task.since_ms);
+        match self.order {
+            Order::Time => {}
+            Order::Kind => running.sort_by(|one, other| one.kind.cmp(&other.kind)),
+            Order::Node => running.sort_by(|one, other| one.label.cmp(&other.label)),
+        }
+    }
+
+    /// Returns the lines for a terminal with this many rows. Without a terminal, nothing is left out.
+    pub(super) fn lines(&self, rows: Option<usize>, output: &Output) -> Vec<String> {
+        let mut lines = self.head(rows.is_some(), output);
+        if let Some(explanation) = &self.explanation {
+            lines.extend(explanation.iter().cloned());
+            lines.extend([String::new(), output.paint(Paint::Dim, "q  quit   any other key  back")]);
+            return lines;
+        }
+        let share = |part: usize| rows.map_or(usize::MAX, |rows| (rows / part).max(2));
+        lines.extend(table(&["NODE", "ROLE", "STATE", "RUNNING", "LOAD"], self.nodes(output), share(4), output));
+        lines.extend(table(&["KIND", "STATE", "WAITING", "RUNNING", "NODES"], self.kinds(output), share(5), output));
+        let limits = self.limits();
+        if !limits.is_empty() {
+            lines.extend(table(&["FULL LIMIT", "RUNNING", "STARTED", "WAITING"], limits, share(8), output));
+        }
+        // A third of a small terminal is for the tasks.
+        if let Some(max) = rows.map(|rows| rows * 2 / 3).filter(|max| lines.len() > *max) {
+            lines.truncate(max.saturating_sub(1));
+            lines.push(String::new());
+        }
+        // One line for the head of the table, and one for the keys.
+        let room = rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
+        let place = self.place();
+        let skipped = place.map_or(0, |place| (place + 1).saturating_sub(room));
+        let tasks = output.table_lines(&["  TASK", "KIND", "NODE", "TIME", "PROGRESS"], &self.tasks(place, output));
+        lines.extend(tasks.iter().take(1).chain(tasks.iter().skip(1 + skipped).take(room)).cloned());
+        if let Some(rows) = rows {
+            lines.resize(rows.saturating_sub(1).max(lines.len()), String::new());
+            let next = match self.order {
+                Order::Time => "kind",
+                Order::Kind => "node",
+                Order::Node => "time",
+            };
+            let keys = format!("q  quit   s  sort by {next}   arrows  select   Enter  explain");
+            lines.truncate(rows.saturating_sub(1));
+            lines.push(output.paint(Paint::Dim, &keys));
+        }
+        lines
+    }
+
+    fn head(&self, is_live: bool, output: &Output) -> Vec<String> {
+        let status = &self.snapshot.status;
+        let master = match (&status.master_label, status.master_is_fresh) {
+            (Some(master), true) => output.paint(Paint::Good, &format!("{} {master}", output.symbol("★"))),
+            (Some(master), false) => output.paint(Paint::Odd, &format!("{master} (no answer)")),
+            (None, _) => output.paint(Paint::Bad, "none"),
+        };
+        let since = self.epoch.filter(|(epoch, _)| *epoch == status.epoch);
+        let since = since.map(|(_, begin)| format!(" for {}", in_words(begin.elapsed()))).unwrap_or_default();
+        let from = output.paint(Paint::Dim, &format!("from {} at {}", status.label, self.snapshot.node));
+        let mut lines = vec![format!("{}  master {master}  epoch {}{since}  {from}", status.cluster, status.epoch)];
+        if let Some(tasks) = &status.tasks {
+            let rate = self.rate.map(|rate| format!("  {rate:.1} done per second")).unwrap_or_default();
+            let many = if tasks.assigned > u64::from(RUNNING_MAX) {
+                format!(" (the {RUNNING_MAX} oldest are listed)")
+            } else {
+                String::new()
+            };
+            let (waiting, running, failed) = (tasks.pending, tasks.assigned, tasks.failed);
+            lines.push(format!("tasks  {waiting} waiting  {running} running{many}  {failed} failed{rate}"));
+        }
+        lines.extend(status.waits_for.as_ref().map(|wait| output.paint(Paint::Bad, &wait.why)));
+        if let Some(why) = &self.silence {
+            let age = in_words(self.snapshot.at.elapsed());
+            lines.push(output.paint(Paint::Bad, &format!("no answer for {age}, trying again: {why}")));
+        } else if let Some((_, text)) = self.moved.as_ref().filter(|(at, _)| at.elapsed() < MOVED_SHOWN && is_live) {
+            lines.push(output.paint(Paint::Odd, text));
+        }
+        lines.push(String::new());
+        lines
+    }
+
+    /// Returns the rows of the nodes. Those that do not answer come first.
+    fn nodes(&self, output: &Output) -> Vec<Vec<String>> {
+        let mut members: Vec<&Member> = self.snapshot.members.iter().collect();
+        members.sort_by_key(|member| member.state == Some(Presence::Alive));
+        let row = |member: &Member| {
+            let (paint, symbol) = match member.state {
+                Some(Presence::Alive) => (Paint::Good, "●"),
+                Some(Presence::Suspect) => (Paint::Odd, "○"),
+                _ => (Paint::Bad, "✕"),
+            };
+            let drained = if member.is_drained { ", drained" } else { "" };
+            let state = format!("{} {}{drained}", output.symbol(symbol), or_dash(member.state.as_ref()));
+            let role = or_dash(member.role.as_ref());
+            vec![
+                short(&member.label),
+                if member.role == Some(Part::Master) { output.paint(Paint::Good, &role) } else { role },
+                output.paint(paint, &state),
+                format!("{}/{}", or_dash(member.assigned), or_dash(member.slots)),
+                or_dash(member.assigned.zip(member.slots).map(|(assigned, slots)| load(assigned, slots, output))),
+            ]
+        };
+        members.into_iter().map(row).collect()
+    }
+
+    /// Returns the rows of the kinds that have unfinished tasks or are held up, those with the most tasks first.
+    fn kinds(&self, output: &Output) -> Vec<Vec<String>> {
+        let is_busy = |kind: &&Kind| kind.pending + kind.assigned > 0 || kind.state != KindState::Open;
+        let mut kinds: Vec<&Kind> = self.snapshot.kinds.iter().filter(is_busy).collect();
+        kinds.sort_by_key(|kind| Reverse(kind.pending.saturating_add(kind.assigned)));
+        let row = |kind: &Kind| {
+            let state = kind.state.as_str();
+            vec![
+                short(&kind.kind),
+                if kind.state == KindState::Open { state.to_owned() } else { output.paint(Paint::Odd, state) },
+                kind.pending.to_string(),
+                kind.assigned.to_string(),
+                kind.nodes.to_string(),
+            ]
+        };
+        kinds.into_iter().map(row).collect()
+    }
+
+    /// Returns the rows of the limits that have no room.
+    fn limits(&self) -> Vec<Vec<String>> {
+        let of = |used: u64, max: Option<u32>| max.map_or(used.to_string(), |max| format!("{used}/{max}"));
+        let row = |limit: &Limit| {
+            vec![
+                short(&limit.name),
+                of(limit.running, limit.at_once),
+                of(limit.started, limit.starts),
+                limit.waiting.to_string(),
+            ]
+        };
+        self.snapshot.limits.iter().filter(|limit| is_full(limit)).map(row).collect()
+    }
+
+    fn tasks(&self, selected: Option<usize>, output: &Output) -> Vec<Vec<String>> {
+        let now_ms = self.snapshot.status.tasks.as_ref().map_or(0, |tasks| tasks.time_ms);
+        let row = |(place, task): (usize, &Task)| {
+            let is_selected = selected == Some(place);
+            let id = format!("{} {}", if is_selected { ">" } else { " " }, task.id);
+            let time = task.since_ms.map(|since_ms| in_words(Duration::from_millis(now_ms.saturating_sub(since_ms))));
+            vec![
+                if is_selected { output.paint(Paint::Head, &id) } else { id },
+                short(&task.kind),
+                short(&or_dash(task.label.as_ref().or(task.node.as_ref()))),
+                or_dash(time),
+                or_dash(task.progress.as_ref()),
+            ]
+        };
+        self.snapshot.running.iter().enumerate().map(row).collect()
+    }
+}
+
+/// Returns a table with at most this many rows, and an empty line after it.
+fn table(head: &[&str], mut rows: Vec<Vec<String>>, max: usize, output: &Output) -> Vec<String> {
+    let left = rows.len().saturating_sub(max);
+    rows.truncate(max);
+    let mut lines = output.table_lines(head, &rows);
+    if left > 0 {
+        lines.push(output.paint(Paint::Dim, &format!("{} {left} more", output.symbol("…"))));
+    }
+    lines.push(String::new());
+    lines
+}
+
+/// Returns true if no further task can start under a limit.
+fn is_full(limit: &Limit) -> bool {
+    let has_none = |used: u64, max: Option<u32>| max.is_some_and(|max| used >= u64::from(max));
+    limit.is_set && (has_none(limit.running, limit.at_once) || has_none(limit.started, limit.starts))
+}
+
+/// Returns the part of the slots that is taken, as a bar and a number.
+fn load(assigned: u32, slots: u32, output: &Output) -> String {
+    let percent = u64::from(assigned) * 100 / u64::from(slots.max(1));
+    let filled = usize::try_from(percent / 10).unwrap_or(BAR).min(BAR);
+    format!("{}{} {percent}%", output.symbol("█").repeat(filled), output.symbol("·").repeat(BAR - filled))
+}
+
+/// Returns the beginning of a name, so that a long one does not move the other columns away.
+fn short(name: &str) -> String {
+    name.chars().take(NAME_MAX).collect()
+}
+
+fn in_words(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..60 => format!("{seconds} s"),
+        seconds @ 60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        seconds @ 3600..86_400 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+        seconds => format!("{} d {} h", seconds / 86_400, seconds / 3600 % 24),
+    }
+}
+
+/// Length of a bar, in characters.
+const BAR: usize = 10;
+
+/// Maximum length of a name, in characters.
+const NAME_MAX: usize = 28;
+
+/// Time for which the view says that another node answers.
+const MOVED_SHOWN: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests;

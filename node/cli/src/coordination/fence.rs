@@ -1,0 +1,81 @@
+//! `tenure fence`: files that refuse a lock holder that was replaced, for scripts that run under `tenure lock` or
+//! `tenure elect`.
+
+use std::io::Read;
+use std::path::PathBuf;
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::Fence;
+use sdk::coordination::fenced;
+use sdk::coordination::fenced::File;
+use serde_json::json;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+
+/// The verbs under `fence`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Record a fence for a file; exits with 6 if a higher one is recorded
+    Check(Held),
+    /// Record a fence and replace the file with stdin, in one step; exits with 6 if a higher one is recorded
+    Write(Held),
+    /// Print the fence that is recorded for a file
+    Show {
+        /// The file
+        file: PathBuf,
+    },
+}
+
+/// The file to protect, and the fence of its writer.
+#[derive(Debug, clap::Args)]
+pub struct Held {
+    /// The file; its fence is stored in FILE.fence
+    file: PathBuf,
+    /// Fence of the lock or other right that the writer holds
+    #[arg(long, env = "TENURE_FENCE", value_name = "NUMBER")]
+    fence: u64,
+}
+
+pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Check(held) => {
+            let file = held.open()?;
+            drop(file);
+            held.tell(frame);
+        }
+        Verb::Write(held) => {
+            let mut content = Vec::new();
+            std::io::stdin()
+                .read_to_end(&mut content)
+                .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read stdin: {error}")))?;
+            held.open()?.write(&content)?;
+            held.tell(frame);
+        }
+        Verb::Show { file } => match File::current(&file)? {
+            Some(fence) => tell(frame, &file, fence),
+            None => {
+                return Err(Diagnostic::new(Code::NotFound, format!("no fence is recorded for {}", file.display())));
+            }
+        },
+    }
+    Ok(Exit::OK)
+}
+
+impl Held {
+    fn open(&self) -> Result<File, fenced::Error> {
+        File::open(&self.file, Fence(self.fence))
+    }
+
+    fn tell(&self, frame: &Frame) {
+        tell(frame, &self.file, Fence(self.fence));
+    }
+}
+
+fn tell(frame: &Frame, file: &std::path::Path, fence: Fence) {
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => frame.output.json(json!({ "file": file.to_string_lossy(), "fence": fence.0 })),
+        _ => frame.output.line(fence.0.to_string()),
+    }
+}

@@ -1,0 +1,368 @@
+//! The guardian of a command that runs under a right. It ensures that the right does not pass on while any process of
+//! the command lives.
+//!
+//! `tenure lock` can be killed without a chance to clean up, and the processes that its command has started would
+//! continue. So a separate process, the guardian, starts the command. A process below the guardian that loses its
+//! parent becomes a child of the guardian. The guardian kills all of these processes when the command has ended, when
+//! the right is about to end, and when `tenure lock` has ended. The node on this machine takes the session for dead
+//! only when both `tenure lock` and the guardian have ended.
+//!
+//! The guardian is told until when the right lasts, at the start and with each renewal, and watches the time itself.
+//! So it stops the command in time even if `tenure lock` is frozen.
+//!
+//! # Invariants
+//!
+//! * Every process that descends from the command descends from the guardian, even in a process group or session of
+//!   its own. The guardian ends after the last of them. If the guardian is killed, these processes become children of
+//!   the process that started it, which then kills them in the same way.
+//! * The command starts after the watching node was told of the guardian, and never when the right is about to end.
+//! * The remaining processes are killed before the right ends, by the margin of `GuardPolicy::COMMAND`. The end is the
+//!   latest that the guardian was told, by a clock that also runs while the machine sleeps. The command gets SIGTERM
+//!   its grace before that.
+//!
+//! If both processes are killed at once, the kernel kills the command itself, but the processes that it has started
+//! continue. The guardian cannot kill a process of another user, or one that a service has started on behalf of the
+//! command.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use nix::errno::Errno;
+use nix::sys::prctl::set_child_subreaper;
+use nix::sys::signal::{Signal, kill, killpg};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::{Pid, getpid};
+use protocol::Nanos;
+use protocol::client::{GuardPolicy, Loss, Validity};
+use sdk::os::proc;
+use sdk::os::process_watch::Watched;
+
+use crate::shell::exit::Exit;
+use crate::shell::parent;
+
+/// The hidden verb that starts a guardian.
+pub const VERB: &str = "guardian";
+
+/// `tenure guardian SOCKET GRACE -- CMD ARGS…`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the socket on which the parent listens
+    socket: String,
+    /// Time that the command has between SIGTERM and SIGKILL
+    #[arg(value_parser = parse::duration)]
+    grace: Duration,
+    /// The command
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+/// A running command with its guardian. If it is dropped, all processes of the command are killed in the background.
+pub(crate) struct Guarded {
+    guardian: tokio::process::Child,
+    /// If this connection is closed, the guardian kills all processes of the command.
+    link: Option<UnixStream>,
+    command: Pid,
+}
+
+/// An environment variable of the command. `None` removes a variable that this process has.
+pub(crate) type Variable = (&'static str, Option<OsString>);
+
+/// The end of a command.
+pub(crate) enum Ended {
+    /// The guardian ended with this code. It is the exit code of the command, or 128 plus the number of the signal
+    /// that ended it. It is [`Exit::LOST`] if the right was about to end.
+    Guarded(u8),
+    /// The guardian was killed.
+    Unguarded,
+}
+
+impl Guarded {
+    /// Starts a command under a right that lasts until `until`. The command has `grace` between SIGTERM and SIGKILL.
+    /// The session of `watched` is not taken for dead while processes of the command live. If the future is dropped
+    /// before the command has started, the command never starts, or is killed.
+    pub(crate) async fn start(
+        command: &[OsString],
+        environment: &[Variable],
+        (until, grace): (Nanos, Duration),
+        watched: Option<&mut Watched>,
+    ) -> Result<Self, Diagnostic> {
+        let failed = |error: std::io::Error| wrong(&format!("cannot start a process: {error}"));
+        set_child_subreaper(true).map_err(|error| failed(error.into()))?;
+        let name = format!("tenure-guardian-{:032x}", rand::random::<u128>());
+        let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
+        let mut starts = tokio::process::Command::new("/proc/self/exe");
+        starts.arg0("tenure").args([VERB, &name, &format!("{}ms", grace.as_millis()), "--"]).args(command);
+        for (name, value) in environment {
+            match value {
+                Some(value) => starts.env(name, value),
+                None => starts.env_remove(name),
+            };
+        }
+        let mut guardian = starts.process_group(0).spawn().map_err(failed)?;
+        let id = guardian.id().ok_or_else(|| wrong("the guardian process ended before it was ready"))?;
+        let meeting = tokio::time::timeout(DEADLINE, meet(listener, id));
+        let link = tokio::select! {
+            link = meeting => link.map_err(|_| wrong("the guardian process was not ready in time"))?.map_err(failed)?,
+            status = guardian.wait() => {
+                let status = status.map_err(failed)?;
+                return Err(wrong(&format!("the guardian process ended before it was ready: {status}")));
+            }
+        };
+        if let Some(watched) = watched {
+            // A node that does not get this message does not watch this process either.
+            let _ = watched.together_with(id);
+        }
+        match begin(link, until).await {
+            Ok((link, command)) => Ok(Self { guardian, link: Some(link), command }),
+            Err(error) if guardian.wait().await.map_err(failed)?.code() == Some(Exit::LOST.0.into()) => {
+                tracing::debug!(%error, "the guardian did not start the command");
+                Err(Diagnostic::new(Code::Lost, "the right ended before the command could start"))
+            }
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    /// Tells the guardian until when the right lasts.
+    pub(crate) fn lasts(&mut self, until: Nanos) {
+        if let Some(link) = &mut self.link {
+            // The message is lost if the guardian has ended, or if it is frozen and the buffer is full.
+            let _ = link.write(&until.0.to_be_bytes());
+        }
+    }
+
+    /// Returns the process group of the command.
+    pub(crate) fn group(&self) -> Pid {
+        self.command
+    }
+
+    /// Sends a signal to the command's process group.
+    pub(crate) fn signal(&self, signal: Signal) {
+        let _ = killpg(self.command, signal); // It may have ended already.
+    }
+
+    /// Waits until all processes of the command have ended. If the guardian was killed, kills the processes that are
+    /// left. Cancellation safe.
+    pub(crate) async fn ended(&mut self) -> Result<Ended, Diagnostic> {
+        let status =
+            self.guardian.wait().await.map_err(|error| wrong(&format!("cannot wait for the guardian: {error}")))?;
+        match status.code() {
+            Some(code) => Ok(Ended::Guarded(u8::try_from(code).unwrap_or(1))),
+            None => {
+                // The processes below the killed guardian have become children of this process.
+                let _ = tokio::task::spawn_blocking(end_children).await;
+                Ok(Ended::Unguarded)
+            }
+        }
+    }
+
+    /// Kills all processes of the command, and waits until none is left.
+    pub(crate) async fn kill(&mut self) {
+        self.signal(Signal::SIGKILL);
+        self.link = None;
+        let _ = self.ended().await;
+    }
+}
+
+/// Waits until the guardian connects. Connections of other processes are ignored.
+async fn meet(listener: UnixListener, guardian: u32) -> std::io::Result<tokio::net::UnixStream> {
+    listener.set_nonblocking(true)?;
+    let listener = tokio::net::UnixListener::from_std(listener)?;
+    loop {
+        let (link, _) = listener.accept().await?;
+        if link.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok()) == Some(guardian) {
+            return Ok(link);
+        }
+    }
+}
+
+/// Tells the guardian until when the right lasts, which starts the command. Returns the process id of the command.
+async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Result<(UnixStream, Pid)> {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    link.write_u64(until.0).await?;
+    let command = link.read_i32().await?;
+    Ok((link.into_std()?, Pid::from_raw(command)))
+}
+
+/// Runs the guardian: starts the command, and waits until all of its processes have ended.
+pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
+    let failed = |error: std::io::Error| wrong(&format!("cannot guard a command: {error}"));
+    set_child_subreaper(true).map_err(|error| failed(error.into()))?;
+    let mut link = UnixStream::connect_addr(&address(&args.socket).map_err(failed)?).map_err(failed)?;
+    let mut until = [0; 8];
+    link.read_exact(&mut until).map_err(|_| wrong("the process that started the guardian has ended"))?;
+    let mut right = Right { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_told: Arc::default() };
+    if right.step(GuardPolicy::COMMAND).is_err() {
+        return Ok(Exit::LOST);
+    }
+    let started = Command::new("/proc/self/exe")
+        .arg0("tenure")
+        .args([parent::VERB, &getpid().to_string(), "--"])
+        .args(&args.command)
+        .process_group(0)
+        .spawn()
+        .map_err(failed)?;
+    let id = i32::try_from(started.id()).map_err(|_| wrong("the process id of the command is invalid"))?;
+    // If the parent has ended, this fails, and `watch` below notices the end.
+    let _ = link.write_all(&id.to_be_bytes());
+    let (command, is_told) = (Pid::from_raw(id), right.is_told.clone());
+    std::thread::spawn(move || {
+        right.watch(link, command);
+        end_children();
+        std::process::exit(Exit::LOST.0.into());
+    });
+    let code = code_of(command);
+    // Processes that the command left behind must not outlive the right. If a signal interrupted a shell, the shell
+    // ends before the programs that it has started. They got the same signal, and have time to react to it.
+    let was_interrupted = code != 0;
+    ask_children(args.grace, if was_interrupted { args.grace / 2 } else { Duration::ZERO });
+    end_children();
+    Ok(if is_told.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
+}
+
+/// The time limit of the command.
+struct Right {
+    until: Nanos,
+    grace: Duration,
+    /// True if the command was told to end.
+    is_told: Arc<AtomicBool>,
+}
+
+impl Right {
+    /// Returns the time until the next check, for work that is guarded like this. Fails if the work must stop at
+    /// once.
+    fn step(&self, policy: GuardPolicy) -> Result<Duration, Loss> {
+        let now = actors::now();
+        policy.step(Validity::Until(self.until), now).map(|look| look.since(now))
+    }
+
+    /// Returns when the command must be killed: the right is about to end, or the parent has ended. Sends SIGTERM to
+    /// the command when its grace begins.
+    fn watch(&mut self, mut link: UnixStream, command: Pid) {
+        let untold =
+            GuardPolicy { margin: self.grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
+        loop {
+            if self.step(untold).is_err() && !self.is_told.swap(true, Ordering::SeqCst) {
+                let _ = killpg(command, Signal::SIGTERM); // It may have ended already.
+            }
+            let Ok(look) = self.step(GuardPolicy::COMMAND) else { return };
+            if link.set_read_timeout(Some(look)).is_err() {
+                return;
+            }
+            let mut until = [0; 8];
+            match link.read(&mut until) {
+                Ok(8) => self.until = Nanos(u64::from_be_bytes(until)),
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                _ => return,
+            }
+        }
+    }
+}
+
+/// Waits until the command itself has ended, and returns its exit code.
+fn code_of(command: Pid) -> u8 {
+    loop {
+        match waitpid(None::<Pid>, Some(WaitPidFlag::WUNTRACED)) {
+            // Continues the command after Ctrl-Z. A stopped holder loses its right, and the shell that could continue
+            // the command does not know of it.
+            Ok(WaitStatus::Stopped(child, Signal::SIGTSTP)) if child == command => {
+                let _ = killpg(command, Signal::SIGCONT);
+            }
+            Ok(WaitStatus::Exited(child, code)) if child == command => return u8::try_from(code).unwrap_or(1),
+            Ok(WaitStatus::Signaled(child, signal, _)) if child == command => return 128 + signal as u8,
+            Err(Errno::ECHILD) => return Exit::LOST.0, // The other thread has killed and collected it.
+            _ => {}
+        }
+    }
+}
+
+/// Waits until all children of this process have ended, or until `grace` has passed. After `silence`, sends SIGTERM
+/// to those that are left. A descendant that loses its parent becomes a child of this process.
+fn ask_children(grace: Duration, silence: Duration) {
+    let begin = Instant::now();
+    let mut told = BTreeSet::new();
+    while begin.elapsed() < grace {
+        match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::StillAlive) => {
+                if begin.elapsed() >= silence {
+                    for child in children().into_iter().filter(|child| told.insert(*child)) {
+                        let _ = kill(child, Signal::SIGTERM); // It may have ended already.
+                    }
+                }
+                std::thread::sleep(LOOK);
+            }
+            Err(Errno::ECHILD) => return,
+            _ => {}
+        }
+    }
+}
+
+/// Kills the children of this process until none is left that it may kill. A descendant that loses its parent becomes
+/// a child of this process.
+fn end_children() {
+    let mut unseen = 0;
+    loop {
+        match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::StillAlive) => {
+                let refusals: Vec<bool> = children().into_iter().map(refuses_to_die).collect();
+                unseen = if refusals.is_empty() { unseen + 1 } else { 0 };
+                // Processes of another user, or processes that the system hides, could otherwise hold the right for
+                // as long as they like.
+                if unseen > UNSEEN_MAX || !refusals.is_empty() && refusals.into_iter().all(|refuses| refuses) {
+                    return;
+                }
+                std::thread::sleep(LOOK);
+            }
+            Err(Errno::ECHILD) => return,
+            _ => {}
+        }
+    }
+}
+
+/// Kills a child. Returns true if this process has no permission to kill it.
+fn refuses_to_die(child: Pid) -> bool {
+    kill(child, Signal::SIGKILL) == Err(Errno::EPERM)
+}
+
+/// Returns the children of this process, as far as `/proc` shows them.
+fn children() -> Vec<Pid> {
+    // With the mount option `hidepid`, `/proc` does not show every process. The file `children` lists them all, if
+    // the kernel was built with it.
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let lists = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok());
+    let listed: Vec<Pid> = lists
+        .flat_map(|list| list.split_whitespace().filter_map(|id| id.parse().ok()).collect::<Vec<_>>())
+        .map(Pid::from_raw)
+        .collect();
+    if !listed.is_empty() {
+        return listed;
+    }
+    let own = getpid().as_raw();
+    proc::all().filter(|process| process.parent == own).map(|process| Pid::from_raw(process.id)).collect()
+}
+
+fn address(name: &str) -> std::io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(name)
+}
+
+fn wrong(why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Internal, why)
+}
+
+/// Time limit for the start of a guardian.
+const DEADLINE: Duration = Duration::from_secs(10);
+
+/// Pause between two checks of the children.
+const LOOK: Duration = Duration::from_millis(1);
+
+/// Number of checks that may show no child although there is one. Then the guardian gives up.
+const UNSEEN_MAX: u32 = 1_000;

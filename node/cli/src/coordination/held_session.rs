@@ -1,0 +1,273 @@
+//! A client session that is renewed over HTTP, and a command that runs as long as the session lives.
+//!
+//! # Invariants
+//!
+//! * The end of the session is counted from the time at which a renewal was sent, by a clock that also runs while the
+//!   machine sleeps.
+//! * The command is killed as soon as the cluster says that its claim has ended, even if the session lives.
+//! * The command gets the signals that this process gets, and decides itself how to react. It ignores the signals
+//!   that this process was started to ignore.
+//! * The command gets SIGTERM its grace before the end of the session. It is killed before that end, with all
+//!   processes that it has started, even if this process is frozen. It is also killed if this process is killed,
+//!   before its right passes on (see `guardian`).
+
+use std::ffi::OsString;
+use std::pin::pin;
+use std::time::Duration;
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Claim, ClaimState, NewSession, OpenedSession, Session, millis};
+use axum::http::Method;
+use nix::sys::signal::Signal;
+use protocol::client::{GuardPolicy, Validity};
+use protocol::{Nanos, NodeId, SessionId};
+use sdk::os::process_watch::{Watched, be_watched};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+use crate::coordination::guardian::{Ended, Guarded, Variable};
+use crate::coordination::terminal::Terminal;
+use crate::shell::exit::Exit;
+use crate::shell::signals::is_ignored;
+
+/// A session that is renewed until it is closed. If it is dropped, the renewals stop and the session expires.
+pub(crate) struct HeldSession {
+    cluster: Cluster,
+    id: String,
+    ttl: Duration,
+    until: watch::Receiver<Nanos>,
+    renewals: JoinHandle<()>,
+    /// Lets the session end at once if this process is killed, provided that the node that opened the session is on
+    /// the same machine.
+    watched: Option<Watched>,
+}
+
+impl HeldSession {
+    /// Opens a session and starts to renew it. Without `ttl`, the session gets the time to live that suits the
+    /// cluster.
+    pub(crate) async fn open(cluster: &Cluster, ttl: Option<Duration>, label: &str) -> Result<Self, Diagnostic> {
+        let sent = actors::now();
+        let ttl_ms = ttl.map(millis);
+        let new = NewSession { ttl_ms, label: label.to_owned() };
+        // If an answer is lost, the session that this try has opened owns nothing, and expires.
+        let opened: OpenedSession = cluster.post("/v1/sessions", &new).await?;
+        let ttl = Duration::from_millis(opened.ttl_ms);
+        let (told, until) = watch::channel(sent + Duration::from_millis(opened.valid_for_ms));
+        let renewals = tokio::spawn(renew(cluster.clone(), opened.session.clone(), ttl, told));
+        let watched = watched(&opened).await;
+        Ok(Self { cluster: cluster.clone(), id: opened.session, ttl, until, renewals, watched })
+    }
+
+    /// Returns the id of the session.
+    pub(crate) fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Returns the time that the session lives without a renewal.
+    pub(crate) fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// Renews the session. Returns false if the cluster says that it has ended.
+    pub(crate) async fn lives(&self) -> Result<bool, Diagnostic> {
+        let renewed = self.cluster.send(renewal(&self.id)).await;
+        match renewed {
+            Ok(_) => Ok(true),
+            Err(error) if error.code == Code::NoSession => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits until the session has ended.
+    pub(crate) async fn lost(&self) {
+        self.over(GuardPolicy::SESSION).await;
+    }
+
+    /// Waits until work that is guarded like this must stop.
+    async fn over(&self, policy: GuardPolicy) {
+        let step = |now| policy.step(Validity::Until(*self.until.borrow()), now).map(|look| look.since(now));
+        while let Ok(look) = step(actors::now()) {
+            tokio::time::sleep(look).await;
+        }
+    }
+
+    /// Returns true if a command with this grace has been told to end.
+    fn ends_within(&self, grace: Duration) -> bool {
+        let untold = GuardPolicy { margin: grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
+        untold.step(Validity::Until(*self.until.borrow()), actors::now()).is_err()
+    }
+
+    /// Returns true if the cluster says that the session has ended.
+    pub(crate) fn is_ended(&self) -> bool {
+        *self.until.borrow() == Nanos(0)
+    }
+
+    /// Returns the reason why the session has ended, or is about to end.
+    fn why(&self) -> &'static str {
+        if self.is_ended() { "the session has ended" } else { "the session was not renewed in time" }
+    }
+
+    /// Waits until the cluster says that a claim of the session has ended.
+    async fn taken(&self, place: &str) {
+        let request = format!("{place}?wait={}s&held-by={}", TURN.as_secs(), self.id);
+        let cluster = self.cluster.waiting(TURN);
+        loop {
+            let reply = cluster.send(Request::get(request.as_str()).waits(TURN)).await;
+            match reply.and_then(|reply| reply.json::<Claim>()) {
+                Ok(claim) if matches!(claim.state, ClaimState::Gone | ClaimState::Settled) => return,
+                // This answer does not say that the claim has ended.
+                Ok(_) => {}
+                Err(_) => tokio::time::sleep(PAUSE).await,
+            }
+        }
+    }
+
+    /// Ends the session, and with it everything that it owns.
+    pub(crate) async fn close(self) {
+        self.renewals.abort();
+        let request = Request::new(Method::DELETE, format!("/v1/sessions/{}", self.id)).repeatable();
+        // If this request is lost, the session expires.
+        let _ = self.cluster.clone().timeout(GOODBYE).send(request).await;
+    }
+}
+
+impl Drop for HeldSession {
+    fn drop(&mut self) {
+        self.renewals.abort();
+    }
+}
+
+/// Asks the node that opened a session to watch this process. If this fails, the session of a killed process ends
+/// only when its time runs out.
+async fn watched(opened: &OpenedSession) -> Option<Watched> {
+    let node = u64::from_str_radix(&opened.node, 16).ok().map(NodeId)?;
+    let session = opened.session.trim_start_matches('s').parse().ok().map(SessionId)?;
+    tokio::task::spawn_blocking(move || be_watched(node, session)).await.ok()?.ok()
+}
+
+async fn renew(cluster: Cluster, session: String, ttl: Duration, until: watch::Sender<Nanos>) {
+    let cluster = cluster.timeout(ttl / 3).patient();
+    let mut pause = ttl / 3;
+    loop {
+        tokio::time::sleep(pause).await;
+        let sent = actors::now();
+        let renewed = cluster.send(renewal(&session)).await.and_then(|reply| reply.json::<Session>());
+        match renewed {
+            // A session that has expired here is not continued: another client may have acted on its end.
+            Ok(renewed) if *until.borrow() > actors::now() => {
+                let valid = Duration::from_millis(renewed.valid_for_ms.unwrap_or_default());
+                until.send_modify(|until| *until = (*until).max(sent + valid));
+            }
+            Err(error) if error.code != Code::NoSession => {
+                pause = ttl / 10;
+                continue;
+            }
+            _ => {
+                until.send_replace(Nanos(0));
+                return std::future::pending().await; // Keeps the channel open. Its value says that the cluster has ended the session.
+            }
+        }
+        pause = ttl / 3;
+    }
+}
+
+fn renewal(session: &str) -> Request {
+    Request::new(Method::PUT, format!("/v1/sessions/{session}")).repeatable()
+}
+
+/// Runs a command as long as the session lives. If `place` names a claim, the claim must stand, too. Returns the exit
+/// code of the command.
+pub(crate) async fn supervise(
+    session: &mut HeldSession,
+    place: Option<&str>,
+    command: &[OsString],
+    environment: &[Variable],
+    grace: Duration,
+) -> Result<Exit, Diagnostic> {
+    let lost = |why| lost(if place.is_some() { "right" } else { "session" }, why);
+    let mut signals = signals()?;
+    let mut watched = session.watched.take();
+    let right = (*session.until.borrow_and_update(), grace);
+    let mut guarded = tokio::select! {
+        started = Guarded::start(command, environment, right, watched.as_mut()) => started?,
+        () = session.over(GuardPolicy::COMMAND) => return Err(lost(session.why())),
+    };
+    session.watched = watched;
+    let _terminal = Terminal::lend(guarded.group());
+    let session = &*session;
+    let mut until = session.until.clone();
+    let mut taken = pin!(async {
+        match place {
+            Some(place) => session.taken(place).await,
+            None => std::future::pending().await,
+        }
+    });
+    loop {
+        tokio::select! {
+            ended = guarded.ended() => return match ended? {
+                // A command may also exit with this code by itself.
+                Ended::Guarded(code) if Exit(code) == Exit::LOST && session.ends_within(grace) => {
+                    Err(lost(session.why()))
+                }
+                Ended::Guarded(code) => Ok(Exit(code)),
+                Ended::Unguarded => Err(lost("its guardian process was killed")),
+            },
+            Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
+            // The guardian does the same. This is for a guardian that is frozen.
+            () = session.over(GuardPolicy::COMMAND) => {
+                guarded.kill().await;
+                return Err(lost(session.why()));
+            }
+            () = &mut taken => {
+                guarded.kill().await;
+                return Err(lost("its claim has ended"));
+            }
+            Some(signal) = signals.recv() => guarded.signal(signal),
+        }
+    }
+}
+
+/// Returns the signals for the command. The reaction of the command decides when this process ends.
+fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
+    let (told, signals) = mpsc::channel(1);
+    for passed in PASSED_ON {
+        let kind = SignalKind::from_raw(passed as i32);
+        if is_ignored(kind) {
+            continue;
+        }
+        let arrivals = signal(kind);
+        let mut arrivals =
+            arrivals.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot receive signals: {error}")))?;
+        let told = told.clone();
+        tokio::spawn(async move { while arrivals.recv().await.is_some() && told.send(passed).await.is_ok() {} });
+    }
+    Ok(signals)
+}
+
+/// Returns the error for a lost right or session. The command was stopped, or has not started.
+fn lost(what: &str, why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Lost, format!("the {what} was lost, and the command was stopped: {why}"))
+        .hint("check the work before you repeat it: it may be incomplete, or another client may have continued it")
+}
+
+/// The signals that are passed on to the command: all that processes use to notify each other.
+const PASSED_ON: [Signal; 7] = [
+    Signal::SIGINT,
+    Signal::SIGTERM,
+    Signal::SIGHUP,
+    Signal::SIGQUIT,
+    Signal::SIGUSR1,
+    Signal::SIGUSR2,
+    Signal::SIGWINCH,
+];
+
+/// Time that one request for the end of a claim waits at the node.
+const TURN: Duration = Duration::from_secs(20);
+
+/// Pause before an unanswered request is sent again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Time limit for the request that ends a session.
+const GOODBYE: Duration = Duration::from_secs(3);

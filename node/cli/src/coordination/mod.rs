@@ -1,0 +1,9 @@
+//! Coordination: sessions, and the locks and other rights that they hold.
+
+pub mod fence;
+pub mod guardian;
+pub mod held_session;
+pub mod item;
+pub mod rights;
+pub mod session;
+pub mod terminal;

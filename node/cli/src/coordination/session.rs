@@ -1,0 +1,92 @@
+//! `tenure session`: the sessions of clients, which own keys and rights.
+
+use api::client::{Request, escape, pages};
+use api::diagnostic::Diagnostic;
+use api::types::{Document, EndedSession, Session};
+use axum::http::Method;
+use serde_json::json;
+
+use crate::coordination::held_session::supervise;
+use crate::coordination::rights::Under;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, or_dash};
+
+/// The verbs under `session`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// List client sessions, oldest first. Kind `owner` owns keys and rights; kind `requests` numbers the requests of
+    /// a node or a program, so that each is executed once
+    #[command(alias = "list")]
+    Ls {
+        /// Only sessions after this one
+        #[arg(long, value_name = "SESSION")]
+        after: Option<String>,
+        /// Maximum number of sessions to list [default: all]
+        #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
+        limit: u32,
+    },
+    /// Run a command with its own session. TENURE_SESSION holds the session's id, and the session ends with the
+    /// command
+    Open {
+        /// Label of the session in lists
+        #[arg(long, default_value = "session open")]
+        label: String,
+        #[command(flatten)]
+        under: Under,
+    },
+    /// End a session, and with it everything that it owns
+    #[command(aliases = ["end", "rm"])]
+    Kill {
+        /// The session, such as s42
+        session: String,
+    },
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Ls { after, limit } => list(after, limit, frame).await,
+        Verb::Open { label, under } => open(&label, &under, frame).await,
+        Verb::Kill { session } => {
+            let request = Request::new(Method::DELETE, format!("/v1/sessions/{}", escape(&session)));
+            let ended: Document<EndedSession> = frame.cluster()?.send(request).await?.json()?;
+            match frame.output.format() {
+                Format::Json | Format::Jsonl => frame.output.json(ended),
+                Format::Name => frame.output.line(session),
+                Format::Table | Format::Wide => frame.output.line(format!("{session} has ended")),
+            }
+            Ok(Exit::OK)
+        }
+    }
+}
+
+async fn open(label: &str, under: &Under, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (mut session, grace) = under.open(&frame.cluster()?, label).await?;
+    let environment = [("TENURE_SESSION", Some(session.id().into()))];
+    let result = supervise(&mut session, None, &under.command, &environment, grace).await;
+    session.close().await;
+    result
+}
+
+async fn list(after: Option<String>, limit: u32, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let columns = &["SESSION", "KIND", "LABEL", "TTL", "LEFT", "KEYS", "CLAIMS", "HOST"];
+    let mut list = frame.output.list("sessions", columns);
+    let show = |page: Vec<Document<Session>>| list.page(&page, |session| &session.session, |session| row(session));
+    pages::each_page(&frame.cluster()?, "/v1/sessions?", after, limit, show).await?;
+    list.end(json!({}));
+    Ok(Exit::OK)
+}
+
+fn row(session: &Session) -> Vec<String> {
+    let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1000.0);
+    vec![
+        session.session.clone(),
+        session.kind.to_string(),
+        session.label.clone(),
+        seconds(session.ttl_ms),
+        seconds(session.left_ms),
+        session.keys.to_string(),
+        session.claims.to_string(),
+        or_dash(session.host_label.as_ref()),
+    ]
+}

@@ -1,0 +1,182 @@
+//! Verbs for many keys: list them, watch them, change them in one step.
+
+use std::path::Path;
+use std::time::Duration;
+
+use api::client::{Cluster, Request, escape};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Document, Key, KeyChange, KeyChanges, Keys, TransactionAnswer};
+use api::{escaping, parse};
+use serde_json::{Value, json};
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, or_dash};
+use crate::shell::signals::unread;
+use crate::shell::value::{Short, Source, cell};
+
+/// Flags of `kv ls`.
+#[derive(Debug, clap::Args)]
+pub struct Ls {
+    /// Only keys that begin with this
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Only keys after this one
+    #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
+    after: String,
+    /// Maximum number of keys to list [default: all]
+    #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
+    limit: u32,
+}
+
+/// Flags of `kv watch`.
+#[derive(Debug, clap::Args)]
+pub struct Watch {
+    /// Only keys that begin with this
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Begin with the changes after this revision [default: only new changes]
+    #[arg(long, value_name = "REVISION")]
+    from: Option<u64>,
+    /// End after this many changes
+    #[arg(long, value_name = "N")]
+    count: Option<usize>,
+}
+
+pub(super) async fn list(args: Ls, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let output = &frame.output;
+    let has_values = matches!(output.format(), Format::Wide | Format::Json | Format::Jsonl);
+    // Without `-o wide`, a table has only the names.
+    let columns: &[&str] = if has_values { &["KEY", "REVISION", "SESSION", "VALUE"] } else { &[] };
+    let mut list = output.list("keys", columns);
+    let show = |page: &[Document<Key>]| list.page(page, |key| &key.key, |key| row(key));
+    pages(args, has_values, &frame.cluster()?, show).await?;
+    list.end(json!({}));
+    Ok(Exit::OK)
+}
+
+/// Reads page after page, until the limit or the end, and calls `show` with the keys of each. Returns the revision of
+/// the first page. Later pages may have later revisions.
+async fn pages(
+    args: Ls,
+    has_values: bool,
+    cluster: &Cluster,
+    mut show: impl FnMut(&[Document<Key>]),
+) -> Result<Option<u64>, Diagnostic> {
+    let (mut after, mut left, mut revision) = (args.after, args.limit, None);
+    while left > 0 {
+        let mut path = format!("/v1/kv?prefix={}&after={}", escape(&args.prefix), escape(&after));
+        path.push_str(&format!("&limit={}", left.min(PAGE)));
+        path.push_str(if has_values { "" } else { "&keys_only" });
+        let page: Keys<Document<Key>> = cluster.get(path).await?;
+        revision = revision.or(Some(page.revision));
+        left -= u32::try_from(page.keys.len()).unwrap_or(left).min(left);
+        show(&page.keys);
+        let Some(last) = page.keys.last().filter(|_| page.more) else { break };
+        after = last.key.clone();
+    }
+    Ok(revision)
+}
+
+/// Prints changes until as many are shown as the user asked for, or the reader closes the pipe.
+pub(super) async fn watch(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic> {
+    tokio::select! {
+        result = follow(args, frame) => result,
+        exit = unread() => Ok(exit),
+    }
+}
+
+/// Reads the changes request by request. Each request begins where the last answer ended, at any node that answers.
+/// If the cluster has forgotten the requested changes, this prints the present keys, and then the changes from there
+/// on.
+async fn follow(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (output, cluster) = (&frame.output, frame.cluster()?);
+    let path = format!("/v1/kv?watch&prefix={}", escape(&args.prefix));
+    let (mut from, mut left) = (args.from, args.count.unwrap_or(usize::MAX));
+    let mut is_said = false;
+    while left > 0 {
+        let wait = if from.is_none() { Duration::ZERO } else { WAIT };
+        let from_here = from.map_or(String::new(), |from| format!("&from={from}"));
+        let request = Request::get(format!("{path}&wait={}s{from_here}", wait.as_secs())).waits(wait);
+        let answer: KeyChanges<Document<KeyChange>> = match cluster.send(request).await {
+            Ok(reply) => reply.json()?,
+            // A repeated request misses nothing, because it names the same revision. The note is printed once,
+            // however long it takes.
+            Err(failure) if failure.code.is_retryable() && from.is_some() => {
+                if !std::mem::replace(&mut is_said, true) {
+                    output.note(format!("{}; retrying until a node answers", failure.message));
+                }
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            Err(failure) if failure.code == Code::Compacted => {
+                output.note(format!("{}; the current keys follow instead", failure.message));
+                let all = Ls { prefix: args.prefix.clone(), after: String::new(), limit: u32::MAX };
+                let show_all = |keys: &[Document<Key>]| {
+                    keys.iter().for_each(|key| show(&key.json, &KeyChange::from(Key::clone(key)), frame));
+                };
+                from = pages(all, true, &cluster, show_all).await?;
+                output.note("end of the current keys; new changes follow");
+                continue;
+            }
+            Err(failure) => return Err(failure),
+        };
+        is_said = false;
+        for change in answer.changes.iter().take(left) {
+            show(&change.json, change, frame);
+        }
+        left = left.saturating_sub(answer.changes.len());
+        from = Some(answer.next);
+    }
+    Ok(Exit::OK)
+}
+
+/// Carries out a transaction from a file. Exits with 6 if the conditions did not hold.
+pub(super) async fn transact(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let source = Source::of(None, Some(file), Short::None).expect("a file was named");
+    let body = source.read_within(api::types::BODY_MAX)?;
+    let request = Request::post("/v1/txn")
+        .bytes(parse::text_of_file(&body).into_owned())
+        .header("content-type", "application/json");
+    let answer: Document<TransactionAnswer<Value>> = frame.cluster()?.send(request).await?.json()?;
+    let has_held = answer.held;
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => frame.output.json(answer),
+        Format::Name => frame.output.line(answer.revision.to_string()),
+        Format::Table | Format::Wide => {
+            let held = if has_held { "the conditions held" } else { "a condition did not hold" };
+            frame.output.line(format!("{held}; revision {}", answer.revision));
+            answer.results.iter().for_each(|result| frame.output.line(escaping::json(&result.to_string())));
+        }
+    }
+    Ok(if has_held { Exit::OK } else { Code::Conflict.into() })
+}
+
+/// Prints a change. `json` is the document that the node sent for it.
+fn show(json: &Value, change: &KeyChange, frame: &Frame) {
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => frame.output.json_line(json),
+        Format::Name => frame.output.line(&change.key),
+        Format::Table | Format::Wide => {
+            let what = match &change.deleted {
+                Some(why) => format!("({why})"),
+                None => format!("= {}", cell(change.value.as_deref(), change.value_encoding.as_ref())),
+            };
+            frame.output.line(format!("{} {} {what}", change.revision, change.key));
+        }
+    }
+}
+
+fn row(key: &Key) -> Vec<String> {
+    let value = cell(key.value.as_deref(), key.value_encoding.as_ref());
+    vec![key.key.clone(), key.revision.to_string(), or_dash(key.session.as_ref()), value]
+}
+
+/// Number of keys that one request asks for.
+const PAGE: u32 = 1_000;
+
+/// Time that one request waits for changes at the node.
+const WAIT: Duration = Duration::from_secs(20);
+
+/// Pause before a failed request is sent again.
+const PAUSE: Duration = Duration::from_millis(200);

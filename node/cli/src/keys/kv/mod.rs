@@ -1,0 +1,168 @@
+//! `tenure kv`: reads and writes keys.
+
+mod many;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use api::client::{Request, escape};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Document, WrittenKey, encoded};
+use axum::http::Method;
+use serde_json::json;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::shell::value::{Short, Source};
+
+/// The verbs under `kv`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Print the value of a key
+    Get {
+        /// The key
+        key: String,
+    },
+    /// Set a key, and print its revision (only the number if stdout is not a terminal)
+    #[command(alias = "set")]
+    Put {
+        /// The key
+        key: String,
+        /// The value; `-` reads stdin, except after `--`
+        #[arg(required_unless_present = "file", conflicts_with = "file")]
+        value: Option<OsString>,
+        /// Read the value from this file, `-` for stdin
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Only if the key is at this revision
+        #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
+        if_version: Option<u64>,
+        /// Only if there is no such key
+        #[arg(long)]
+        if_absent: bool,
+        /// Remove the key when this session ends
+        #[arg(long, value_name = "SESSION")]
+        session: Option<String>,
+        /// Remove the key after this long, such as 30s
+        #[arg(long, value_name = "TIME")]
+        ttl: Option<String>,
+        /// Add the revision to the name of the key, and print that name
+        #[arg(long, conflicts_with_all = ["if_version", "if_absent"])]
+        seq: bool,
+    },
+    /// Remove a key
+    #[command(visible_alias = "rm", aliases = ["delete", "remove"])]
+    Del {
+        /// The key
+        key: String,
+        /// Only if the key is at this revision
+        #[arg(long, value_name = "REVISION")]
+        if_version: Option<u64>,
+    },
+    /// Set a key if it is at the given revision (0: if it does not exist), and print the new revision
+    Cas {
+        /// The key
+        key: String,
+        /// The revision that the key must be at
+        revision: u64,
+        /// The value; `-` reads stdin, except after `--`
+        #[arg(required_unless_present = "file", conflicts_with = "file")]
+        value: Option<OsString>,
+        /// Read the value from this file, `-` for stdin
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// List keys
+    #[command(alias = "list")]
+    Ls(many::Ls),
+    /// Print changes of keys as they happen
+    Watch(many::Watch),
+    /// Read and write several keys in one step; exits with 6 if the conditions did not hold
+    Txn {
+        /// A file with JSON, `-` for stdin: {"when": [{"key": "a", "revision": 7}], "then": [{"put": "a", "value": "1"}], "or_else": []}
+        file: PathBuf,
+    },
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Get { key } => get(&key, frame).await,
+        Verb::Put { key, value, file, if_version, if_absent, session, ttl, seq } => {
+            let expect = if if_absent { Expect::Revision(0) } else { if_version.map_or(Expect::Any, Expect::Revision) };
+            let words =
+                [session.map(|it| format!("session={}", escape(&it))), ttl.map(|it| format!("ttl={}", escape(&it)))];
+            let words: Vec<String> = words.into_iter().flatten().chain(seq.then(|| "seq".into())).collect();
+            let request = Request::new(Method::PUT, format!("{}?{}", path(&key), words.join("&")));
+            write(&key, expect, request.bytes(given(value, file, frame)?), frame).await
+        }
+        Verb::Ls(args) => many::list(args, frame).await,
+        Verb::Watch(args) => many::watch(args, frame).await,
+        Verb::Txn { file } => many::transact(&file, frame).await,
+        Verb::Cas { key, revision, value, file } => {
+            let request = Request::new(Method::PUT, path(&key)).bytes(given(value, file, frame)?);
+            write(&key, Expect::Revision(revision), request, frame).await
+        }
+        Verb::Del { key, if_version } => {
+            let expect = if_version.map_or(Expect::Any, Expect::Revision);
+            write(&key, expect, Request::new(Method::DELETE, path(&key)), frame).await
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Expect {
+    Any,
+    /// The expected revision. Zero: the key must not exist.
+    Revision(u64),
+}
+
+async fn get(key: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let reply = frame.cluster()?.send(Request::get(path(key))).await?;
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => {
+            let revision: Option<u64> = reply.header("x-revision").and_then(|text| text.parse().ok());
+            let (value, encoding) = encoded(&reply.body);
+            let document = json!({ "key": key, "revision": revision, "value": value, "value_encoding": encoding });
+            frame.output.json(document);
+        }
+        Format::Name => frame.output.line(key),
+        Format::Table | Format::Wide => {
+            frame.output.bytes(&reply.body);
+            // A pipe gets only the value.
+            if frame.output.has_terminal() && !reply.body.ends_with(b"\n") {
+                frame.output.bytes(b"\n");
+            }
+        }
+    }
+    Ok(Exit::OK)
+}
+
+async fn write(key: &str, expect: Expect, request: Request, frame: &Frame) -> Result<Exit, Diagnostic> {
+    if key.is_empty() {
+        return Err(Diagnostic::new(Code::Usage, "a key has at least one character"));
+    }
+    let request = match expect {
+        Expect::Any => request,
+        Expect::Revision(0) => request.header("if-none-match", "*"),
+        Expect::Revision(revision) => request.header("if-match", &revision.to_string()),
+    };
+    let answer: Document<WrittenKey> = frame.cluster()?.send(request).await?.json()?;
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => frame.output.json(answer),
+        Format::Name => frame.output.line(&answer.key),
+        Format::Table | Format::Wide if answer.key != key => frame.output.line(&answer.key),
+        Format::Table | Format::Wide => frame.output.revision(answer.revision),
+    }
+    Ok(Exit::OK)
+}
+
+/// Returns the value for a key from the argument, the file or stdin.
+fn given(word: Option<OsString>, file: Option<PathBuf>, frame: &Frame) -> Result<Vec<u8>, Diagnostic> {
+    let short = if frame.is_last_literal { Short::None } else { Short::Stdin };
+    Source::of(word.as_deref(), file.as_deref(), short).map_or(Ok(Vec::new()), Source::read)
+}
+
+fn path(key: &str) -> String {
+    format!("/v1/kv/{}", escape(key))
+}

@@ -1,0 +1,225 @@
+//! A small client of ZooKeeper, for import, export and benchmark. It has one connection, and never reconnects.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use zookeeper::wire::{
+    self, AUTH_XID, Acl, Create, EVENT_XID, Event, Header, Hello, PING_XID, Reply, Request, Welcome, op,
+};
+
+/// The answer of a server to one request.
+pub(crate) type Answer = Result<Reply, wire::Code>;
+
+/// A session on one connection.
+pub struct ZooKeeper {
+    address: String,
+    stream: TcpStream,
+    received: BytesMut,
+    unsent: BytesMut,
+    /// The number and the operation of each request without a reply.
+    pending: VecDeque<(i32, i32)>,
+    last_xid: i32,
+    events: VecDeque<Event>,
+    /// The session, with which it can be resumed.
+    pub session: Welcome,
+    /// The newest change that the server has reported.
+    pub(crate) zxid: i64,
+}
+
+impl ZooKeeper {
+    /// Opens a session with this timeout at one server.
+    pub async fn open(address: &str, timeout: Duration) -> Result<Self, Diagnostic> {
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        Self::connect(address, Hello { timeout_ms, ..Hello::default() }).await
+    }
+
+    /// Opens or resumes a session at one server.
+    pub async fn connect(address: &str, hello: Hello) -> Result<Self, Diagnostic> {
+        let stream = in_time(address, TcpStream::connect(address)).await?;
+        stream.set_nodelay(true).map_err(|error| broken(address, error))?;
+        let mut client = Self {
+            address: address.to_owned(),
+            stream,
+            received: BytesMut::new(),
+            unsent: BytesMut::new(),
+            pending: VecDeque::new(),
+            last_xid: 0,
+            events: VecDeque::new(),
+            session: Welcome::default(),
+            zxid: hello.last_zxid,
+        };
+        hello.encode(&mut client.unsent);
+        client.session = Welcome::decode(&client.frame().await?).map_err(|error| broken(address, error))?;
+        if client.session.timeout_ms <= 0 {
+            return Err(broken(address, wire::Code::SESSION_EXPIRED));
+        }
+        Ok(client)
+    }
+
+    /// Returns the request that resumes this session.
+    pub fn hello(&self) -> Hello {
+        let Welcome { timeout_ms, session, password, .. } = self.session;
+        Hello { last_zxid: self.zxid, timeout_ms, session, password, read_only: None }
+    }
+
+    /// Queues a request. It leaves when the client next waits for the server.
+    pub fn send(&mut self, request: &Request) {
+        self.last_xid = self.last_xid % i32::MAX + 1;
+        let xid = if request.op() == op::AUTH { AUTH_XID } else { self.last_xid };
+        request.encode(xid, &mut self.unsent);
+        self.pending.push_back((xid, request.op()));
+    }
+
+    /// Waits for the answer to the oldest request.
+    pub async fn receive(&mut self) -> Result<Answer, Diagnostic> {
+        loop {
+            if let Some(answer) = self.take().await? {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// Sends one request and waits for its answer.
+    pub(crate) async fn call(&mut self, request: &Request) -> Result<Answer, Diagnostic> {
+        self.send(request);
+        self.receive().await
+    }
+
+    /// Does the same for a request that must succeed.
+    pub async fn require(&mut self, request: &Request) -> Result<Reply, Diagnostic> {
+        let refused = |code| Diagnostic::new(Code::Invalid, format!("operation {} was refused: {code}", request.op()));
+        self.call(request).await?.map_err(refused)
+    }
+
+    /// Waits for the next event. No request may be pending.
+    pub async fn event(&mut self) -> Result<Event, Diagnostic> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Ok(event);
+            }
+            self.take().await?;
+        }
+    }
+
+    /// Handles one frame. Returns its answer, unless it is an event.
+    async fn take(&mut self) -> Result<Option<Answer>, Diagnostic> {
+        let frame = self.frame().await?;
+        let malformed = |error: wire::Malformed| broken(&self.address, error);
+        let (Header { xid, zxid, code }, body) = Header::decode(&frame).map_err(malformed)?;
+        if xid == EVENT_XID {
+            let event = Event::decode(body).map_err(malformed)?;
+            self.events.extend((self.events.len() < EVENTS_MAX).then_some(event));
+            return Ok(None);
+        }
+        let (_, op) =
+            self.pending.pop_front().filter(|(next, _)| *next == xid).ok_or(wire::Malformed).map_err(malformed)?;
+        self.zxid = self.zxid.max(zxid);
+        Ok(Some(if code == wire::Code::OK { Ok(Reply::decode(op, body).map_err(malformed)?) } else { Err(code) }))
+    }
+
+    /// Returns the next frame that is no answer to a ping.
+    ///
+    /// A silent server gets pings, as from any other client. A follower of ZooKeeper 3.8.0 sometimes overlooks a
+    /// committed write until the next request arrives.
+    async fn frame(&mut self) -> Result<Bytes, Diagnostic> {
+        let Self { address, stream, received, unsent, session, .. } = self;
+        let mut silence = Duration::ZERO;
+        while silence < PATIENCE {
+            match wire::take_frame(received, REPLY_MAX).map_err(|error| broken(address, error))? {
+                Some(frame) if frame.starts_with(&PING_XID.to_be_bytes()) => continue,
+                Some(frame) => return Ok(frame),
+                None => in_time(address, stream.write_all_buf(unsent)).await?,
+            }
+            received.reserve(READ_BYTES);
+            if let Ok(read) = tokio::time::timeout(PING_AFTER, stream.read_buf(received)).await {
+                if read.map_err(|error| broken(address, error))? == 0 {
+                    return Err(broken(address, "it closed the connection"));
+                }
+            } else {
+                silence += PING_AFTER;
+                if session.timeout_ms > 0 {
+                    Request::Ping.encode(PING_XID, unsent);
+                }
+            }
+        }
+        Err(silent(address))
+    }
+}
+
+/// Returns the request to create a persistent znode that is open to anyone.
+pub fn create(path: String, data: Option<Bytes>) -> Create {
+    Create { op: op::CREATE, path, data, acl: Acl::open(), flags: 0, ttl_ms: None }
+}
+
+async fn in_time<T>(address: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T, Diagnostic> {
+    match tokio::time::timeout(PATIENCE, work).await {
+        Ok(result) => result.map_err(|error| broken(address, error)),
+        Err(_) => Err(silent(address)),
+    }
+}
+
+fn silent(address: &str) -> Diagnostic {
+    broken(address, format!("no answer within {} s", PATIENCE.as_secs()))
+}
+
+fn broken(address: &str, why: impl std::fmt::Display) -> Diagnostic {
+    Diagnostic::new(Code::Unreachable, format!("cannot talk to ZooKeeper at {address}: {why}")).hint(format!(
+        "check that it is the port for clients, and that the server has a quorum: send `srvr` to {address}"
+    ))
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The greatest size of a reply, in bytes: the names of some million children.
+const REPLY_MAX: usize = 256 * 1024 * 1024;
+
+const READ_BYTES: usize = 16 * 1024;
+
+/// The number of events that are kept until they are taken. A server sends only those that were asked for.
+const EVENTS_MAX: usize = 1024;
+
+/// The silence after which the server gets a ping.
+const PING_AFTER: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Reads one frame, and returns its first number. In a request, that is the xid.
+    async fn next_xid(stream: &mut TcpStream) -> i32 {
+        let mut frame = vec![0; stream.read_u32().await.unwrap() as usize];
+        stream.read_exact(&mut frame).await.unwrap();
+        i32::from_be_bytes(*frame.first_chunk().unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_server_that_overlooks_a_request_is_woken_by_a_ping() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            next_xid(&mut stream).await;
+            let mut out = BytesMut::new();
+            Welcome { timeout_ms: 30_000, ..Welcome::default() }.encode(&mut out);
+            stream.write_all(&out).await.unwrap();
+            let request = next_xid(&mut stream).await;
+            assert_eq!(next_xid(&mut stream).await, PING_XID);
+            for xid in [PING_XID, request] {
+                // The length, the xid, a zxid in two halves, and no error.
+                stream.write_all([16, xid, 0, 1, 0].map(i32::to_be_bytes).as_flattened()).await.unwrap();
+            }
+            stream
+        };
+        let client = async {
+            let mut client = ZooKeeper::open(&address, PATIENCE).await.unwrap();
+            client.call(&Request::Delete { path: "/a".into(), version: -1 }).await.unwrap()
+        };
+        assert!(tokio::join!(server, client).1.is_ok());
+    }
+}

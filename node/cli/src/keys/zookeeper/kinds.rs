@@ -1,0 +1,223 @@
+//! The containers and TTL znodes in ZooKeeper's files. Its protocol shows them as persistent znodes.
+//!
+//! They are collected from the newest snapshot and from the transaction logs. Each is recorded with the zxid that
+//! created it, so a later znode with the same path is never mistaken for it, and removals need not be followed. The server
+//! may be writing: a log ends at its first incomplete record, and an incomplete snapshot gives way to the one before.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+
+use api::diagnostic::{Code, Diagnostic};
+use zookeeper::wire::op;
+
+/// A kind of znode that ends by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Container,
+    /// The time to live in milliseconds.
+    Ttl(u64),
+}
+
+/// The newest such znode of each path, with the zxid that created it.
+#[derive(Debug, Default)]
+pub(super) struct Kinds(HashMap<String, (i64, Kind)>);
+
+/// Reads the files in these folders, or in their folders `version-2`.
+pub(super) fn read(folders: &[PathBuf]) -> Result<Kinds, Diagnostic> {
+    let mut kinds = Kinds::default();
+    let Some(first) = folders.first() else { return Ok(kinds) };
+    let (snapshots, logs) = (files(folders, "snapshot.")?, files(folders, "log.")?);
+    let hint = "name ZooKeeper's dataDir, and with a second --data its dataLogDir; snapshots must not be compressed";
+    let mut readable =
+        snapshots.iter().rev().filter(|(_, file)| open(file).and_then(|from| kinds.snapshot(from)).is_ok());
+    let Some(&(saved, _)) = readable.next().filter(|_| !logs.is_empty()) else {
+        let why = format!("{} has no snapshot and transaction log of ZooKeeper that can be read", first.display());
+        return Err(Diagnostic::new(Code::Config, why).hint(hint));
+    };
+    // A log is named after its first transaction.
+    let needed = logs.partition_point(|(first, _)| *first <= saved).saturating_sub(1);
+    for (_, file) in &logs[needed..] {
+        match open(file).and_then(|from| kinds.log(from)) {
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(unreadable(file, &error)),
+            _ => {}
+        }
+    }
+    Ok(kinds)
+}
+
+impl Kinds {
+    /// Returns the kind of the znode that this change has created, unless it is a persistent one.
+    pub(super) fn of(&self, key: &str, czxid: i64) -> Option<Kind> {
+        self.0.get(&format!("/{key}")).filter(|(created, _)| *created == czxid).map(|(_, kind)| *kind)
+    }
+
+    fn snapshot(&mut self, mut from: Fields<impl Read>) -> io::Result<()> {
+        from.header(b"ZKSN")?;
+        // Sessions with their timeouts, and access lists with their numbers.
+        (0..from.int()?).try_for_each(|_| from.array::<12>().map(drop))?;
+        (0..from.int()?).try_for_each(|_| from.long().and_then(|_| from.skip_acl()))?;
+        loop {
+            // The root is written as an empty path, and a slash ends the tree.
+            let path = from.text()?;
+            if path == "/" {
+                return Ok(());
+            }
+            let (_data, _acl, czxid) = (from.bytes()?, from.long()?, from.long()?);
+            let (_zxid_times_and_versions, owner, _pzxid) = (from.array::<36>()?, from.long()?, from.long()?);
+            match owner.cast_unsigned() {
+                CONTAINER => self.note(path, czxid, Kind::Container),
+                owner if owner & !TTL_BITS == TTL => self.note(path, czxid, Kind::Ttl(owner & TTL_BITS)),
+                _ => {}
+            }
+        }
+    }
+
+    fn log(&mut self, mut from: Fields<impl Read>) -> io::Result<()> {
+        from.header(b"ZKLG")?;
+        loop {
+            let (_checksum, record, [end]) = (from.long()?, from.bytes()?, from.array()?);
+            // The rest of the file is filled with zeros.
+            if record.is_empty() || end != b'B' {
+                return Ok(());
+            }
+            let mut record = Fields(&record[..]);
+            let (_session_and_xid, zxid, _time, op) =
+                (record.array::<12>()?, record.long()?, record.long()?, record.int()?);
+            if op != op::MULTI {
+                self.transaction(op, zxid, record)?;
+                continue;
+            }
+            for _ in 0..record.int()? {
+                let (op, part) = (record.int()?, record.bytes()?);
+                self.transaction(op, zxid, Fields(&part[..]))?;
+            }
+        }
+    }
+
+    fn transaction(&mut self, op: i32, zxid: i64, mut from: Fields<&[u8]>) -> io::Result<()> {
+        if op == op::CREATE_CONTAINER {
+            self.note(from.text()?, zxid, Kind::Container);
+        } else if op == op::CREATE_TTL {
+            let (path, _data, (), _parent_version) = (from.text()?, from.bytes()?, from.skip_acl()?, from.int()?);
+            self.note(path, zxid, Kind::Ttl(from.long()?.cast_unsigned()));
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, path: String, czxid: i64, kind: Kind) {
+        let newest = self.0.entry(path).or_insert((czxid, kind));
+        if czxid >= newest.0 {
+            *newest = (czxid, kind);
+        }
+    }
+}
+
+/// Reads fields from a file, which can be far larger than the memory.
+struct Fields<R>(R);
+
+impl<R: Read> Fields<R> {
+    fn header(&mut self, magic: &[u8; 4]) -> io::Result<()> {
+        let (found, _version_and_database) = (self.array::<4>()?, self.array::<12>()?);
+        if found == *magic { Ok(()) } else { Err(io::Error::other("it is not a file of ZooKeeper")) }
+    }
+
+    fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.0.read_exact(&mut bytes).map(|()| bytes)
+    }
+
+    fn int(&mut self) -> io::Result<i32> {
+        self.array().map(i32::from_be_bytes)
+    }
+
+    fn long(&mut self) -> io::Result<i64> {
+        self.array().map(i64::from_be_bytes)
+    }
+
+    fn bytes(&mut self) -> io::Result<Vec<u8>> {
+        let len = usize::try_from(self.int()?).unwrap_or_default();
+        if len > FIELD_MAX {
+            return Err(io::Error::other(format!("a field claims {len} bytes")));
+        }
+        let mut bytes = vec![0; len];
+        self.0.read_exact(&mut bytes).map(|()| bytes)
+    }
+
+    fn text(&mut self) -> io::Result<String> {
+        String::from_utf8(self.bytes()?).map_err(io::Error::other)
+    }
+
+    fn skip_acl(&mut self) -> io::Result<()> {
+        (0..self.int()?).try_for_each(|_| self.int().and_then(|_| self.bytes()).and_then(|_| self.bytes()).map(drop))
+    }
+}
+
+/// Returns the files whose names are a prefix and a hexadecimal zxid, oldest first.
+fn files(folders: &[PathBuf], prefix: &str) -> Result<Vec<(u64, PathBuf)>, Diagnostic> {
+    let mut found = Vec::new();
+    for folder in folders {
+        let folder = Some(folder.join("version-2")).filter(|inner| inner.is_dir()).unwrap_or_else(|| folder.clone());
+        for entry in fs::read_dir(&folder).map_err(|error| unreadable(&folder, &error))?.flatten() {
+            let name = entry.file_name();
+            let zxid = name.to_str().and_then(|name| u64::from_str_radix(name.strip_prefix(prefix)?, 16).ok());
+            found.extend(zxid.map(|zxid| (zxid, entry.path())));
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+fn open(file: &Path) -> io::Result<Fields<BufReader<File>>> {
+    File::open(file).map(BufReader::new).map(Fields)
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Config, format!("cannot read {}: {error}", path.display()))
+}
+
+/// The owner that marks a container.
+const CONTAINER: u64 = 1 << 63;
+
+/// The owner that marks a TTL znode, without the bits of its time to live.
+const TTL: u64 = 0xff << 56;
+const TTL_BITS: u64 = (1 << 40) - 1;
+
+/// The greatest size of a field, in bytes: far above any `jute.maxbuffer` in use.
+const FIELD_MAX: usize = 256 * 1024 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    /// `tests/zookeeper` reads the files of a real server.
+    #[test]
+    fn damaged_files_end_with_an_error_or_early() {
+        let text = |text: &str| [&(text.len() as i32).to_be_bytes(), text.as_bytes()].concat();
+        let znode =
+            [&text("/locks")[..], &[0; 12], &7i64.to_be_bytes(), &[0; 36], &CONTAINER.to_be_bytes(), &[0; 8]].concat();
+        let snapshot = [&b"ZKSN"[..], &[0; 20], &znode, &text("/")].concat();
+        let record =
+            [&[0; 12][..], &9i64.to_be_bytes(), &[0; 8], &op::CREATE_CONTAINER.to_be_bytes(), &text("/locks")].concat();
+        let log = [&b"ZKLG"[..], &[0; 20], &(record.len() as i32).to_be_bytes(), &record, b"B", &[0; 13]].concat();
+        let mut kinds = Kinds::default();
+        kinds.snapshot(Fields(&snapshot[..])).unwrap();
+        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [Some(Kind::Container), None]);
+        kinds.log(Fields(&log[..])).unwrap();
+        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [None, Some(Kind::Container)]);
+
+        let mut random = SmallRng::seed_from_u64(1);
+        for mut file in [snapshot, log].into_iter().cycle().take(2_000) {
+            let place = random.random_range(0..file.len());
+            file[place] = random.random();
+            file.truncate(random.random_range(place..=file.len()));
+            let mut kinds = Kinds::default();
+            let results = [kinds.snapshot(Fields(&file[..])), kinds.log(Fields(&file[..]))];
+            assert!(results.iter().any(Result::is_err) && kinds.0.len() <= 1, "{file:?}");
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! `tenure import zookeeper` and `tenure export zookeeper`: they copy a tree between ZooKeeper and a cluster.
+//!
+//! Both read a live tree znode by znode, so the copy is consistent only if no client writes meanwhile. Ephemeral znodes
+//! are left out, because sessions do not move.
+
+pub mod client;
+mod export;
+mod import;
+mod kinds;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use protocol::state::is_path;
+use serde::Serialize;
+use zookeeper::wire::{self, Request};
+
+use crate::keys::zookeeper::client::ZooKeeper;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// The systems that `import` reads.
+#[derive(Debug, clap::Subcommand)]
+pub enum Import {
+    /// Copy the znodes of a running ZooKeeper, with their versions, dates, access lists and sequence numbers
+    #[command(after_help = "Example:\n  tenure import zookeeper zk1:2181 /app --data /var/lib/zookeeper")]
+    Zookeeper {
+        #[command(flatten)]
+        place: Place,
+        /// ZooKeeper's dataDir, and its dataLogDir if it has one; only these files tell containers and TTL znodes from others
+        #[arg(long, value_name = "FOLDER")]
+        data: Vec<PathBuf>,
+        /// Read and check all znodes, and store nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// The systems that `export` writes to.
+#[derive(Debug, clap::Subcommand)]
+pub enum Export {
+    /// Copy keys into a running ZooKeeper, with their types, access lists and sequence numbers
+    #[command(after_help = "Example:\n  tenure export zookeeper zk1:2181 /app")]
+    Zookeeper(Place),
+}
+
+/// A subtree in ZooKeeper.
+#[derive(Debug, clap::Args)]
+pub struct Place {
+    /// Address of one server, or of several with commas between them
+    #[arg(value_name = "HOST:PORT")]
+    servers: String,
+    /// Znode to copy, with everything below it
+    #[arg(default_value = "/", value_parser = key, value_name = "PATH")]
+    key: String,
+    /// Identity with which ZooKeeper's access lists are passed, for example that of its super user; can be repeated
+    #[arg(long, env = "TENURE_ZOOKEEPER_AUTH", hide_env_values = true, value_name = "USER:PASSWORD")]
+    auth: Vec<String>,
+}
+
+/// The result of a copy.
+#[derive(Debug, Default, Serialize)]
+struct Copied {
+    znodes: u64,
+    /// The size of their data.
+    bytes: u64,
+    containers: u64,
+    with_ttl: u64,
+    ephemerals_left_out: u64,
+}
+
+pub async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let Import::Zookeeper { place, data, dry_run } = verb;
+    let cluster = if dry_run { None } else { Some(frame.cluster()?) };
+    let kinds = kinds::read(&data)?;
+    let copied = import::run(&mut place.connect().await?, &place.key, &kinds, cluster.as_ref()).await?;
+    copied.show(if dry_run { "would import" } else { "imported" }, frame);
+    if data.is_empty() {
+        frame.output.note("containers and TTL znodes count as persistent ones: only --data tells them apart");
+    }
+    Ok(Exit::OK)
+}
+
+pub async fn export(verb: Export, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (Export::Zookeeper(place), cluster) = (verb, frame.cluster()?);
+    export::run(&cluster, &place.key, &mut place.connect().await?).await?.show("exported", frame);
+    Ok(Exit::OK)
+}
+
+impl Place {
+    /// Opens a session at the first server that answers.
+    async fn connect(&self) -> Result<ZooKeeper, Diagnostic> {
+        let mut opened = Err(Diagnostic::new(Code::Usage, "no server of ZooKeeper was named"));
+        for server in parse::list(&self.servers) {
+            parse::address(server).map_err(|why| {
+                Diagnostic::new(Code::Usage, format!("the address `{server}` cannot be used: {why}"))
+                    .hint("write HOST:PORT, for example zk1:2181, and the path as the next argument")
+            })?;
+            if opened.is_err() {
+                opened = ZooKeeper::open(server, SESSION).await;
+            }
+        }
+        let mut server = opened?;
+        for secret in &self.auth {
+            server.require(&Request::Auth { scheme: "digest".into(), secret: secret.clone().into() }).await?;
+        }
+        Ok(server)
+    }
+}
+
+impl Copied {
+    fn count(&mut self, bytes: usize, is_container: bool, has_ttl: bool) {
+        self.znodes += 1;
+        self.bytes += bytes as u64;
+        self.containers += u64::from(is_container);
+        self.with_ttl += u64::from(has_ttl);
+    }
+
+    fn show(&self, verb: &str, frame: &Frame) {
+        if frame.output.is_json() {
+            return frame.output.json(self);
+        }
+        let Self { znodes, bytes, containers, with_ttl, ephemerals_left_out } = self;
+        frame.output.line(format!(
+            "{verb} {znodes} znodes with {bytes} bytes (containers: {containers}, with a TTL: {with_ttl}); \
+             ephemeral ones left out: {ephemerals_left_out}"
+        ));
+    }
+}
+
+/// Parses a path, and returns its key.
+fn key(path: &str) -> Result<String, String> {
+    let key = path.strip_prefix('/').map(|key| key.trim_end_matches('/'));
+    let key = key.filter(|key| is_path(key)).ok_or("a path begins with a slash, like /app/config")?;
+    if key.split('/').next() == Some(SYSTEM) {
+        Err("/zookeeper belongs to the servers".into())
+    } else {
+        Ok(key.to_owned())
+    }
+}
+
+/// Returns the keys of the children of a key, without the znodes of the servers themselves.
+fn keys_below<'a>(key: &'a str, names: &'a [String]) -> impl Iterator<Item = String> {
+    let keys = names.iter().map(move |name| if key.is_empty() { name.clone() } else { format!("{key}/{name}") });
+    keys.filter(|key| key != SYSTEM)
+}
+
+/// Returns the error for a request that ZooKeeper has refused.
+fn refused(verb: &str, key: &str, code: wire::Code) -> Diagnostic {
+    let message = format!("cannot {verb} {:?} in ZooKeeper: {code}", format!("/{key}"));
+    match code {
+        wire::Code::NO_AUTH => Diagnostic::new(Code::Forbidden, message).hint(NEEDS_AUTH),
+        wire::Code::NO_NODE => Diagnostic::new(Code::NotFound, message),
+        wire::Code::UNIMPLEMENTED => {
+            Diagnostic::new(Code::Invalid, message).hint("TTL znodes need extendedTypesEnabled=true in zoo.cfg")
+        }
+        _ => Diagnostic::new(Code::Invalid, message),
+    }
+}
+
+const NEEDS_AUTH: &str =
+    "add --auth USER:PASSWORD for a user with all permissions there, or for ZooKeeper's super user";
+
+const SYSTEM: &str = "zookeeper";
+
+/// The session must outlast a failover of the cluster on the other side.
+const SESSION: Duration = Duration::from_secs(40);
+
+/// The number of znodes whose requests are in flight at once.
+const WINDOW: usize = 128;

@@ -1,0 +1,13 @@
+//! The commands of the binary `tenure` that talk to a running cluster.
+//!
+//! Each command is a module with `Args` and `async fn run(args, &Frame) -> Result<Exit, Diagnostic>`. The
+//! [`Frame`](shell::frame::Frame) gives the command the cluster and the output.
+
+#![allow(missing_docs, reason = "clap shows the comment of a type as help, and only the binary uses this crate")]
+
+pub mod access;
+pub mod cluster;
+pub mod coordination;
+pub mod keys;
+pub mod shell;
+pub mod tasks;

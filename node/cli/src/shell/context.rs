@@ -1,0 +1,190 @@
+//! Context files: they name the clusters that were started on this machine, so that a second terminal needs no flags.
+//!
+//! `tenure dev` and `tenure demo` write one file each. Every other verb asks the cluster that was started last and
+//! still runs, unless the user has chosen a saved context (see [`contexts`](crate::shell::contexts)).
+//!
+//! # Invariants
+//!
+//! * A file is written under another name and then renamed, so a reader never sees a partial file.
+//! * The process that wrote a file removes it. If it could not, the next process that writes a context file does.
+
+use std::path::{Path, PathBuf};
+
+use api::diagnostic::{Code, Diagnostic};
+use nix::errno::Errno;
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+/// The name and the addresses of a cluster on this machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Context {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The HTTP addresses of its nodes.
+    pub nodes: Vec<String>,
+    /// The id of the process that wrote the context.
+    pub pid: u32,
+}
+
+impl Context {
+    /// Creates the context of a cluster that this process has started.
+    #[must_use]
+    pub fn new(cluster: impl Into<String>, nodes: Vec<String>) -> Self {
+        Self { cluster: cluster.into(), nodes, pid: std::process::id() }
+    }
+
+    /// Returns the newest context. Clusters that still run come before those that have ended.
+    ///
+    /// # Errors
+    ///
+    /// If no context was found, and at least one file cannot be read or parsed.
+    pub fn load() -> Result<Option<Self>, Diagnostic> {
+        folder().map_or(Ok(None), |folder| Self::newest(&folder))
+    }
+
+    fn newest(folder: &Path) -> Result<Option<Self>, Diagnostic> {
+        let (mut found, mut unreadable) = (Vec::new(), None);
+        for path in files(folder) {
+            let read = std::fs::metadata(&path).and_then(|about| Ok((about.modified()?, std::fs::read(&path)?)));
+            let (written, text) = match read {
+                Ok(read) => read,
+                // The cluster has ended since the folder was listed.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                Err(error) => {
+                    unreadable = Some(unusable(&path, &error.to_string()));
+                    continue;
+                }
+            };
+            if is_lost(&text) {
+                continue;
+            }
+            match serde_json::from_slice::<Self>(&text) {
+                Ok(context) => found.push((context.runs(), written, context)),
+                Err(error) => unreadable = Some(unusable(&path, &error.to_string())),
+            }
+        }
+        // An unusable file does not hide a cluster that another file names.
+        let newest = found.into_iter().max_by_key(|(runs, written, _)| (*runs, *written));
+        match (newest, unreadable) {
+            (None, Some(why)) => Err(why),
+            (newest, _) => Ok(newest.map(|(_, _, context)| context)),
+        }
+    }
+
+    /// Returns true if the process that wrote this context still runs.
+    fn runs(&self) -> bool {
+        let pid = i32::try_from(self.pid).map(Pid::from_raw);
+        pid.is_ok_and(|pid| kill(pid, None) != Err(Errno::ESRCH))
+    }
+
+    /// Writes the context file, and removes the files of clusters that have ended.
+    ///
+    /// # Errors
+    ///
+    /// If the folder cannot be created or written.
+    pub fn save(&self) -> Result<(), Diagnostic> {
+        let folder = folder().ok_or_else(|| {
+            Diagnostic::new(Code::Config, "no folder for the context file: the home folder is unknown")
+                .hint("set TENURE_CONTEXT to a folder")
+        })?;
+        remove_if(&folder, |context| !context.runs());
+        let path = folder.join(format!("{PREFIX}{}{SUFFIX}", self.pid));
+        let text = serde_json::to_vec_pretty(self).expect("a context has a text");
+        let beside = path.with_extension("new");
+        std::fs::create_dir_all(&folder)
+            .and_then(|()| std::fs::write(&beside, text))
+            .and_then(|()| std::fs::rename(&beside, &path))
+            .map_err(|error| unusable(&path, &error.to_string()))
+    }
+
+    /// Writes the context file again if it is missing. A cleaner of temporary files may have removed it.
+    pub fn keep(&self) {
+        let path = folder().map(|folder| folder.join(format!("{PREFIX}{}{SUFFIX}", self.pid)));
+        if path.is_some_and(|path| !path.exists()) {
+            // Without the file, the cluster works, but other verbs need `--node`.
+            let _ = self.save();
+        }
+    }
+
+    /// Removes the file that this process wrote.
+    pub fn remove_own() {
+        if let Some(folder) = folder() {
+            remove_if(&folder, |context| context.pid == std::process::id());
+        }
+    }
+}
+
+/// Removes the files whose context fulfils `is_meant`, and the files that lost their content.
+fn remove_if(folder: &Path, is_meant: impl Fn(&Context) -> bool) {
+    for path in files(folder) {
+        let Ok(text) = std::fs::read(&path) else { continue };
+        let context = serde_json::from_slice(&text).ok();
+        if is_lost(&text) || context.is_some_and(|context| is_meant(&context)) {
+            // Another process may have removed it already.
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}
+
+/// Returns true if a file is empty or holds only zeros: the power failed before its content was durable. The process
+/// that wrote it has then ended, too.
+fn is_lost(text: &[u8]) -> bool {
+    text.iter().all(|byte| *byte == 0)
+}
+
+/// Returns the paths of the context files in a folder. The list is empty if there is no such folder.
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_context = |path: &PathBuf| {
+        let name = path.file_name().and_then(|name| name.to_str());
+        name.is_some_and(|name| name.starts_with(PREFIX) && name.ends_with(SUFFIX))
+    };
+    entries.filter(is_context).collect()
+}
+
+/// Returns the folder of the context files: `TENURE_CONTEXT`, or `tenure` in `XDG_STATE_HOME`, or
+/// `.local/state/tenure` in the home folder. If `HOME` is not set, the system's user database names the home folder.
+fn folder() -> Option<PathBuf> {
+    set("TENURE_CONTEXT").or_else(|| set("XDG_STATE_HOME").map(|state| state.join("tenure"))).or_else(|| {
+        std::env::home_dir().filter(|home| !home.as_os_str().is_empty()).map(|home| home.join(".local/state/tenure"))
+    })
+}
+
+/// Returns the path in an environment variable, unless it is empty. `~` stands for the home folder.
+pub(crate) fn set(name: &str) -> Option<PathBuf> {
+    let written = std::env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(api::paths::meant(&written).unwrap_or_else(|_| written.into()))
+}
+
+fn unusable(path: &Path, why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Config, format!("cannot use the context file {}: {why}", path.display()))
+        .hint("delete the file, or give the address of a node with --node")
+}
+
+/// The file name contains the id of the process that wrote the file: `context-4711.json`.
+const PREFIX: &str = "context-";
+const SUFFIX: &str = ".json";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_lost_its_content_with_the_power_is_no_context_and_is_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        std::fs::write(path("context-1.json"), "").unwrap();
+        std::fs::write(path("context-2.json"), [0; 80]).unwrap();
+        assert_eq!(Context::newest(folder.path()), Ok(None));
+        let context = Context::new("photos", vec!["127.0.0.1:1".into()]);
+        std::fs::write(path("context-3.json"), serde_json::to_string(&context).unwrap()).unwrap();
+        assert_eq!(Context::newest(folder.path()), Ok(Some(context.clone())));
+        remove_if(folder.path(), |_| false);
+        assert_eq!(files(folder.path()), [path("context-3.json")]);
+        std::fs::write(path("context-4.json"), "{").unwrap();
+        assert_eq!(Context::newest(folder.path()), Ok(Some(context)), "it hides no other");
+        std::fs::remove_file(path("context-3.json")).unwrap();
+        assert!(Context::newest(folder.path()).is_err(), "somebody has changed it");
+    }
+}

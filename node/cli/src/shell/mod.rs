@@ -1,0 +1,15 @@
+//! The parts that all commands share: arguments, credentials, output, signals and exit codes.
+
+pub mod context;
+pub mod contexts;
+pub mod credentials;
+pub mod exit;
+pub mod frame;
+pub mod live_screen;
+pub mod output;
+pub mod parent;
+pub mod printable;
+pub mod retry;
+pub mod signals;
+pub mod value;
+pub mod words;

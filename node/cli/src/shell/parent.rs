@@ -1,0 +1,67 @@
+//! Processes that end when their parent ends, for any reason.
+//!
+//! A node started by `dev`, `demo` or a test, and a command started by an `exec` task, must not outlive a parent that
+//! was killed without a chance to clean up. Linux sends a signal to a child when its parent dies, if the child has
+//! asked for that. So the child asks before it does anything else.
+//!
+//! # Invariants
+//!
+//! * After [`die_with`] has succeeded, this process is killed when its parent ends. If the parent has already ended,
+//!   [`die_with`] fails.
+//!
+//! The kernel sends the signal when the *thread* that started the child ends. Start children from a thread that lives
+//! long.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::escaping;
+use nix::sys::signal::Signal;
+use sdk::os::open_files;
+
+use crate::shell::exit::Exit;
+
+/// The hidden verb that wraps a command.
+pub const VERB: &str = sdk::handler::exec::WRAPPER;
+
+/// `tenure with-parent PID -- CMD ARGS…`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The process to end with
+    parent: i32,
+    /// Number of files that the command may open, if that is less than its parent may
+    #[arg(long, value_name = "N")]
+    files: Option<u64>,
+    /// The command
+    #[arg(last = true, required = true)]
+    command: Vec<std::ffi::OsString>,
+}
+
+/// Asks the kernel to kill this process when the parent ends.
+///
+/// # Errors
+///
+/// If the process `parent` is not the parent, or no longer, or if the kernel refuses.
+pub fn die_with(parent: i32) -> Result<(), Diagnostic> {
+    #[cfg(target_os = "linux")]
+    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)
+        .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot tie this process to its parent: {error}")))?;
+    // The parent may have ended before the request was made. This process then has another parent.
+    if nix::unistd::getppid().as_raw() != parent {
+        return Err(Diagnostic::new(Code::Internal, format!("the parent process {parent} has ended")));
+    }
+    Ok(())
+}
+
+/// Replaces this process by the command.
+pub fn run(args: Args) -> Result<Exit, Diagnostic> {
+    die_with(args.parent)?;
+    args.files.into_iter().for_each(open_files::lower);
+    let (program, rest) = args.command.split_first().expect("clap asks for at least one word");
+    // `exec` returns only if the command cannot be started. The request for the signal stays valid in the new
+    // program.
+    let error = Command::new(program).args(rest).exec();
+    eprintln!("{}: {error}", escaping::line(&program.to_string_lossy()));
+    Ok(Exit(if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }))
+}

@@ -1,0 +1,83 @@
+//! Signals that ask this process to end, and the end of the reader of its output.
+
+use std::os::fd::AsFd as _;
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
+
+use crate::shell::exit::Exit;
+
+/// Waits for a signal that asks this process to end, and returns the exit code for it.
+pub async fn interrupted() -> Exit {
+    let listen = |kind| signal(kind).ok();
+    let (mut int, mut term, mut hup) = (listen(SignalKind::interrupt()), listen(SignalKind::terminate()), hangup());
+    tokio::select! {
+        () = arrival(&mut int) => Exit::INTERRUPTED,
+        () = arrival(&mut term) => Exit::TERMINATED,
+        () = arrival(&mut hup) => Exit::HUNG_UP,
+    }
+}
+
+/// Returns the signal for a closed terminal. `None` if this process was started to ignore it, as `nohup` does.
+pub fn hangup() -> Option<Signal> {
+    if is_ignored(SignalKind::hangup()) { None } else { signal(SignalKind::hangup()).ok() }
+}
+
+/// Returns true if this process was started to ignore a signal. `nohup` does so with SIGHUP. A shell without job
+/// control does so with SIGINT and SIGQUIT for programs in the background. A handler would end that, also for the
+/// programs that this process starts.
+pub(crate) fn is_ignored(kind: SignalKind) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    // A mask of all signals in hexadecimal. The lowest bit is signal 1.
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
+    mask >> (kind.as_raw_value() - 1) & 1 == 1
+}
+
+/// Waits until the reader of a pipe that is our stdout has closed it, as `head` does when it has seen enough. Uses a
+/// thread.
+pub(crate) async fn unread() -> Exit {
+    let (gone, heard) = oneshot::channel();
+    std::thread::spawn(move || {
+        let stdout = std::io::stdout();
+        loop {
+            // `poll` reports a closed pipe even if no event is requested. A file has no such event.
+            let mut ends = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+            match poll(&mut ends, PollTimeout::NONE) {
+                Ok(_) => {
+                    let _ = gone.send(());
+                    return;
+                }
+                Err(Errno::EINTR) => {}
+                Err(_) => return,
+            }
+        }
+    });
+    match heard.await {
+        Ok(()) => Exit::UNREAD,
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Returns true if this process has a terminal that is open.
+pub fn has_terminal() -> bool {
+    std::fs::File::open("/dev/tty").is_ok()
+}
+
+/// Waits for SIGHUP. If `needs_closed_terminal` is true, signals with another meaning are ignored.
+pub async fn closed(hangup: &mut Option<Signal>, needs_closed_terminal: bool) {
+    arrival(hangup).await;
+    while needs_closed_terminal && has_terminal() {
+        arrival(hangup).await;
+    }
+}
+
+pub async fn arrival(signal: &mut Option<Signal>) {
+    match signal {
+        Some(signal) => drop(signal.recv().await),
+        // A signal without a handler is ignored, or ends the process by itself.
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,158 @@
+//! Bytes that a user gives to a verb: a word, a file, or standard input.
+
+use std::ffi::OsStr;
+use std::io::Read;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::escaping;
+use api::types::{Encoded, Encoding, coded, encoded};
+use protocol::wire::MAX_VALUE;
+
+use crate::shell::output::or_dash;
+
+/// The source of the bytes.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Bytes from the command line.
+    Word(Vec<u8>),
+    /// Standard input.
+    Stdin,
+    /// A file.
+    File(PathBuf),
+}
+
+/// The short forms that an argument may have: `-` for standard input, and `@FILE` for a file, which only payloads
+/// allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Short {
+    /// `-` alone.
+    Stdin,
+    /// `-` and `@FILE`.
+    StdinAndFile,
+    /// None: the argument is taken literally.
+    None,
+}
+
+impl Source {
+    /// Returns the source that `--file` names, or else the argument.
+    pub(crate) fn of(word: Option<&OsStr>, file: Option<&Path>, short: Short) -> Option<Self> {
+        if let Some(file) = file {
+            return Some(if file == "-" { Self::Stdin } else { Self::File(file.to_owned()) });
+        }
+        let word = word?;
+        let file = word.as_bytes().strip_prefix(b"@").map(OsStr::from_bytes);
+        Some(match (short, file) {
+            (Short::Stdin | Short::StdinAndFile, _) if word == "-" => Self::Stdin,
+            (Short::StdinAndFile, Some(file)) => Self::File(file.into()),
+            _ => Self::Word(word.as_bytes().to_vec()),
+        })
+    }
+
+    /// Reads all bytes. A file or standard input may have as many as a value or payload, [`MAX_VALUE`].
+    pub(crate) fn read(self) -> Result<Vec<u8>, Diagnostic> {
+        self.read_within(MAX_VALUE)
+    }
+
+    /// Reads all bytes. A file or standard input may have at most `limit`.
+    pub(crate) fn read_within(self, limit: usize) -> Result<Vec<u8>, Diagnostic> {
+        match self {
+            Self::Word(word) => Ok(word),
+            Self::Stdin => read(&mut std::io::stdin().lock(), "stdin", limit),
+            Self::File(path) => {
+                let name = path.display().to_string();
+                let mut file = std::fs::File::open(&path)
+                    .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read {name}: {error}")))?;
+                read(&mut file, &name, limit)
+            }
+        }
+    }
+}
+
+/// Encodes bytes for a request. They are sent as base64 if they are not UTF-8, or if JSON would make the text much
+/// longer.
+pub(crate) fn shown(bytes: &[u8]) -> Encoded {
+    // JSON needs six bytes for each of the other control characters.
+    let is_long = |byte: &&u8| byte.is_ascii_control() && !b"\t\r\n".contains(byte);
+    let is_plain = bytes.iter().filter(is_long).count() <= bytes.len() / 8;
+    if is_plain { encoded(bytes) } else { coded(bytes) }
+}
+
+/// Returns an encoded value on one line, for people. Control characters are escaped, and base64 is marked.
+pub fn cell(value: Option<&str>, encoding: Option<&Encoding>) -> String {
+    or_dash(value.map(|text| match encoding {
+        Some(Encoding::Base64) => format!("base64:{text}"),
+        _ => escaping::line(text).into_owned(),
+    }))
+}
+
+/// Refuses two values of `--needs` for one label. No node has both, and a task has room for only one.
+pub(crate) fn check_needs(needs: &[(String, String)]) -> Result<(), Diagnostic> {
+    for (key, value) in needs {
+        if let Some((_, other)) = needs.iter().find(|(name, other)| name == key && other != value) {
+            let why = format!("--needs {key}={value} and --needs {key}={other} exclude each other");
+            return Err(Diagnostic::new(Code::Usage, why).hint("give the nodes that may run the task a common label"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a word as a shell accepts it, in quotes if necessary.
+pub fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@%+=".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// Reads all bytes, or fails if there are more than `limit`. To notice that, it reads one byte more.
+fn read(source: &mut dyn Read, name: &str, limit: usize) -> Result<Vec<u8>, Diagnostic> {
+    let mut bytes = Vec::new();
+    source
+        .take(limit as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read {name}: {error}")))?;
+    if bytes.len() > limit {
+        let why = format!("{name} is larger than {limit} bytes");
+        return Err(Diagnostic::new(Code::TooLarge, why).hint("store it elsewhere and pass a reference"));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_forms_mean_themselves_behind_dashes() {
+        let of = |word: &str, short| Source::of(Some(OsStr::new(word)), None, short).unwrap();
+        let word = |word: &str| Source::Word(word.into());
+        assert_eq!(of("-", Short::Stdin), Source::Stdin);
+        assert_eq!(of("@a", Short::StdinAndFile), Source::File("a".into()));
+        assert_eq!((of("@a", Short::Stdin), of("-5", Short::Stdin)), (word("@a"), word("-5")));
+        assert_eq!((of("@a", Short::None), of("-", Short::None)), (word("@a"), word("-")));
+        assert_eq!(Source::of(None, Some(Path::new("-")), Short::None), Some(Source::Stdin));
+        assert_eq!(Source::of(None, None, Short::None), None);
+    }
+
+    #[test]
+    fn a_payload_larger_than_allowed_is_refused_before_it_is_sent() {
+        let error = read(&mut std::io::repeat(b'x'), "stdin", MAX_VALUE).unwrap_err();
+        assert_eq!((error.code, error.code.exit()), (Code::TooLarge, 2));
+        assert_eq!(
+            read(&mut std::io::repeat(b'x').take(MAX_VALUE as u64), "stdin", MAX_VALUE).unwrap().len(),
+            MAX_VALUE
+        );
+    }
+
+    #[test]
+    fn bytes_are_sent_in_a_form_that_keeps_them() {
+        let (text, base64) = (Some(Encoding::Utf8), Some(Encoding::Base64));
+        assert_eq!(shown(b"\x07").1, base64);
+        assert_eq!(shown("{\"ü\": 1}\r\n".as_bytes()), (Some("{\"ü\": 1}\r\n".into()), text));
+        assert_eq!(shown(&[0xff]), (Some("/w==".into()), base64));
+    }
+}

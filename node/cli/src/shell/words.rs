@@ -1,0 +1,123 @@
+//! Arguments and environment variables, cleaned of the small differences with which people, scripts and files write
+//! them.
+//!
+//! # Invariants
+//!
+//! * The arguments after `--` are never changed.
+//! * An empty environment variable counts as not set. The join list is an exception: an empty one is more likely a
+//!   mistake of a script, and the node would create a cluster of its own.
+
+use std::any::TypeId;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
+
+use api::paths;
+use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser as _};
+use clap::{Arg, ArgAction, Command};
+
+/// Lets every argument of a command and its verbs be a negative number, reads `~` in their paths, and removes the blanks around values from the
+/// environment.
+pub fn forgiving(command: Command) -> Command {
+    // The flag `-0` of `map` would be read as a number, too.
+    let has_digit = command.get_arguments().any(|arg| arg.get_short().is_some_and(|short| short.is_ascii_digit()));
+    let with_numbers = |arg| if has_digit { arg } else { with_negative_numbers(arg) };
+    command.mut_args(|arg| with_environment(with_home(with_numbers(arg)))).mut_subcommands(forgiving)
+}
+
+fn with_negative_numbers(arg: Arg) -> Arg {
+    if arg.get_action().takes_values() && !arg.is_allow_hyphen_values_set() {
+        arg.allow_negative_numbers(true)
+    } else {
+        arg
+    }
+}
+
+/// A shell replaces `~` neither after `--flag=` nor in a variable that a service manager sets.
+fn with_home(arg: Arg) -> Arg {
+    if is_path(&arg) { arg.value_parser(PathBufValueParser::new().try_map(paths::meant)) } else { arg }
+}
+
+/// Returns true if the value of an argument is a path.
+pub fn is_path(arg: &Arg) -> bool {
+    arg.get_value_parser().type_id() == TypeId::of::<PathBuf>()
+}
+
+fn with_environment(arg: Arg) -> Arg {
+    let Some(name) = arg.get_env().map(OsStr::to_owned) else { return arg };
+    // The values `1` and `yes` also switch a flag on.
+    let is_flag = matches!(arg.get_action(), ArgAction::SetTrue);
+    let arg = if is_flag { arg.value_parser(BoolishValueParser::new()) } else { arg };
+    let Some(set) = std::env::var_os(name).and_then(|value| value.into_string().ok()) else { return arg };
+    let meant = meant(&arg, &set);
+    if meant.is_empty() && arg.get_id() != "join" {
+        arg.env(Resettable::Reset)
+    } else if meant.is_empty() || meant == set {
+        arg
+    } else {
+        arg.env(Resettable::Reset).default_value(meant)
+    }
+}
+
+/// Returns true if the environment sets this argument.
+pub fn is_in_environment(arg: &Arg) -> bool {
+    let set = arg.get_env().and_then(std::env::var_os);
+    set.is_some_and(|set| set.to_str().is_none_or(|set| !meant(arg, set).is_empty() || arg.get_id() == "join"))
+}
+
+/// Returns the value that a variable of the environment gives to an argument.
+fn meant(arg: &Arg, set: &str) -> String {
+    if arg.get_value_delimiter().is_some() { list(set) } else { bare(set).to_owned() }
+}
+
+/// Returns the arguments of this process, with lists as clap understands them: without blanks, line ends and empty
+/// entries between the commas.
+pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut verb = command;
+    let (mut is_value, mut is_literal) = (false, false);
+    words
+        .map(|word| {
+            let Some(text) = word.to_str().filter(|_| !is_literal) else { return word };
+            if std::mem::take(&mut is_value) {
+                return list(text).into();
+            }
+            let (flag, value) = text.split_once('=').map_or((text, None), |(flag, value)| (flag, Some(value)));
+            let is_list = |arg: &Arg| arg.get_long() == flag.strip_prefix("--") && arg.get_value_delimiter().is_some();
+            match (verb.get_arguments().any(is_list), value) {
+                (true, Some(value)) => return format!("{flag}={}", list(value)).into(),
+                (true, None) => is_value = true,
+                (false, _) => verb = verb.find_subcommand(text).unwrap_or(verb),
+            }
+            is_literal = text == "--";
+            word
+        })
+        .collect()
+}
+
+/// Returns true if the last argument comes after `--`, so that it is taken literally.
+pub fn is_last_literal(words: &[OsString]) -> bool {
+    words.iter().skip_while(|word| *word != "--").nth(1).is_some()
+}
+
+/// Returns the entries of a list with nothing but commas between them.
+pub fn list(text: &str) -> String {
+    let entries: Vec<&str> = text.split([',', '\n', '\r']).map(bare).filter(|entry| !entry.is_empty()).collect();
+    entries.join(",")
+}
+
+/// Returns a value without the blanks, line ends and byte order marks around it, which often come from files.
+fn bare(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_word_is_literal_behind_dashes() {
+        let is_last_literal =
+            |words: &[&str]| is_last_literal(&words.iter().map(Into::into).collect::<Vec<OsString>>());
+        assert!(is_last_literal(&["kv", "put", "a", "--", "-"]) && is_last_literal(&["kv", "put", "a", "--", "--"]));
+        assert!(!is_last_literal(&["kv", "put", "a", "-"]) && !is_last_literal(&["kv", "put", "a", "-", "--"]));
+    }
+}

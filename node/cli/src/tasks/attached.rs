@@ -1,0 +1,84 @@
+//! The client's session for attached tasks: tasks that end with the client that waits for their results.
+//!
+//! [`tenure::attached`] is the part of the nodes: they cancel the tasks when the session has ended.
+
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::Diagnostic;
+use api::types::{Task, TaskState};
+use sdk::tasks::attached;
+use tokio::sync::Mutex;
+
+use crate::coordination::held_session::HeldSession;
+use crate::shell::retry::retrying;
+
+/// The session of a client that waits for tasks. If it is dropped without [`Presence::end`], the session expires.
+pub(crate) struct Presence {
+    cluster: Cluster,
+    label: &'static str,
+    /// Time limit for opening a session while the cluster gives no usable answer.
+    patience: Duration,
+    session: Mutex<Option<Opened>>,
+}
+
+struct Opened {
+    held: Option<HeldSession>,
+    prefix: String,
+}
+
+impl Presence {
+    pub(crate) fn new(cluster: Cluster, label: &'static str, patience: Duration) -> Self {
+        Self { cluster, label, patience, session: Mutex::default() }
+    }
+
+    /// Creates a client whose tasks do not end with it, for tests without a cluster.
+    #[cfg(test)]
+    pub(crate) fn detached(cluster: Cluster) -> Self {
+        let opened = Opened { held: None, prefix: "test".to_owned() };
+        Self { session: Mutex::new(Some(opened)), ..Self::new(cluster, "test", Duration::ZERO) }
+    }
+
+    /// Returns the prefix for the once keys of tasks that end with this client. It changes when the cluster has ended
+    /// the client's session.
+    pub(crate) async fn prefix(&self) -> Result<String, Diagnostic> {
+        let mut session = self.session.lock().await;
+        if let Some(opened) = &*session
+            && !opened.held.as_ref().is_some_and(HeldSession::is_ended)
+        {
+            return Ok(opened.prefix.clone());
+        }
+        let held = retrying(self.patience, || HeldSession::open(&self.cluster, Some(TTL), self.label)).await?;
+        let prefix = attached::prefix(held.id());
+        *session = Some(Opened { held: Some(held), prefix: prefix.clone() });
+        Ok(prefix)
+    }
+
+    /// Forgets the session to which this once key belongs, because the cluster has ended it and cancelled the task.
+    /// The next tasks belong to a new session.
+    pub(crate) async fn was_missed(&self, once_key: &str) {
+        let mut session = self.session.lock().await;
+        // Several tasks may have been cancelled, and the call for the first one has led to a new session. That one
+        // must stay.
+        session.take_if(|opened| once_key.starts_with(&opened.prefix));
+    }
+
+    /// Ends the session: this client no longer waits. The nodes cancel the tasks that the client has not cancelled.
+    pub(crate) async fn end(self) {
+        if let Some(Opened { held: Some(held), .. }) = self.session.into_inner() {
+            held.close().await;
+        }
+    }
+}
+
+/// Returns true if the cluster has ended the session and cancelled the task, because this process was stopped or cut
+/// off for too long.
+pub(crate) fn is_given_up(task: &Task) -> bool {
+    task.state == TaskState::Cancelled && task.message.as_deref() == Some(attached::REASON)
+}
+
+/// Time without a renewal after which the cluster ends the session. It is long, because a laptop that changes its
+/// network or sleeps for a moment must not lose the work of its tasks. The price is small: after a lost connection, a
+/// task may run for a minute without a client that prints its result. A node on the same machine notices the end of
+/// the client process at once.
+const TTL: Duration = Duration::from_secs(60);

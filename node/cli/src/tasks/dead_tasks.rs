@@ -1,0 +1,160 @@
+//! `tenure task dead`: lists dead tasks, submits them again, or removes their records.
+
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::{DroppedTasks, ReplayedTask, ReplayedTasks, WantedDeadTasks, millis};
+use protocol::TaskId;
+use serde_json::json;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::tasks::task::{Conditions, Filter, list, show};
+
+/// The verbs under `task dead`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// List tasks that failed for good or were lost, newest first; without those that were replayed
+    #[command(alias = "list")]
+    Ls(Listed),
+    /// Show one task with every attempt
+    #[command(alias = "get")]
+    Show {
+        /// The task
+        #[arg(value_parser = parse::task)]
+        task: TaskId,
+    },
+    /// Submit dead tasks again
+    ///
+    /// The new task has the same input and settings, and a once key that names the dead task. So each dead task is
+    /// replayed once, however often this command runs.
+    Replay(Chosen),
+    /// Remove the records of dead tasks at once
+    ///
+    /// If a task is a replay, the dead task that it replays is removed, too.
+    Drop(Chosen),
+}
+
+/// Conditions for the dead tasks to list.
+#[derive(Debug, clap::Args)]
+pub struct Listed {
+    /// Only tasks in this state: failed, lost
+    #[arg(long, value_delimiter = ',', value_name = "STATE[,STATE]")]
+    state: Vec<String>,
+    /// Only tasks of this kind
+    #[arg(long)]
+    kind: Option<String>,
+    /// Only tasks submitted within this time, such as 1h; the time without a master does not count
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    since: Option<Duration>,
+    /// Only tasks submitted before this one
+    #[arg(long, value_parser = parse::task, value_name = "TASK")]
+    before: Option<TaskId>,
+    /// Only tasks submitted after this one, oldest first; t0 lists all
+    #[arg(long, value_parser = parse::task, value_name = "TASK", conflicts_with = "before")]
+    after: Option<TaskId>,
+    /// Maximum number of tasks to list
+    #[arg(long, default_value_t = 100)]
+    limit: u32,
+}
+
+/// The dead tasks to replay or to drop.
+#[derive(Debug, clap::Args)]
+pub struct Chosen {
+    /// The tasks
+    #[arg(
+        value_parser = parse::task,
+        required_unless_present_any = ["kind", "since", "before", "after", "all"],
+        conflicts_with_all = ["kind", "since", "before", "after", "all", "lost"]
+    )]
+    tasks: Vec<TaskId>,
+    #[command(flatten)]
+    conditions: Conditions,
+    /// Also tasks that were lost; they may have run, and were not allowed to run twice
+    #[arg(long)]
+    lost: bool,
+    /// All tasks that failed for good
+    #[arg(long, conflicts_with_all = ["kind", "since", "before", "after"])]
+    all: bool,
+}
+
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Ls(Listed { state, kind, since, before, after, limit }) => {
+            list(Filter { state, kind, since, before, after, limit, is_dead: true }, frame).await?;
+        }
+        Verb::Show { task } => show(&frame.cluster()?.get(format!("/v1/tasks/{task}")).await?, &frame.output),
+        Verb::Replay(chosen) => replay(chosen, frame).await?,
+        Verb::Drop(chosen) => drop_tasks(chosen, frame).await?,
+    }
+    Ok(Exit::OK)
+}
+
+async fn replay(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
+    for mut request in chosen.requests() {
+        loop {
+            // Safe to repeat: each task is replayed once.
+            let part: ReplayedTasks = cluster.post("/v1/tasks:replay", &request).await?;
+            replays.page(&part.tasks, |task| &task.replay, row);
+            let Some(next) = part.next else { break };
+            request.after = Some(next);
+        }
+    }
+    replays.end(json!({}));
+    Ok(())
+}
+
+fn row(task: &ReplayedTask) -> Vec<String> {
+    let note = if task.fresh { "-" } else { "replayed before" };
+    vec![task.id.clone(), task.replay.clone(), note.to_owned()]
+}
+
+async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let mut dropped = DroppedTasks::default();
+    for mut request in chosen.requests() {
+        loop {
+            // Safe to repeat: a second request removes only the rest.
+            let part: DroppedTasks = cluster.post("/v1/tasks:drop", &request).await?;
+            dropped.dropped += part.dropped;
+            let Some(next) = part.next else { break };
+            request.after = Some(next);
+        }
+    }
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(dropped),
+        Format::Name => output.line(dropped.dropped.to_string()),
+        Format::Table | Format::Wide => output.line(format!("removed dead tasks: {}", dropped.dropped)),
+    }
+    Ok(())
+}
+
+impl Chosen {
+    /// Returns the requests for these tasks. A request names a limited number of them, so that it does not take long.
+    fn requests(self) -> Vec<WantedDeadTasks> {
+        let Self { tasks, conditions: Conditions { kind, since, before, after }, lost, all } = self;
+        if !tasks.is_empty() {
+            let named = |part: &[TaskId]| WantedDeadTasks {
+                tasks: part.iter().map(TaskId::to_string).collect(),
+                ..WantedDeadTasks::default()
+            };
+            return tasks.chunks(NAMED).map(named).collect();
+        }
+        vec![WantedDeadTasks {
+            tasks: Vec::new(),
+            kind,
+            since_ms: since.map(millis),
+            after: after.map(|task| task.to_string()),
+            before: before.map(|task| task.to_string()),
+            lost,
+            all,
+        }]
+    }
+}
+
+/// Number of tasks that one request names.
+const NAMED: usize = 100;

@@ -1,0 +1,75 @@
+//! `tenure worker drain` and `undrain`: empty the worker of a node before it is restarted.
+
+use std::time::{Duration, Instant};
+
+use api::client::{Request, escape};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Document, DrainedNode};
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::shell::retry::PAUSE;
+
+/// Drains the worker of a node, and waits until it runs no more tasks.
+pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (cluster, begin) = (frame.cluster()?, Instant::now());
+    let path = format!("/v1/nodes/{}/drain", escape(node));
+    let mut known: Option<Document<DrainedNode>> = None;
+    loop {
+        let left = frame.timeout.map_or(STEP, |timeout| timeout.saturating_sub(begin.elapsed()).min(STEP));
+        // The first request does not wait, so that the user learns how many tasks run.
+        let wait = if known.is_some() { left } else { Duration::ZERO };
+        // Draining twice has the same effect as once.
+        let request = Request::post(format!("{path}?wait={}ms", wait.as_millis())).repeatable().waits(wait);
+        match cluster.waiting(wait).send(request).await {
+            Ok(reply) => {
+                let drained: Document<DrainedNode> = reply.json()?;
+                if drained.running == 0 {
+                    return Ok(show(&drained, frame));
+                }
+                if known.is_none() {
+                    drained.note.iter().for_each(|note| frame.output.note(note));
+                    frame.output.note(format!("waiting for {}: {}", drained.label, tasks(drained.running)));
+                }
+                known = Some(drained);
+            }
+            // During a failover, the cluster does not answer for a moment.
+            Err(error) if known.is_some() && error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
+            Err(error) => return Err(error),
+        }
+        if let (Some(timeout), Some(drained)) = (frame.timeout, &known)
+            && begin.elapsed() >= timeout
+        {
+            let why = format!("not done within {timeout:?}: {} still runs {}", drained.label, tasks(drained.running));
+            return Err(Diagnostic::new(Code::Timeout, why).hint(
+                "it gets no new tasks; repeat the command to wait, or take it back with `tenure worker undrain`",
+            ));
+        }
+    }
+}
+
+/// Gives the worker of a node tasks again.
+pub(crate) async fn undrain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let request = Request::post(format!("/v1/nodes/{}/undrain", escape(node))).repeatable();
+    let undrained: Document<DrainedNode> = frame.cluster()?.send(request).await?.json()?;
+    Ok(show(&undrained, frame))
+}
+
+fn show(node: &Document<DrainedNode>, frame: &Frame) -> Exit {
+    let output = &frame.output;
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(node),
+        Format::Name => output.line(&node.node),
+        Format::Table | Format::Wide if node.is_drained => output.line(format!("{}  drained", node.label)),
+        Format::Table | Format::Wide => output.line(format!("{}  gets tasks", node.label)),
+    }
+    Exit::OK
+}
+
+fn tasks(count: u32) -> String {
+    if count == 1 { "1 task".to_owned() } else { format!("{count} tasks") }
+}
+
+/// The longest wait of one request.
+const STEP: Duration = Duration::from_secs(10);

@@ -1,0 +1,38 @@
+//! `tenure explain`: says why a task waits, and why it ran more than once.
+
+use api::diagnostic::Diagnostic;
+use api::types::{Document, ExplainedTask, Explanation};
+use protocol::TaskId;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint};
+use crate::tasks::task::budget_in_words;
+
+pub async fn run(task: TaskId, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let explained: Document<ExplainedTask> = frame.cluster()?.get(format!("/v1/tasks/{task}/explain")).await?;
+    let (output, explanation) = (&frame.output, &explained.explanation);
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(&explained),
+        Format::Name => explanation.reasons.iter().for_each(|reason| output.line(reason.code.as_str())),
+        Format::Table | Format::Wide => lines(explanation, output).iter().for_each(|line| output.line(line)),
+    }
+    Ok(Exit::OK)
+}
+
+/// Returns an explanation as people read it.
+pub(crate) fn lines(explanation: &Explanation, output: &Output) -> Vec<String> {
+    let Explanation { id, kind, tenant, state, reasons, repeats, budget, .. } = explanation;
+    let tenant = tenant.as_ref().map(|tenant| format!("  tenant {tenant}")).unwrap_or_default();
+    let mut lines = vec![format!("{id}  {kind}  {state}{tenant}")];
+    lines.extend(reasons.iter().map(|reason| format!("  {}", reason.text)));
+    if !repeats.is_empty() {
+        lines.push(output.paint(Paint::Dim, "attempts without a result"));
+        lines.extend(repeats.iter().map(|reason| format!("  {}", reason.text)));
+    }
+    if let Some(budget) = budget {
+        lines.push(output.paint(Paint::Dim, "limits"));
+        lines.push(format!("  {}", budget_in_words(budget)));
+    }
+    lines
+}

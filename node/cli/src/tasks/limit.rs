@@ -1,0 +1,132 @@
+//! `tenure limit`: how many tasks that name a limit run at once, and how many start in a time.
+
+use api::client::{Cluster, Request, escape};
+use api::diagnostic::Diagnostic;
+use api::types::{Document, Limit, Limits, NewLimit};
+use axum::http::Method;
+use serde_json::json;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::or_dash;
+
+/// The verbs under `limit`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Set a limit, or replace the one with this name
+    ///
+    /// It holds for all tasks that name it with `--limit`. Tasks that run already continue.
+    Set(Set),
+    /// List the limits, also the names that tasks use and that are not set
+    #[command(alias = "list")]
+    Ls,
+    /// Remove a limit; tasks that wait for it may start
+    #[command(aliases = ["remove", "delete"])]
+    Rm {
+        /// Name of the limit
+        name: String,
+    },
+}
+
+/// Flags of `limit set`.
+#[derive(Debug, clap::Args)]
+pub struct Set {
+    /// Name of the limit
+    name: String,
+    /// Number of tasks that run at the same time
+    #[arg(long, value_name = "N", required_unless_present_any = ["per_second", "per_minute", "per_hour"])]
+    at_once: Option<u32>,
+    /// Number of starts per second
+    #[arg(long, value_name = "N", conflicts_with_all = ["per_minute", "per_hour"])]
+    per_second: Option<u32>,
+    /// Number of starts per minute
+    #[arg(long, value_name = "N", conflicts_with = "per_hour")]
+    per_minute: Option<u32>,
+    /// Number of starts per hour
+    #[arg(long, value_name = "N")]
+    per_hour: Option<u32>,
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    match verb {
+        Verb::Set(set) => {
+            let request = Request::new(Method::PUT, path(&set.name)).json(&set.limit()).repeatable();
+            let limit: Document<Limit> = cluster.send(request).await?.json()?;
+            if output.is_json() {
+                output.json(limit);
+            } else {
+                output.line(format!("{}  {}", limit.name, in_words(&limit).join(", ")));
+            }
+        }
+        Verb::Ls => list(&cluster, frame).await?,
+        Verb::Rm { name } => {
+            let removed: Document<Limit> = cluster.send(Request::new(Method::DELETE, path(&name))).await?.json()?;
+            if output.is_json() {
+                output.json(removed);
+            } else {
+                output.note(format!("{name} is removed"));
+            }
+        }
+    }
+    Ok(Exit::OK)
+}
+
+impl Set {
+    fn limit(&self) -> NewLimit {
+        let rates = [(self.per_second, SECOND_MS), (self.per_minute, MINUTE_MS), (self.per_hour, HOUR_MS)];
+        let rate = rates.into_iter().find_map(|(starts, per_ms)| Some((starts?, per_ms)));
+        NewLimit {
+            at_once: self.at_once,
+            starts: rate.map(|(starts, _)| starts),
+            per_ms: rate.map(|(_, per_ms)| per_ms),
+        }
+    }
+}
+
+async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
+    let mut list = frame.output.list("limits", &["LIMIT", "AT ONCE", "RATE", "RUNNING", "WAITING"]);
+    let mut after = String::new();
+    loop {
+        let page: Limits<Document<Limit>> = cluster.get(format!("/v1/limits?after={}", escape(&after))).await?;
+        list.page(&page.limits, |limit| &limit.name, |limit| cells(limit));
+        let Some(next) = page.next else { break };
+        after = next;
+    }
+    list.end(json!({}));
+    Ok(())
+}
+
+fn cells(limit: &Limit) -> Vec<String> {
+    let at_once = if limit.is_set { limit.at_once.map(|count| count.to_string()) } else { Some("not set".to_owned()) };
+    vec![
+        limit.name.clone(),
+        or_dash(at_once),
+        or_dash(rate(limit)),
+        limit.running.to_string(),
+        limit.waiting.to_string(),
+    ]
+}
+
+/// Returns the parts of a limit, such as `5 at once` and `100 per minute`.
+fn in_words(limit: &Limit) -> Vec<String> {
+    limit.at_once.map(|count| format!("{count} at once")).into_iter().chain(rate(limit)).collect()
+}
+
+fn rate(limit: &Limit) -> Option<String> {
+    let (starts, per_ms) = (limit.starts?, limit.per_ms?);
+    Some(match per_ms {
+        SECOND_MS => format!("{starts} per second"),
+        MINUTE_MS => format!("{starts} per minute"),
+        HOUR_MS => format!("{starts} per hour"),
+        _ => format!("{starts} per {per_ms} ms"),
+    })
+}
+
+fn path(name: &str) -> String {
+    format!("/v1/limits/{}", escape(name))
+}
+
+const SECOND_MS: u64 = 1_000;
+const MINUTE_MS: u64 = 60 * SECOND_MS;
+const HOUR_MS: u64 = 60 * MINUTE_MS;

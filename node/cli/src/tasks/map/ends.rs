@@ -1,0 +1,131 @@
+//! The ends of many tasks, requested over a few connections.
+//!
+//! # Invariants
+//!
+//! * At most [`ASKS_MAX`] requests are in flight, however many tasks are waited for.
+//! * A task that is waited for is part of exactly one request, or of the next one.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{EndedTasks, Task};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+
+/// A common wait for the ends of many tasks. If it is dropped, it sends no more requests.
+pub(super) struct Ends {
+    waiters: mpsc::UnboundedSender<(String, Waiter)>,
+    asks: JoinHandle<()>,
+}
+
+/// A channel for a task that has ended.
+type Waiter = oneshot::Sender<Result<Task, Diagnostic>>;
+
+impl Ends {
+    pub(super) fn new(cluster: Cluster) -> Self {
+        let (waiters, new) = mpsc::unbounded_channel();
+        Self { waiters, asks: tokio::spawn(ask(cluster, new)) }
+    }
+
+    /// Waits until a task has ended, for as long as it takes, and returns it.
+    pub(super) async fn of(&self, task: &str) -> Result<Task, Diagnostic> {
+        let (waiter, ended) = oneshot::channel();
+        let _ = self.waiters.send((task.to_owned(), waiter));
+        ended.await.unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "the wait for the tasks has ended")))
+    }
+}
+
+impl Drop for Ends {
+    fn drop(&mut self) {
+        self.asks.abort();
+    }
+}
+
+async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, Waiter)>) {
+    let mut waiters: HashMap<String, Waiter> = HashMap::new();
+    // The tasks that are in no request at the moment.
+    let mut unasked: Vec<String> = Vec::new();
+    let mut asks = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            Some((task, waiter)) = new.recv() => {
+                unasked.push(task.clone());
+                waiters.insert(task, waiter);
+                while let Ok((task, waiter)) = new.try_recv() {
+                    unasked.push(task.clone());
+                    waiters.insert(task, waiter);
+                }
+            }
+            Some((asked, answer)) = asks.next() => {
+                let asked: Vec<String> = asked;
+                match answer {
+                    Ok(ended) => {
+                        for (task, result) in results(ended) {
+                            if let Some(waiter) = waiters.remove(&task) {
+                                let _ = waiter.send(result);
+                            }
+                        }
+                        unasked.extend(asked.into_iter().filter(|task| waiters.contains_key(task)));
+                    }
+                    Err(error) => {
+                        let error: Diagnostic = error;
+                        let failed = asked.iter().filter_map(|task| waiters.remove(task));
+                        failed.for_each(|waiter| drop(waiter.send(Err(error.clone()))));
+                    }
+                }
+            }
+            else => return,
+        }
+        while !unasked.is_empty() && asks.len() < ASKS_MAX {
+            let some = unasked.drain(..unasked.len().min(TASKS_MAX)).collect();
+            asks.push(ended(cluster.clone(), some));
+        }
+    }
+}
+
+/// Asks which of these tasks have ended. The node answers as soon as one has.
+async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
+    let path = format!("/v1/tasks?ended={}&wait={}ms", tasks.join(","), WAIT.as_millis());
+    let answer = match cluster.wait(path, WAIT).await {
+        // A node of an older release does not know this request.
+        Err(error) if error.code == Code::Usage => one_by_one(&cluster, &tasks).await,
+        answer => answer,
+    };
+    (tasks, answer)
+}
+
+async fn one_by_one(cluster: &Cluster, tasks: &[String]) -> Result<EndedTasks, Diagnostic> {
+    let paths = tasks.iter().map(|task| format!("/v1/tasks/{task}?wait={}ms", SHORT_WAIT.as_millis()));
+    let mut looks: FuturesUnordered<_> = paths.map(|path| cluster.wait::<Task>(path, SHORT_WAIT)).collect();
+    let mut ended = EndedTasks::default();
+    while let Some(task) = looks.next().await {
+        ended.tasks.extend(Some(task?).filter(|task| task.is_final));
+    }
+    Ok(ended)
+}
+
+/// Returns the result of each task in the answer that needs no more waiting.
+fn results(answer: EndedTasks) -> impl Iterator<Item = (String, Result<Task, Diagnostic>)> {
+    let ended = answer.tasks.into_iter().map(|task| (task.id.clone(), Ok(task)));
+    let missing = answer.missing.into_iter().map(|task| {
+        let why = Diagnostic::new(Code::NotFound, format!("no task {task}: its record has expired"));
+        (task, Err(why))
+    });
+    ended.chain(missing)
+}
+
+/// Maximum number of requests at a time. If all of them wait for other tasks, the end of a task is noticed when the
+/// next request returns.
+const ASKS_MAX: usize = 8;
+
+/// Maximum number of tasks in one request. They must fit into the first line of the request.
+const TASKS_MAX: usize = 500;
+
+/// Time that a request waits at a node. A node that freezes during this time is left after it.
+const WAIT: Duration = Duration::from_secs(2);
+
+/// The same for a request that is about a single task.
+const SHORT_WAIT: Duration = Duration::from_millis(500);

@@ -1,0 +1,258 @@
+//! `tenure submit`: records a task, and waits for its end if asked.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{CancelTask, Delivery, Document, Encoding, NewTask, Recorded, millis};
+use jiff::Timestamp;
+use protocol::state::When;
+use protocol::{TaskId, UnixTime};
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::shell::signals::{interrupted, unread};
+use crate::shell::value::{Short, Source, check_needs, shown};
+use crate::tasks::attached::{Presence, is_given_up};
+use crate::tasks::task;
+
+/// Flags of `submit`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Kind of the task, which decides which handler runs it
+    kind: String,
+    /// Input of the task, JSON or any other bytes. `-` reads stdin and `@FILE` a file, except after `--`
+    ///
+    /// For the kind `exec`, it names the command: {"command": ["echo", "hello"]}
+    #[arg(conflicts_with = "file")]
+    payload: Option<OsString>,
+    /// Read the input from this file, `-` for stdin
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Once key: a second submission with the same key returns the first task
+    #[arg(long)]
+    key: Option<String>,
+    /// Number of retries after failed attempts [default: 3, or 0 with --at-most-once]
+    #[arg(long)]
+    retries: Option<u32>,
+    /// Wait before the first retry; it doubles with every further one
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    backoff: Option<Duration>,
+    /// Time limit for one attempt
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    attempt_timeout: Option<Duration>,
+    /// Tasks with a higher priority come first
+    #[arg(long, allow_negative_numbers = true)]
+    priority: Option<i32>,
+    /// Run the task at most once; it ends as `lost` if its worker dies
+    #[arg(long)]
+    at_most_once: bool,
+    /// Run the task only on nodes with this label
+    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
+    needs: Vec<(String, String)>,
+    /// Tenant of the task; tasks of equal priority are taken in turns between tenants
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Time that the record is kept after the task has ended
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    keep: Option<Duration>,
+    /// Accept the task even if no live node has a handler for its kind; it waits for such a node
+    #[arg(long)]
+    queue: bool,
+    /// Start the task on this date at the earliest: `02:00`, `2026-12-24 02:00`, or with an offset
+    #[arg(long, value_parser = parse::date, value_name = "DATE", conflicts_with = "start_in")]
+    at: Option<UnixTime>,
+    /// Start the task after this time at the earliest
+    #[arg(long = "in", value_parser = parse::duration, value_name = "TIME")]
+    start_in: Option<Duration>,
+    /// Let the task fail if it has not ended by this date or after this time
+    #[arg(long, value_parser = parse::when, value_name = "DATE|TIME")]
+    deadline: Option<When>,
+    /// Start the task when these tasks are done; it fails if one of them ends without a result
+    #[arg(long, value_parser = parse::task, value_delimiter = ',', value_name = "TASK[,TASK]")]
+    after: Vec<TaskId>,
+    /// Start the task when these tasks have ended, however they end
+    #[arg(long, value_parser = parse::task, value_delimiter = ',', value_name = "TASK[,TASK]", conflicts_with = "after")]
+    after_any: Vec<TaskId>,
+    /// Run the task only under this limit, which `tenure limit set` sets; repeat the flag for further limits
+    #[arg(long = "limit", value_name = "NAME")]
+    limits: Vec<String>,
+    /// Run only one task at a time for this key, such as `customer-17`
+    #[arg(long, value_name = "KEY")]
+    one_per: Option<String>,
+    /// Wait until the task has ended, and print its output. If this program ends first, the task is cancelled, unless
+    /// it has a --key, because other clients may wait for it, too
+    #[arg(long)]
+    wait: bool,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    check_needs(&args.needs)?;
+    let cluster = frame.cluster()?;
+    let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
+    let payload = Source::of(args.payload.as_deref(), args.file.as_deref(), short).map(Source::read).transpose();
+    let payload = payload.map_err(|error| {
+        if args.payload.is_none() || error.hint.is_some() {
+            return error;
+        }
+        error.hint("to pass text that begins with `@`, put it after `--`: `tenure submit KIND -- @text`")
+    })?;
+    let key = match &args.key {
+        Some(key) => key.clone(),
+        None if args.wait => return attached(&args, payload, frame, cluster).await,
+        None => new_key(&args.kind),
+    };
+    let mut recorded = record(&cluster, &new_task(&args, key, payload.as_deref())).await?;
+    let note = recorded.note.clone();
+    if args.wait {
+        note.inspect(|note| frame.output.note(note));
+        return task::wait(&[id_of(&recorded)?], frame).await;
+    }
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => {
+            // This program made the key up, so it is of no use to the user.
+            if args.key.is_none() {
+                recorded.json.as_object_mut().and_then(|object| object.remove("once_key"));
+            }
+            frame.output.json(recorded);
+        }
+        _ => frame.output.line(&recorded.id),
+    }
+    // Printed after the result, for scripts that read both streams as one.
+    note.inspect(|note| frame.output.note(note));
+    Ok(Exit::OK)
+}
+
+/// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
+/// cancelled.
+async fn attached(args: &Args, payload: Option<Vec<u8>>, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
+    let presence = Presence::new(cluster.clone(), "submit --wait", Duration::ZERO);
+    let mut open = None;
+    let result = tokio::select! {
+        result = finish((args, payload), (&cluster, &presence), &mut open, frame) => result,
+        exit = interrupted() => Ok(exit),
+        exit = unread() => Ok(exit),
+    };
+    if let Some(id) = open {
+        let reason = CancelTask { reason: "`tenure submit --wait` stopped waiting for it".to_owned() };
+        let request = Request::post(format!("/v1/tasks/{id}/cancel")).json(&reason).repeatable();
+        // If this request fails, the nodes cancel the task when the session has ended.
+        let is_cancelled = cluster.timeout(GOODBYE).send(request).await.is_ok();
+        if is_cancelled && !matches!(result, Ok(Exit::UNREAD)) {
+            frame.output.note(format!("{id} was cancelled, because this program stopped waiting for it"));
+        }
+    }
+    presence.end().await;
+    result.map_err(|error| match error.code {
+        Code::Timeout => error.hint("to let the task continue after a timeout, leave out --wait or add a --key"),
+        _ => error,
+    })
+}
+
+/// Records a task and waits for its end. As long as the task may run, `open` holds its id.
+async fn finish(
+    (args, payload): (&Args, Option<Vec<u8>>),
+    (cluster, presence): (&Cluster, &Presence),
+    open: &mut Option<TaskId>,
+    frame: &Frame,
+) -> Result<Exit, Diagnostic> {
+    let mut patience = task::Patience { begin: Instant::now(), has_answered: true };
+    loop {
+        let key = presence.prefix().await?;
+        let recorded = record(cluster, &new_task(args, key.clone(), payload.as_deref())).await?;
+        recorded.note.iter().for_each(|note| frame.output.note(note));
+        let id = id_of(&recorded)?;
+        *open = Some(id);
+        let end = task::end_of(id, &mut patience, frame).await;
+        if !matches!(&end, Err(error) if error.code == Code::Timeout || error.code.is_retryable()) {
+            *open = None;
+        }
+        let end = end?;
+        if is_given_up(&end) && !args.at_most_once {
+            frame.output.note(format!(
+                "{id} was cancelled, because this program lost contact with the cluster; submitting the task again"
+            ));
+            presence.was_missed(&key).await;
+            continue;
+        }
+        return Ok(if task::print_end(&end, false, &frame.output) { Exit::OK } else { Exit::FAILED });
+    }
+}
+
+/// Submits a task. The once key is in the body, because a header can hold little more than ASCII. With the key, a
+/// repeated request cannot create two tasks.
+async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document<Recorded>, Diagnostic> {
+    cluster.post("/v1/tasks", task).await
+}
+
+/// Returns a new once key. It begins with the kind, so a token that may use the kind may use the key.
+fn new_key(kind: &str) -> String {
+    format!("{kind}#{:032x}", rand::random::<u128>())
+}
+
+fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
+    parse::task(&recorded.id).map_err(|why| Diagnostic::new(Code::Internal, why))
+}
+
+fn new_task(args: &Args, key: String, payload: Option<&[u8]>) -> NewTask {
+    let (payload, encoding) = payload.map(shown).unwrap_or_default();
+    let (payload_text, payload_base64) =
+        if encoding == Some(Encoding::Base64) { (None, payload) } else { (payload, None) };
+    let (deadline_in_ms, deadline_at) = match args.deadline {
+        Some(When::In(span)) => (Some(millis(span)), None),
+        Some(When::At(date)) => (None, Some(in_words(date))),
+        None => (None, None),
+    };
+    NewTask {
+        kind: args.kind.clone(),
+        payload: None,
+        payload_text,
+        payload_base64,
+        delivery: args.at_most_once.then_some(Delivery::AtMostOnce),
+        retries: args.retries,
+        backoff_ms: args.backoff.map(millis),
+        timeout_ms: args.attempt_timeout.map(millis),
+        priority: args.priority,
+        once_key: Some(key),
+        keep_ms: args.keep.map(millis),
+        needs: args.needs.iter().cloned().collect(),
+        tenant: args.tenant.clone(),
+        queue: args.queue,
+        start_in_ms: args.start_in.map(millis),
+        start_at: args.at.map(in_words),
+        deadline_in_ms,
+        deadline_at,
+        after: args.after.iter().chain(&args.after_any).map(TaskId::to_string).collect(),
+        any_end: !args.after_any.is_empty(),
+        limits: args.limits.clone(),
+        one_per: args.one_per.clone(),
+    }
+}
+
+/// Returns a date as a node accepts it.
+fn in_words(date: UnixTime) -> String {
+    let date = i64::try_from(date.0).ok().and_then(|date| Timestamp::from_millisecond(date).ok());
+    date.unwrap_or(Timestamp::MAX).to_string()
+}
+
+/// Time limit for the request that cancels a task.
+const GOODBYE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use protocol::access::{self, Access, ClientRole, judge};
+    use protocol::state::{Operation, TaskSpec};
+
+    use super::new_key;
+
+    #[test]
+    fn a_token_with_a_prefix_may_use_the_key_that_this_program_makes_up() {
+        let team = Access { role: ClientRole::Submitter, prefix: "photos/".into() };
+        let task = TaskSpec { once_key: Some(new_key("photos/resize")), ..TaskSpec::new("photos/resize", "") };
+        assert_eq!(judge(&team, access::Request::Write(&Operation::Submit(vec![task]))), Ok(Vec::new()));
+    }
+}

@@ -1,0 +1,370 @@
+//! Tasks at the command line: showing, listing and removing them, and waiting for them.
+
+use std::time::{Duration, Instant};
+
+use api::client::escape;
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Task, TaskState, Tasks, millis};
+use protocol::TaskId;
+use sdk::handler::exec;
+use serde_json::json;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, Paint, or_dash};
+use crate::shell::value::quoted;
+
+/// Conditions by which operators choose tasks that they change together.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Conditions {
+    /// Only tasks of this kind
+    #[arg(long)]
+    pub(crate) kind: Option<String>,
+    /// Only tasks submitted within this time, such as 1h; the time without a master does not count
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    pub(crate) since: Option<Duration>,
+    /// Only tasks submitted before this one
+    #[arg(long, value_parser = parse::task, value_name = "TASK")]
+    pub(crate) before: Option<TaskId>,
+    /// Only tasks submitted after this one
+    #[arg(long, value_parser = parse::task, value_name = "TASK")]
+    pub(crate) after: Option<TaskId>,
+}
+
+/// The waiting tasks to remove.
+#[derive(Debug, clap::Args)]
+pub struct Purge {
+    #[command(flatten)]
+    conditions: Conditions,
+    /// Remove all waiting tasks
+    #[arg(
+        long,
+        required_unless_present_any = ["kind", "since", "before", "after"],
+        conflicts_with_all = ["kind", "since", "before", "after"]
+    )]
+    all: bool,
+    /// Reason, which is shown with the tasks
+    #[arg(long, default_value = "removed by an operator")]
+    reason: String,
+}
+
+/// Conditions for the tasks to list.
+#[derive(Debug, clap::Args)]
+pub struct Filter {
+    /// Only tasks in one of these states: pending, assigned, done, failed, cancelled, lost
+    #[arg(long, value_delimiter = ',', value_name = "STATE[,STATE]")]
+    pub(crate) state: Vec<String>,
+    /// Only tasks of this kind
+    #[arg(long)]
+    pub(crate) kind: Option<String>,
+    /// Only tasks submitted within this time, such as 1h; the time without a master does not count
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    pub(crate) since: Option<Duration>,
+    /// Only tasks submitted before this one
+    #[arg(long, value_parser = parse::task, value_name = "TASK")]
+    pub(crate) before: Option<TaskId>,
+    /// Only tasks submitted after this one, oldest first; t0 lists all
+    #[arg(long, value_parser = parse::task, value_name = "TASK", conflicts_with = "before")]
+    pub(crate) after: Option<TaskId>,
+    /// Maximum number of tasks to list
+    #[arg(long, default_value_t = LIMIT)]
+    pub(crate) limit: u32,
+    /// True for `tenure task dead ls`, which lists only dead tasks
+    #[arg(skip)]
+    pub(crate) is_dead: bool,
+}
+
+/// Waits for the tasks in their order. Prints each output as soon as that task and all before it have ended. An
+/// unknown task does not end the wait for the others.
+pub(crate) async fn wait(tasks: &[TaskId], frame: &Frame) -> Result<Exit, Diagnostic> {
+    let mut patience = Patience { begin: Instant::now(), has_answered: false };
+    let mut exit = Exit::OK;
+    for id in tasks {
+        match end_of(*id, &mut patience, frame).await {
+            Ok(task) if print_end(&task, tasks.len() > 1, &frame.output) => {}
+            Ok(_) => exit = Exit::FAILED,
+            Err(unknown) if unknown.code == Code::NotFound && tasks.len() > 1 => {
+                frame.output.error(&unknown);
+                exit = unknown.code.into();
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(exit)
+}
+
+/// The state of a wait for the ends of tasks.
+pub(crate) struct Patience {
+    /// The time from which `--timeout` is counted.
+    pub(crate) begin: Instant,
+    /// True if the cluster has answered once. Only then is it worth waiting for a cluster that does not answer.
+    pub(crate) has_answered: bool,
+}
+
+/// Waits until a task has ended, and returns it.
+pub(crate) async fn end_of(id: TaskId, patience: &mut Patience, frame: &Frame) -> Result<Document<Task>, Diagnostic> {
+    let cluster = frame.cluster()?;
+    loop {
+        let left = frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(patience.begin.elapsed()).min(SLICE));
+        let cluster = cluster.clone().timeout(Duration::from_secs(10));
+        let cluster = if patience.has_answered { cluster.patient() } else { cluster };
+        let path = format!("/v1/tasks/{id}?wait={}ms", left.as_millis());
+        let task: Document<Task> = cluster.wait(path, left).await?;
+        patience.has_answered = true;
+        if task.is_final {
+            return Ok(task);
+        }
+        if frame.timeout.is_some_and(|timeout| patience.begin.elapsed() >= timeout) {
+            return Err(Diagnostic::new(Code::Timeout, format!("{id} is still {}", task.state))
+                .hint(format!("the task continues; check it with `tenure task get {id}`")));
+        }
+    }
+}
+
+/// Prints the output of an ended task. Returns true if the task is done; otherwise prints the reason as an error.
+pub(crate) fn print_end(task: &Document<Task>, is_followed: bool, output: &Output) -> bool {
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(task),
+        Format::Name => output.line(&task.id),
+        Format::Table | Format::Wide => print_output(task, is_followed, output),
+    }
+    let is_done = task.state == TaskState::Done;
+    if !is_done {
+        let Task { id, state, attempts, message, .. } = &**task;
+        let is_repeated = *state == TaskState::Failed && *attempts > 1;
+        let often = if is_repeated { format!(" after {attempts} attempts") } else { String::new() };
+        let what = format!("{id} {state}{often}: {}", or_dash(message.as_ref()));
+        let hint = format!("see its history with `tenure task get {id}`");
+        output.error(&Diagnostic::new(Code::TaskFailed, what).hint(hint));
+    }
+    is_done
+}
+
+pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let (conditions, is_oldest_first) = (filter.query(), filter.after.is_some());
+    let mut cursor = match (filter.before, filter.after) {
+        (Some(before), _) => format!("before={before}"),
+        (None, Some(after)) => format!("after={after}"),
+        (None, None) => "newest".to_owned(),
+    };
+    let mut list = output.list("tasks", &["TASK", "KIND", "STATE", "ATTEMPTS", "DETAIL"]);
+    let (mut left, mut next) = (filter.limit, None);
+    // A node returns one page, and limits the time that it searches.
+    while left > 0 {
+        let dead = if filter.is_dead { "&dead" } else { "" };
+        let path = format!("/v1/tasks?{cursor}{dead}&limit={}{conditions}", left.min(PAGE));
+        let page: Tasks<Document<Task>> = cluster.get(path).await?;
+        left -= u32::try_from(page.tasks.len()).unwrap_or(left).min(left);
+        list.page(&page.tasks, |task| &task.id, |task| row(task, output));
+        next = page.next;
+        let Some(next) = &next else { break };
+        cursor = format!("{}={next}", if is_oldest_first { "after" } else { "before" });
+    }
+    list.end(json!({ "next": next }));
+    if let (Some(next), Format::Table | Format::Wide) = (next, output.format()) {
+        let cursor = if is_oldest_first { "after" } else { "before" };
+        let verb = if filter.is_dead { "dead ls" } else { "ls" };
+        output.note(format!("more: tenure task {verb} --{cursor} {next}{}", filter.words()));
+    }
+    Ok(())
+}
+
+pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let Purge { conditions: Conditions { kind, since, before, after }, all, reason } = wanted;
+    let mut request = PurgeTasks {
+        kind,
+        since_ms: since.map(millis),
+        after: after.map(|task| task.to_string()),
+        before: before.map(|task| task.to_string()),
+        all,
+        reason,
+    };
+    let mut removed = PurgedTasks::default();
+    // A node limits the time of one request.
+    loop {
+        // Safe to repeat: a second request removes only the rest.
+        let part: PurgedTasks = match cluster.post("/v1/tasks:purge", &request).await {
+            Ok(part) => part,
+            Err(error) if removed.purged == 0 => return Err(error),
+            Err(error) => return Err(error.cause(format!("{} waiting tasks were removed before", removed.purged))),
+        };
+        removed.purged += part.purged;
+        let Some(next) = part.next else { break };
+        output.status(&format!("{} waiting tasks removed so far", removed.purged));
+        request.after = Some(next);
+    }
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(removed),
+        Format::Name => output.line(removed.purged.to_string()),
+        Format::Table | Format::Wide => output.line(format!("removed waiting tasks: {}", removed.purged)),
+    }
+    Ok(())
+}
+
+fn row(task: &Task, output: &Output) -> Vec<String> {
+    let progress = task.progress.as_ref().map(|progress| match &task.label {
+        Some(node) => format!("{node}: {progress}"),
+        None => progress.to_string(),
+    });
+    let detail = or_dash(task.message.as_ref().or(progress.as_ref()).or(task.label.as_ref()));
+    vec![
+        task.id.clone(),
+        task.kind.clone(),
+        painted(&task.state, output),
+        task.attempts.to_string(),
+        detail.lines().next().unwrap_or_default().chars().take(60).collect(),
+    ]
+}
+
+impl Filter {
+    /// Returns the conditions as a part of a query.
+    fn query(&self) -> String {
+        let conditions = self.conditions().into_iter().flatten();
+        conditions.map(|(name, value)| format!("&{name}={}", escape(&value))).collect()
+    }
+
+    /// Returns the flags that the user has set, for the command that shows the next page.
+    fn words(&self) -> String {
+        let conditions = self.conditions().into_iter().flatten();
+        let mut words: String = conditions.map(|(name, value)| format!(" --{name} {}", quoted(&value))).collect();
+        if self.limit != LIMIT {
+            words.push_str(&format!(" --limit {}", self.limit));
+        }
+        words
+    }
+
+    fn conditions(&self) -> [Option<(&'static str, String)>; 3] {
+        let since = self.since.map(|since| format!("{}ms", since.as_millis()));
+        [
+            (!self.state.is_empty()).then(|| ("state", self.state.join(","))),
+            self.kind.clone().map(|kind| ("kind", kind)),
+            since.map(|since| ("since", since)),
+        ]
+    }
+}
+
+pub(crate) fn show(task: &Document<Task>, output: &Output) {
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(task),
+        Format::Name => output.line(&task.id),
+        Format::Table | Format::Wide => {
+            output.line(format!("{}  {}  {}", task.id, task.kind, painted(&task.state, output)));
+            for event in &task.history {
+                output.line(format!("  {:>8} ms  {}", event.at_ms, event.text));
+            }
+            if !task.after.is_empty() {
+                output.line(format!("  waits for the end of {}", task.after.join(", ")));
+            }
+            if let Some(message) = &task.message {
+                output.line(format!("  {message}"));
+            }
+            if let Some(progress) = &task.progress {
+                output.line(format!("  progress: {progress}"));
+            }
+            if let Some(budget) = task.budget.as_ref().filter(|_| task.state != TaskState::Done) {
+                output.line(format!("  {}", budget_in_words(budget)));
+            }
+            if let Some(dead) = &task.replay_of {
+                output.line(format!("  it replays {dead}"));
+            }
+            if let Some(replay) = &task.replay {
+                output.line(format!("  it was replayed as {replay}"));
+            }
+            if task.output.as_ref().is_some_and(|text| !text.is_empty()) {
+                output.line(output.paint(Paint::Dim, "output"));
+                if output.has_terminal() { quote_output(task, output) } else { print_output(task, true, output) }
+            }
+        }
+    }
+}
+
+/// Says how many retries are used, how long they wait, and how many workers have died.
+pub(crate) fn budget_in_words(budget: &Budget) -> String {
+    let Budget { retries, failures, backoff_ms, worker_deaths, worker_deaths_max } = *budget;
+    let pause = match retries {
+        0 => String::new(),
+        1 => format!(", after {:.1?}", Duration::from_millis(backoff_ms)),
+        _ => format!(
+            ", the first after {:.1?} and each later one after twice the time",
+            Duration::from_millis(backoff_ms)
+        ),
+    };
+    let used = failures.min(retries);
+    format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths} of {worker_deaths_max}")
+}
+
+/// Prints the output of a task unchanged. For a command, its stderr goes to stderr. A missing line end is added only
+/// if more output follows, or on a terminal.
+fn print_output(task: &Task, is_followed: bool, output: &Output) {
+    let Some((stdout, stderr)) = streams(task) else { return };
+    output.bytes(&stdout);
+    if !stdout.is_empty() && !stdout.ends_with(b"\n") && (is_followed || output.has_terminal()) {
+        output.bytes(b"\n");
+    }
+    output.complaints(&stderr);
+}
+
+/// Prints the output of a task as a part of its description: line by line, with escapes for other control characters.
+fn quote_output(task: &Task, output: &Output) {
+    for bytes in streams(task).into_iter().flat_map(<[_; 2]>::from) {
+        String::from_utf8_lossy(&bytes).lines().for_each(|line| output.line(line.replace('\t', "    ")));
+    }
+}
+
+/// Returns the output of a task, and its stderr if it is a command.
+fn streams(task: &Task) -> Option<(Vec<u8>, Vec<u8>)> {
+    let bytes = task.output()?;
+    let report = (task.kind == exec::KIND).then(|| exec::Report::parse(&bytes)).flatten();
+    Some(report.map_or((bytes, Vec::new()), |report| (report.stdout, report.stderr)))
+}
+
+fn painted(state: &TaskState, output: &Output) -> String {
+    let paint = match state {
+        TaskState::Done => Paint::Good,
+        TaskState::Failed | TaskState::Lost => Paint::Bad,
+        TaskState::Cancelled => Paint::Odd,
+        _ => Paint::Head,
+    };
+    output.paint(paint, state.as_str())
+}
+
+/// Time that one request for the end of a task waits at the node.
+const SLICE: Duration = Duration::from_secs(20);
+
+/// Default number of tasks in a list.
+const LIMIT: u32 = 100;
+
+/// Number of tasks that a node returns in one answer.
+const PAGE: u32 = 1_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_budget_shows_failures_apart_from_dead_workers() {
+        let budget = Budget { retries: 3, failures: 4, backoff_ms: 1_000, worker_deaths: 1, worker_deaths_max: 3 };
+        let pause = "the first after 1.0s and each later one after twice the time";
+        assert_eq!(budget_in_words(&budget), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
+        let once = Budget { retries: 0, failures: 1, worker_deaths: 0, ..budget };
+        assert_eq!(budget_in_words(&once), "retries: 0 of 0 used; dead workers: 0 of 3");
+    }
+
+    #[test]
+    fn the_command_for_the_next_page_has_all_conditions() {
+        let filter = Filter {
+            state: vec!["failed".into(), "lost".into()],
+            kind: Some("it's".into()),
+            since: Some(Duration::from_secs(60)),
+            before: None,
+            after: None,
+            limit: 7,
+            is_dead: false,
+        };
+        assert_eq!(filter.words(), r" --state failed,lost --kind 'it'\''s' --since 60000ms --limit 7");
+        assert_eq!(filter.query(), "&state=failed%2Clost&kind=it%27s&since=60000ms");
+    }
+}

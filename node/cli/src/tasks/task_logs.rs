@@ -1,0 +1,136 @@
+//! `tenure task logs`: the output of a task, also while it runs.
+//!
+//! # Invariants
+//!
+//! * The output is printed unchanged and once, even if the node that answers is lost meanwhile.
+//! * With `--follow`, the next attempt follows if one starts. Without it, the command prints one attempt and ends.
+
+use std::time::Duration;
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Document, Task, encoded};
+use protocol::TaskId;
+use serde_json::json;
+
+use crate::shell::frame::Frame;
+use crate::shell::output::Output;
+
+/// Flags of `task logs`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The task
+    #[arg(value_parser = api::parse::task)]
+    task: TaskId,
+    /// Print further output as it comes, until the task has ended; if it runs again, the next run follows
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of the run, counted from 1 [default: the last one; with --follow and no run yet, the first one]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), value_name = "NUMBER")]
+    attempt: Option<u32>,
+}
+
+pub(crate) async fn run(Args { task, follow, attempt }: Args, frame: &Frame) -> Result<(), Diagnostic> {
+    let cluster = frame.cluster()?;
+    let output = &frame.output;
+    let known: Document<Task> = cluster.get(format!("/v1/tasks/{task}")).await?;
+    // The cluster was there, so it is expected to come back.
+    let reader = Reader { cluster: cluster.patient(), output, task, is_following: follow };
+    let first = attempt.unwrap_or(known.attempts);
+    if !follow {
+        return reader.print(first).await;
+    }
+    for number in first.max(1).. {
+        if !reader.begins(number).await? {
+            break;
+        }
+        if number > first.max(1) {
+            output.note(format!("{task}#{number} begins"));
+        }
+        reader.print(number).await?;
+        if attempt.is_some() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+struct Reader<'a> {
+    cluster: Cluster,
+    output: &'a Output,
+    task: TaskId,
+    is_following: bool,
+}
+
+impl Reader<'_> {
+    async fn task(&self) -> Result<Document<Task>, Diagnostic> {
+        self.cluster.get(format!("/v1/tasks/{}", self.task)).await
+    }
+
+    /// Waits until this attempt has begun. Returns false if the task has ended without it.
+    async fn begins(&self, number: u32) -> Result<bool, Diagnostic> {
+        loop {
+            let known = self.task().await?;
+            if known.attempts >= number || known.is_final {
+                return Ok(known.attempts >= number);
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    /// Prints the output of one attempt: all of it if this process follows the task, or else all so far.
+    async fn print(&self, number: u32) -> Result<(), Diagnostic> {
+        let Self { ref cluster, output, task, is_following } = *self;
+        let wait = if is_following { TURN } else { Duration::ZERO };
+        let (mut offset, mut is_noted) = (0, false);
+        loop {
+            let attempt = if number == 0 { String::new() } else { format!("&attempt={number}") };
+            let path = format!("/v1/tasks/{task}/logs?offset={offset}&wait={}ms{attempt}", wait.as_millis());
+            // An unreachable node is given up soon, because another attempt may run elsewhere.
+            let asked = cluster.clone().timeout(cluster.patience().min(PATIENCE)).waiting(wait);
+            let reply = match asked.send(Request::get(path).waits(wait)).await {
+                Ok(reply) => reply,
+                Err(error) if is_following && (error.code == Code::NotFound || error.is_retryable()) => {
+                    if !is_noted {
+                        output.note(&error.message);
+                    }
+                    is_noted = true;
+                    let known = self.task().await?;
+                    // The rest of the output is not within reach.
+                    if known.is_final || known.attempts > number {
+                        return Ok(());
+                    }
+                    tokio::time::sleep(LOOK).await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            let begin = reply.header("x-offset").and_then(|begin| begin.parse().ok()).unwrap_or(offset);
+            if begin > offset {
+                output.note(format!("{} bytes of older output are not stored any more", begin - offset));
+            }
+            if output.is_json() && !reply.body.is_empty() {
+                let (text, encoding) = encoded(&reply.body);
+                let attempt = reply.header("x-attempt");
+                output.json_line(
+                    json!({ "attempt": attempt, "offset": begin, "output": text, "output_encoding": encoding }),
+                );
+            } else {
+                output.bytes(&reply.body);
+            }
+            offset = begin + reply.body.len() as u64;
+            if reply.header("x-last").is_some() || (!is_following && reply.body.is_empty()) {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Time of one request for further output.
+const TURN: Duration = Duration::from_secs(10);
+
+/// Time limit for an answer, in addition to [`TURN`].
+const PATIENCE: Duration = Duration::from_secs(4);
+
+/// Pause before the next look at a task that has no further attempt yet.
+const LOOK: Duration = Duration::from_millis(300);

@@ -1,0 +1,86 @@
+//! `tenure task`: the verbs for tasks.
+
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::CancelTask;
+use protocol::TaskId;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::signals::unread;
+use crate::tasks::task::{Filter, Purge, list, purge, show, wait};
+use crate::tasks::{dead_tasks, task_logs};
+
+/// The verbs under `task`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Show one task with its history
+    ///
+    /// The times are cluster time: milliseconds since the cluster was created, without those in which it had no leader.
+    #[command(alias = "show")]
+    Get {
+        /// The task
+        #[arg(value_parser = parse::task)]
+        task: TaskId,
+    },
+    /// List tasks, newest first
+    #[command(alias = "list")]
+    Ls(Filter),
+    /// Print the output of a task, also while it runs
+    ///
+    /// This is all that its command has written to stdout and stderr, or what its handler has logged. The node that ran the
+    /// task keeps it for some time. `tenure task get` shows the result.
+    #[command(alias = "log")]
+    Logs(task_logs::Args),
+    /// Wait until tasks have ended, and print their outputs; with several tasks, each output ends with a newline
+    Wait {
+        /// The tasks
+        #[arg(value_parser = parse::task, required = true)]
+        tasks: Vec<TaskId>,
+    },
+    /// Cancel a task that has not ended
+    Cancel {
+        /// The task
+        #[arg(value_parser = parse::task)]
+        task: TaskId,
+        /// Reason, which is shown with the task
+        #[arg(long, default_value = "cancelled by an operator")]
+        reason: String,
+    },
+    /// Remove tasks that wait for a worker
+    ///
+    /// Only waiting tasks are removed, so there is no --state. Tasks that run continue. A client that waits for a
+    /// removed task sees it as cancelled.
+    Purge(Purge),
+    /// List, replay and drop dead tasks: those that failed for good or were lost
+    #[command(subcommand)]
+    Dead(dead_tasks::Verb),
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let output = &frame.output;
+    match verb {
+        Verb::Get { task } => show(&frame.cluster()?.get(format!("/v1/tasks/{task}")).await?, output),
+        Verb::Ls(filter) => list(filter, frame).await?,
+        Verb::Logs(args) => {
+            return tokio::select! {
+                result = task_logs::run(args, frame) => result.map(|()| Exit::OK),
+                exit = unread() => Ok(exit),
+            };
+        }
+        Verb::Wait { tasks } => {
+            return tokio::select! {
+                result = wait(&tasks, frame) => result,
+                exit = unread() => Ok(exit),
+            };
+        }
+        Verb::Cancel { task, reason } => {
+            // Safe to repeat: a second request changes nothing.
+            let path = format!("/v1/tasks/{task}/cancel");
+            show(&frame.cluster()?.post(path, &CancelTask { reason }).await?, output);
+        }
+        Verb::Purge(conditions) => purge(conditions, frame).await?,
+        Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,
+    }
+    Ok(Exit::OK)
+}

@@ -1,0 +1,235 @@
+//! Benchmark of a cluster in which up to a million tasks wait for a worker that never comes.
+//!
+//! | figure | meaning |
+//! |---|---|
+//! | `submit_empty`, `submit_full` | waiting tasks submitted per second: the first tenth of them, and the last |
+//! | `status`, `list` | `GET /v1/status`, and a list of the newest 100 tasks |
+//! | `run_one` | from the submission of a task that a worker can run to its result |
+//! | `rss` | memory in RAM, of the node that holds most |
+//! | `master_killed_task` | from `kill -9` to the master until a worker has finished a task that was submitted after the kill |
+//! | `master_killed_task_empty` | the same before any task waits |
+//! | `master_killed_task.ratio` | the median with waiting tasks, divided by the median without |
+//! | `restart` | from the start of a killed follower until it is ready and has applied all that was recorded before |
+//!
+//! # Invariants
+//!
+//! * All figures but `submit_empty` and `master_killed_task_empty` are measured while all tasks wait.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::Status;
+use cli::shell::output::{Output, ms};
+use protocol::state::TaskSpec;
+use protocol::version::Version;
+use sdk::client::Client;
+use sdk::error::Error;
+
+use super::figure::{Figure, Latencies, median_and_max};
+use super::load::Load;
+use super::rig::Rig;
+use super::usage::resident_mib;
+
+/// The numbers of waiting tasks that can be measured. The standard quota has no room for many more.
+pub(super) const WAITING: RangeInclusive<i64> = 1_000..=1_200_000;
+
+/// Measures all figures with `waiting` tasks. Nodes are killed `rounds` times for each figure that needs it.
+pub(super) async fn measure(
+    rig: &mut Rig,
+    waiting: u32,
+    rounds: u32,
+    length: Duration,
+    output: &Output,
+) -> Result<Vec<Figure>, Diagnostic> {
+    let empty = repeat(rig, "backlog.master_killed_task_empty", Case::MasterKilled, rounds, output).await?;
+    rig.mend().await?;
+    // A new cluster begins with the first version, which has room for few tasks.
+    let has_room = |status: &Status| status.version >= Some(Version::LARGE_BACKLOG.0);
+    until(rig, 0, has_room, "the cluster did not reach the version for a large backlog").await?;
+    let mut figures = Vec::from(fill(&rig.client, waiting, output).await?);
+    figures.extend(answers(rig, length).await?);
+    let largest = resident(rig)?;
+    output.note(format!("the largest node has {largest:.0} MiB in RAM"));
+    figures.push(Figure::new("backlog.rss", largest, "MiB"));
+    let full = repeat(rig, "backlog.master_killed_task", Case::MasterKilled, rounds, output).await?;
+    let ratio = full[0].value / empty[0].value;
+    figures.extend(full.into_iter().chain(empty));
+    figures.push(Figure::new("backlog.master_killed_task.ratio", ratio, ""));
+    figures.extend(repeat(rig, "backlog.restart", Case::Restarted, rounds, output).await?);
+    Ok(figures)
+}
+
+#[derive(Clone, Copy)]
+enum Case {
+    MasterKilled,
+    Restarted,
+}
+
+/// Measures one case `rounds` times. Returns the median and the maximum.
+async fn repeat(
+    rig: &mut Rig,
+    name: &str,
+    case: Case,
+    rounds: u32,
+    output: &Output,
+) -> Result<[Figure; 2], Diagnostic> {
+    let mut spans = Vec::new();
+    for round in 1..=rounds {
+        rig.mend().await?;
+        let span = match case {
+            Case::MasterKilled => to_next_result(rig).await?,
+            Case::Restarted => to_catch_up(rig).await?,
+        };
+        output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
+        spans.push(span);
+    }
+    Ok(median_and_max(name, &spans))
+}
+
+/// Kills the master and submits a task at once. Returns the time until a worker has finished the task.
+async fn to_next_result(rig: &mut Rig) -> Result<Duration, Diagnostic> {
+    // After this task, the client has its session and has found the master. So only the failover is measured.
+    run_one(&rig.client).await?;
+    let master = rig.master().await?;
+    let begin = Instant::now();
+    rig.own_mut()?.kill(master);
+    run_one(&rig.client).await?;
+    let span = begin.elapsed();
+    restart(rig, master).await?;
+    Ok(span)
+}
+
+/// Kills a follower and restarts it. Returns the time from its start until it has caught up.
+async fn to_catch_up(rig: &mut Rig) -> Result<Duration, Diagnostic> {
+    let master = rig.master().await?;
+    let follower = (master + 1) % rig.own()?.len();
+    rig.own_mut()?.kill(follower);
+    restart(rig, follower).await
+}
+
+/// Restarts a node that was killed. Returns the time until it is ready and has applied all that was recorded before.
+async fn restart(rig: &mut Rig, place: usize) -> Result<Duration, Diagnostic> {
+    let newest = rig.client.status().await?.revision.0;
+    let begin = Instant::now();
+    let processes = rig.own_mut()?;
+    processes.restart(place)?;
+    processes.ready(PATIENCE).await?;
+    let has_caught_up = |status: &Status| status.revision >= newest;
+    until(rig, place, has_caught_up, "the restarted node did not catch up").await?;
+    Ok(begin.elapsed())
+}
+
+/// Waits until the status of a node meets a condition.
+async fn until(rig: &Rig, place: usize, is_met: impl Fn(&Status) -> bool, otherwise: &str) -> Result<(), Diagnostic> {
+    let processes = rig.own()?;
+    let begin = Instant::now();
+    while begin.elapsed() < PATIENCE {
+        if processes.get::<Status>(place, "/v1/status").await.is_some_and(|status| is_met(&status)) {
+            return Ok(());
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Err(Diagnostic::new(Code::Timeout, format!("{otherwise} within {} s", PATIENCE.as_secs())))
+}
+
+/// Submits all waiting tasks in ten parts. Returns the rates of the first part and of the last.
+async fn fill(client: &Client, waiting: u32, output: &Output) -> Result<[Figure; 2], Diagnostic> {
+    let (mut rates, mut submitted) = (Vec::new(), 0);
+    for count in tenths(waiting) {
+        let rate = submit(client, count).await?;
+        submitted += count;
+        output.note(format!("{submitted} of {waiting} tasks wait: {rate:.0} submitted per second"));
+        rates.push(rate);
+    }
+    Ok([
+        Figure::new("backlog.submit_empty.per_s", rates[0], "1/s"),
+        Figure::new("backlog.submit_full.per_s", rates[rates.len() - 1], "1/s"),
+    ])
+}
+
+/// Divides a number into ten parts that differ by one at most.
+fn tenths(total: u32) -> impl Iterator<Item = u32> {
+    (0..10).map(move |part| total * (part + 1) / 10 - total * part / 10)
+}
+
+/// Submits tasks that no worker can run, one batch after the other. Returns the number of tasks per second.
+async fn submit(client: &Client, count: u32) -> Result<f64, Error> {
+    // No node of the benchmark has this label.
+    let needs = BTreeMap::from([("bench".to_owned(), "nowhere".to_owned())]);
+    let spec = TaskSpec { needs, ..TaskSpec::new(KIND, PAYLOAD) };
+    let begin = Instant::now();
+    let mut left = count;
+    while left > 0 {
+        let batch = left.min(BATCH);
+        client.submit_all(vec![spec.clone(); batch as usize]).await?;
+        left -= batch;
+    }
+    Ok(f64::from(count) / begin.elapsed().as_secs_f64())
+}
+
+/// Measures requests, and tasks that run, one after the other.
+async fn answers(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    let cluster = Cluster::new(rig.own()?.https());
+    let mut figures = Vec::from(request(&cluster, "backlog.status", "/v1/status", length).await?);
+    figures.extend(request(&cluster, "backlog.list", "/v1/tasks?newest&limit=100", length).await?);
+    let load = Load { name: "backlog.run_one", width: 1, length };
+    figures.extend(load.run(rig, |_| run_one(&rig.client)).await?);
+    Ok(figures)
+}
+
+/// Reads a path again and again, until the time is over.
+async fn request(cluster: &Cluster, name: &str, path: &str, length: Duration) -> Result<[Figure; 2], Diagnostic> {
+    // The first request opens the connection, so it is not counted.
+    cluster.send(Request::get(path)).await?;
+    let mut latencies = Latencies::new();
+    let begin = Instant::now();
+    while begin.elapsed() < length {
+        let at = Instant::now();
+        cluster.send(Request::get(path)).await?;
+        latencies.add(at.elapsed());
+    }
+    Ok(latencies.figures(name))
+}
+
+/// Submits a task that every worker can run, and waits for its result.
+async fn run_one(client: &Client) -> Result<(), Error> {
+    client.submit_raw(KIND, "").keep(KEEP).await?.result().await.map(drop)
+}
+
+/// Returns the memory of the node that holds most, in MiB.
+fn resident(rig: &Rig) -> Result<f64, Diagnostic> {
+    let processes = rig.own()?;
+    let nodes = (0..processes.len()).filter_map(|place| resident_mib(processes.pid(place)?));
+    Ok(nodes.fold(f64::NAN, f64::max))
+}
+
+const KIND: &str = "tenure.noop";
+
+const PAYLOAD: &[u8] = &[b'p'; 100];
+
+const BATCH: u32 = 500;
+
+/// Long enough for reading the result, and short enough not to fill the cluster.
+const KEEP: Duration = Duration::from_secs(120);
+
+/// Longer than in other benchmarks, because a node that starts reads all waiting tasks from its disk.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_of_every_number_of_tasks_add_up() {
+        for total in [1_000, 1_001, 999_999, 1_200_000] {
+            let parts: Vec<u32> = tenths(total).collect();
+            assert_eq!((parts.len(), parts.iter().sum::<u32>()), (10, total));
+            assert!(parts.iter().all(|part| part.abs_diff(total / 10) <= 1), "{parts:?}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Benchmark of reads and writes of keys, one after the other and many at once.
+
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+
+use super::figure::Figure;
+use super::load::Load;
+use super::rig::Rig;
+
+/// Measures all cases.
+pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::new();
+    for (kind, name, widths) in CASES {
+        for &width in widths {
+            figures.extend(one(rig, kind, name, width, length).await?);
+        }
+    }
+    Ok(figures)
+}
+
+/// Measures only the writes, with `width` of them in flight.
+pub(super) async fn writes(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    one(rig, Kind::Write, "write", width, length).await
+}
+
+async fn one(rig: &Rig, kind: Kind, name: &str, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    let name = format!("kv.{name}_{width}");
+    let load = Load { name: &name, width, length };
+    let once = async |place: usize| {
+        let (kv, key) = (rig.client.kv(), format!("bench/{place}"));
+        match kind {
+            Kind::Write => kv.put(key, VALUE).await.map(drop),
+            Kind::ReadLinearizable => kv.get(key).await.map(drop),
+            Kind::ReadStale => kv.get(key).stale().await.map(drop),
+        }
+    };
+    Ok(load.run(rig, once).await?)
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Write,
+    ReadLinearizable,
+    ReadStale,
+}
+
+/// The operation, its name, and the numbers of operations in flight.
+const CASES: [(Kind, &str, &[usize]); 3] = [
+    (Kind::Write, "write", &[1, 128, 512]),
+    (Kind::ReadLinearizable, "read_lin", &[1, 128]),
+    (Kind::ReadStale, "read_stale", &[1, 128]),
+];
+
+/// 256 bytes, like a small record.
+const VALUE: &[u8] = &[b'v'; 256];

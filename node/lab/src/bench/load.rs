@@ -1,0 +1,59 @@
+//! A load: one operation that is repeated, with a fixed number in flight. It measures the latency, the rate, and the
+//! cost for the nodes.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::try_join_all;
+use sdk::error::Error;
+
+use super::figure::{Figure, Latencies};
+use super::rig::Rig;
+use super::usage::Usage;
+
+/// A load and its name.
+pub(super) struct Load<'a> {
+    pub(super) name: &'a str,
+    /// Number of operations in flight.
+    pub(super) width: usize,
+    pub(super) length: Duration,
+}
+
+impl Load<'_> {
+    /// Calls `once` with its index among the `width`, until the time is over. Before that, it runs for a tenth of the
+    /// time without counting.
+    pub(super) async fn run<F>(&self, rig: &Rig, once: impl Fn(usize) -> F) -> Result<Vec<Figure>, Error>
+    where
+        F: Future<Output = Result<(), Error>>,
+    {
+        self.repeat(self.length / 10, &once).await?;
+        let before = rig.usage();
+        let (latencies, took) = self.repeat(self.length, &once).await?;
+        let used = rig.usage().zip(before).map(|(after, before)| after.since(before));
+        let rate = latencies.count() as f64 / took.as_secs_f64();
+        let mut figures = vec![Figure::new(format!("{}.per_s", self.name), rate, "1/s")];
+        figures.extend(latencies.figures(self.name));
+        figures.extend(used.into_iter().flat_map(|used: Usage| used.figures(self.name, latencies.count())));
+        Ok(figures)
+    }
+
+    async fn repeat<F>(&self, length: Duration, once: &impl Fn(usize) -> F) -> Result<(Latencies, Duration), Error>
+    where
+        F: Future<Output = Result<(), Error>>,
+    {
+        let begin = Instant::now();
+        let loops = (0..self.width).map(|place| async move {
+            let mut latencies = Latencies::new();
+            while begin.elapsed() < length {
+                let at = Instant::now();
+                once(place).await?;
+                latencies.add(at.elapsed());
+            }
+            Ok::<_, Error>(latencies)
+        });
+        let mut all = Latencies::new();
+        for latencies in try_join_all(loops).await? {
+            all.merge(&latencies);
+        }
+        Ok((all, begin.elapsed()))
+    }
+}

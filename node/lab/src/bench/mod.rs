@@ -1,0 +1,215 @@
+//! `tenure bench`: benchmarks that compare each figure with its target.
+//!
+//! They run on their own clusters of three child processes, unless `--node` names a cluster. The benchmark is a
+//! client like any other: a process outside the cluster, on the links that the library offers. Only `decisions` runs
+//! the state machines in this process.
+//!
+//! A load has five figures: `.per_s`, `.p50` and `.p99`, and the cost of one operation for all nodes together: `.cpu`
+//! in microseconds of processor time, and `.disk` in bytes that were sent to the disk.
+//!
+//! # Invariants
+//!
+//! * A figure is the measured value, even if it is bad. Only the verdict compares it with the target.
+//! * Only what a client can see is measured. A failover is complete when a write is acknowledged or a task runs, not
+//!   when a node says so.
+
+mod backlog;
+mod decisions;
+mod failover;
+mod figure;
+mod idle;
+mod kv;
+mod load;
+mod netns;
+pub mod primitives;
+mod rig;
+mod secure;
+mod strangers;
+mod target;
+mod tasks;
+mod usage;
+mod zookeeper;
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use cli::shell::exit::Exit;
+use cli::shell::frame::Frame;
+use cli::shell::output::{Format, Output, Paint};
+use cli::shell::signals::interrupted;
+use figure::Figure;
+use rig::Rig;
+use serde_json::{Value, json};
+
+/// Flags of `bench`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The benchmark to run
+    #[arg(value_enum, default_value = "all")]
+    name: Name,
+    /// Number of times to measure each fault, each start of a cluster, and each mode of `secure`
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rounds: u32,
+    /// Time for which every rate is measured
+    #[arg(long, default_value = "3s", value_parser = parse::duration, value_name = "TIME")]
+    length: Duration,
+    /// With `backlog` and `decisions`: number of tasks that wait
+    #[arg(long, default_value_t = 1_000_000, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(backlog::WAITING))]
+    waiting: u32,
+    /// With `failover` and `secure`: run every node in a network namespace of its own; `failover` breaks the network.
+    /// Needs root
+    #[arg(long)]
+    netns: bool,
+}
+
+/// The benchmarks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Name {
+    /// Time from the failure of a master or worker until the next write, or until a task runs
+    Failover,
+    /// Reads and writes of keys
+    Kv,
+    /// Tasks, from submission to result
+    Tasks,
+    /// CPU, memory and disk use of an idle node, and the time until a new cluster accepts a write
+    Node,
+    /// Transactions, watches, locks and sessions, and the time until a killed process loses its lock
+    Primitives,
+    /// Submissions, memory, failovers and restarts while many tasks wait
+    Backlog,
+    /// Time that the master needs to grant a task while many others wait, without disk and network
+    Decisions,
+    /// Keys and tasks with encrypted traffic between nodes, beside the same without encryption
+    Secure,
+    /// Writes to a cluster with a secret, while its nodes refuse invalid gossip and silent connections
+    Strangers,
+    /// The port for ZooKeeper's clients, beside ZooKeeper itself; needs `java`, and ZooKeeper from Debian or in CLASSPATH
+    Zookeeper,
+    /// The first five; the others need much memory or take minutes
+    All,
+}
+
+/// Runs the verb.
+///
+/// # Errors
+///
+/// If the cluster does not start or is not reached. A missed target is no error, but makes the exit code 1.
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    if args.netns {
+        return on_networks(args, frame).await;
+    }
+    tokio::select! {
+        result = bench(&args, frame) => result,
+        exit = interrupted() => Ok(exit),
+    }
+}
+
+/// Runs on threads of its own. They handle Ctrl-C themselves, because they must remove their networks.
+async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    if !matches!(args.name, Name::Failover | Name::Secure) || frame.names_nodes() {
+        return Err(Diagnostic::new(
+            Code::Usage,
+            "--netns works only with the benchmarks `failover` and `secure`, and not with --node",
+        )
+        .hint("run `tenure bench failover --netns`"));
+    }
+    let output = frame.output.clone();
+    let measure = move || match args.name {
+        Name::Secure => {
+            netns::inside(3, async |network| secure::measure(args.rounds, args.length, Some(network), &output).await)
+        }
+        _ => netns::measure(args.rounds, &output),
+    };
+    let measured = tokio::task::spawn_blocking(measure).await;
+    match measured.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?? {
+        Ok(figures) => Ok(show(&figures, &frame.output)),
+        Err(exit) => Ok(exit),
+    }
+}
+
+async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let wants = |name: Name| args.name == name || args.name == Name::All;
+    let mut figures = Vec::new();
+    if frame.names_nodes() && !matches!(args.name, Name::Kv | Name::Tasks) {
+        return Err(Diagnostic::new(
+            Code::Usage,
+            "only `kv` and `tasks` can use --node; the other benchmarks start their own clusters",
+        )
+        .hint("leave out --node, or run `kv` or `tasks`"));
+    }
+    if wants(Name::Kv) || wants(Name::Tasks) {
+        let rig =
+            if frame.names_nodes() { Rig::find(&frame.cluster()?).await? } else { Rig::start(SLOTS_MANY).await? };
+        if wants(Name::Kv) {
+            figures.extend(kv::measure(&rig, args.length).await?);
+        }
+        if wants(Name::Tasks) {
+            figures.extend(tasks::measure(&rig, args.length).await?);
+        }
+    }
+    if wants(Name::Failover) {
+        let mut rig = Rig::start(SLOTS_FEW).await?;
+        figures.extend(failover::measure(&mut rig, args.rounds, &frame.output).await?);
+    }
+    if wants(Name::Node) {
+        figures.extend(idle::measure(args.rounds, args.length, &frame.output).await?);
+    }
+    if wants(Name::Primitives) {
+        figures.extend(primitives::measure(args.rounds, args.length, &frame.output).await?);
+    }
+    if args.name == Name::Secure {
+        figures.extend(secure::measure(args.rounds, args.length, None, &frame.output).await?);
+    }
+    if args.name == Name::Strangers {
+        figures.extend(strangers::measure(args.rounds, args.length, &frame.output).await?);
+    }
+    if args.name == Name::Zookeeper {
+        figures.extend(zookeeper::measure(args.rounds, args.length, &frame.output).await?);
+    }
+    if args.name == Name::Backlog {
+        let mut rig = Rig::start(SLOTS_FEW).await?;
+        figures.extend(backlog::measure(&mut rig, args.waiting, args.rounds, args.length, &frame.output).await?);
+    }
+    if args.name == Name::Decisions {
+        figures.extend(decisions::measure(args.waiting, args.length, &frame.output).await?);
+    }
+    Ok(show(&figures, &frame.output))
+}
+
+/// Prints the figures. Returns [`Exit::FAILED`] if a target was missed.
+fn show(figures: &[Figure], output: &Output) -> Exit {
+    print(figures, output);
+    if figures.iter().any(|figure| figure.pass() == Some(false)) { Exit::FAILED } else { Exit::OK }
+}
+
+fn print(figures: &[Figure], output: &Output) {
+    if output.is_json() {
+        let figures: Vec<Value> = figures.iter().map(Figure::to_json).collect();
+        output.json(json!({ "figures": figures }));
+        return;
+    }
+    if output.format() == Format::Name {
+        figures.iter().for_each(|figure| output.line(&figure.name));
+        return;
+    }
+    let rows: Vec<Vec<String>> = figures
+        .iter()
+        .map(|figure| {
+            let verdict = match figure.pass() {
+                Some(true) => output.paint(Paint::Good, &format!("{} pass", output.symbol("✓"))),
+                Some(false) => output.paint(Paint::Bad, &format!("{} miss", output.symbol("✕"))),
+                None => "-".to_owned(),
+            };
+            vec![figure.name.clone(), figure.shown(), figure.unit.to_owned(), figure.shown_target(), verdict]
+        })
+        .collect();
+    output.table(&["NAME", "VALUE", "UNIT", "TARGET", "VERDICT"], &rows);
+}
+
+/// Enough for all tasks in flight, so that the cluster is measured and not its slots.
+const SLOTS_MANY: u32 = 128;
+
+/// More than the processors of a small machine, because the tasks of a failover wait or do nothing.
+const SLOTS_FEW: u32 = 8;

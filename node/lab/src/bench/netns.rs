@@ -1,0 +1,479 @@
+//! Benchmark of failovers in a broken network, with every node in a network namespace of its own.
+//!
+//! | figure | meaning |
+//! |---|---|
+//! | `killed`, `frozen`, `cut_off`, `deaf`, `mute` | time from the fault of the master to the next acknowledged write |
+//! | `all_killed` | time from `kill -9` to all nodes, which are restarted at once, to the next acknowledged write |
+//! | `quorum_regained` | time from the end of a cut between all nodes to an acknowledged write through the former master |
+//! | `lost_acks` | acknowledged writes that could not be read after an outage, a freeze or a cut, in all rounds |
+//! | `minority_acks` | writes that a master without a quorum acknowledged during a freeze or cut, in all rounds |
+//! | `healed` | time from the end of a freeze or cut (of a master or a follower) to an acknowledged write through that node |
+//! | `healed_epochs` | new epochs after the end of a freeze or cut, in all rounds |
+//! | `bridge`, `ring` | five nodes: two pairs connected by one node; a ring in which each node reaches only its two neighbours |
+//! | `loss_N.rate_share` | writes per second while N percent of the packets between nodes are lost, in percent of the rate without loss |
+//!
+//! The clients run in the router's namespace. None of their packets is dropped, and they can ask any node.
+//!
+//! # Invariants
+//!
+//! * Every cut is undone and every namespace removed, also after an error or Ctrl-C.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Role, Status};
+use cli::shell::exit::Exit;
+use cli::shell::output::{Output, ms};
+use cli::shell::signals::interrupted;
+use sdk::client::Client;
+use tokio::task::JoinHandle;
+
+use super::figure::{Figure, median_and_max};
+use super::rig::Rig;
+use crate::processes::Network;
+
+/// Measures all figures, with every fault `rounds` times. If the process was interrupted, returns its exit code
+/// instead.
+pub(super) fn measure(rounds: u32, output: &Output) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
+    let mut figures = Vec::new();
+    let parts: [(u8, Part); 2] = [(3, Part::Three), (5, Part::Five)];
+    for (nodes, part) in parts {
+        match inside(nodes, async |network| part.measure(network, rounds, output).await)? {
+            Ok(more) => figures.extend(more),
+            Err(exit) => return Ok(Err(exit)),
+        }
+    }
+    Ok(Ok(figures))
+}
+
+/// Measures inside of a new network for so many nodes. If the process was interrupted, returns its exit code instead.
+pub(super) fn inside(
+    nodes: u8,
+    measure: impl AsyncFnOnce(&Arc<Network>) -> Result<Vec<Figure>, Diagnostic> + Send,
+) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
+    let network = Arc::new(Network::new(nodes)?);
+    // All threads of this runtime are created inside of the network.
+    network.inside(|| {
+        let runtime = tokio::runtime::Runtime::new()
+            .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start a runtime: {error}")))?;
+        runtime.block_on(async {
+            tokio::select! {
+                figures = measure(&network) => figures.map(Ok),
+                exit = interrupted() => Ok(Err(exit)),
+            }
+        })
+    })?
+}
+
+/// A part of the benchmark that needs a cluster of its own.
+#[derive(Clone, Copy)]
+enum Part {
+    Three,
+    Five,
+}
+
+impl Part {
+    async fn measure(self, network: &Arc<Network>, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+        let mut stage = Stage::start(network.clone(), self).await?;
+        match self {
+            Self::Three => {
+                let mut totals = Totals::default();
+                let mut figures = failovers(&mut stage, rounds, &mut totals, output).await?;
+                figures.extend(outages(&mut stage, rounds, &mut totals, output).await?);
+                figures.extend(totals.figures());
+                figures.extend(losses(&mut stage, output).await?);
+                Ok(figures)
+            }
+            Self::Five => partial_cuts(&mut stage, output).await,
+        }
+    }
+}
+
+/// A cluster on a network.
+struct Stage {
+    rig: Rig,
+    network: Arc<Network>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Harm {
+    Killed,
+    Frozen,
+    CutOff,
+    Deaf,
+    Mute,
+    /// A follower is cut off instead of the master.
+    Follower,
+}
+
+/// The cause of a lost quorum.
+#[derive(Clone, Copy)]
+enum Outage {
+    AllKilled,
+    QuorumLost,
+}
+
+/// The consequences of one fault.
+#[derive(Default)]
+struct Outcome {
+    /// Time until the next acknowledged write.
+    gap: Duration,
+    minority_acks: usize,
+    /// Time from the end of the freeze or cut, if there was one, to an acknowledged write through the node.
+    healed: Option<Duration>,
+    healed_epochs: u64,
+    lost_acks: usize,
+}
+
+/// Numbers over all rounds of all faults.
+#[derive(Default)]
+struct Totals {
+    healed: Vec<Duration>,
+    healed_epochs: u64,
+    minority_acks: usize,
+    lost_acks: usize,
+}
+
+impl Totals {
+    fn figures(&self) -> Vec<Figure> {
+        let mut figures = Vec::from(median_and_max("failover.netns.healed", &self.healed));
+        let counts = [
+            ("healed_epochs", self.healed_epochs as f64),
+            ("minority_acks", self.minority_acks as f64),
+            ("lost_acks", self.lost_acks as f64),
+        ];
+        figures.extend(counts.map(|(name, count)| Figure::new(format!("failover.netns.{name}"), count, "")));
+        figures
+    }
+}
+
+async fn failovers(
+    stage: &mut Stage,
+    rounds: u32,
+    totals: &mut Totals,
+    output: &Output,
+) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::new();
+    for (name, harm) in HARMS {
+        let mut gaps = Vec::new();
+        for round in 1..=rounds {
+            let outcome = stage.harm(harm).await?;
+            let epochs = outcome.healed_epochs;
+            let back = outcome.healed.map_or(String::new(), |span| {
+                format!(", writes again {:.0} ms after the end of the fault, {epochs} new epochs", ms(span))
+            });
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms{back}", ms(outcome.gap)));
+            gaps.push(outcome.gap);
+            totals.healed.extend(outcome.healed);
+            totals.minority_acks += outcome.minority_acks;
+            totals.healed_epochs += outcome.healed_epochs;
+            totals.lost_acks += outcome.lost_acks;
+        }
+        figures.extend(median_and_max(&format!("failover.netns.{name}"), &gaps));
+    }
+    Ok(figures)
+}
+
+/// Measures outages, in which no node can lead for a while: the time until the cluster works again, and the number of
+/// lost writes.
+async fn outages(
+    stage: &mut Stage,
+    rounds: u32,
+    totals: &mut Totals,
+    output: &Output,
+) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::new();
+    for (name, outage) in [("all_killed", Outage::AllKilled), ("quorum_regained", Outage::QuorumLost)] {
+        let mut spans = Vec::new();
+        for round in 1..=rounds {
+            stage.rig.mend().await?;
+            let keys: Vec<String> = (0..KEYS).map(|number| format!("{KEY}/{name}/{round}/{number}")).collect();
+            for key in &keys {
+                stage.rig.client.kv().put(key, "acknowledged").await?;
+            }
+            let span = match outage {
+                Outage::AllKilled => stage.kill_all().await?,
+                Outage::QuorumLost => stage.lose_quorum(totals).await?,
+            };
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
+            spans.push(span);
+            for key in &keys {
+                totals.lost_acks += usize::from(stage.rig.client.kv().get(key).await?.is_none());
+            }
+        }
+        figures.extend(median_and_max(&format!("failover.netns.{name}"), &spans));
+    }
+    Ok(figures)
+}
+
+/// Measures cuts during which the master always reaches a majority. Clients should not notice them.
+async fn partial_cuts(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::new();
+    for name in ["bridge", "ring"] {
+        let (mut gap, mut changes) = (Duration::ZERO, 0);
+        for round in 1..=PARTIAL_ROUNDS {
+            stage.rig.mend().await?;
+            let (master, before) = stage.reign().await?;
+            let joint = (master + 1) % 5;
+            let is_near = |place| place == master || place == (master + 2) % 5;
+            let is_cut = match name {
+                "bridge" => stage.network.allow(|a, b| a == joint || b == joint || is_near(a) == is_near(b)),
+                _ => stage.network.allow(|a, b| (a + 1) % 5 == b || (b + 1) % 5 == a),
+            };
+            is_cut?;
+            let acks = repeat(&stage.rig.client, 1, PARTIAL_LENGTH).await;
+            let longest = acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(PARTIAL_LENGTH);
+            let (_, after) = stage.reign().await?;
+            stage.network.heal()?;
+            output.note(format!("{name} {round}/{PARTIAL_ROUNDS}: longest gap {:.0} ms", ms(longest)));
+            gap = gap.max(longest);
+            changes = changes.max(after - before);
+        }
+        figures.push(Figure::new(format!("failover.netns.{name}.longest_gap"), ms(gap), "ms"));
+        figures.push(Figure::new(format!("failover.netns.{name}.leader_changes"), changes as f64, ""));
+    }
+    Ok(figures)
+}
+
+async fn losses(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::new();
+    let mut lossless = f64::NAN;
+    for percent in [0, 5, 10, 20] {
+        stage.rig.mend().await?;
+        let (_, before) = stage.reign().await?;
+        stage.network.lose(percent)?;
+        let acks = repeat(&stage.rig.client, LOSS_WIDTH, LOSS_LENGTH).await;
+        stage.network.lose(0)?;
+        let rate = acks.len() as f64 / LOSS_LENGTH.as_secs_f64();
+        let (_, after) = stage.reign().await?;
+        output.note(format!("{percent} % packet loss: {rate:.0} writes per second, {} leader changes", after - before));
+        if percent == 0 {
+            lossless = rate;
+            figures.push(Figure::new("failover.netns.loss_0.per_s", rate, "1/s"));
+            continue;
+        }
+        let name = format!("failover.netns.loss_{percent}");
+        figures.push(Figure::new(format!("{name}.rate_share"), 100.0 * rate / lossless, "%"));
+        figures.push(Figure::new(format!("{name}.leader_changes"), (after - before) as f64, ""));
+    }
+    Ok(figures)
+}
+
+impl Stage {
+    async fn start(network: Arc<Network>, part: Part) -> Result<Self, Diagnostic> {
+        let nodes = if let Part::Three = part { 3 } else { 5 };
+        Ok(Self { rig: Rig::on(network.clone(), nodes).await?, network })
+    }
+
+    async fn harm(&mut self, harm: Harm) -> Result<Outcome, Diagnostic> {
+        self.rig.mend().await?;
+        let (master, _) = self.reign().await?;
+        let count = self.rig.own()?.len();
+        let victim = if harm == Harm::Follower { (master + 1) % count } else { master };
+        let lonely = Lonely::begin(self.rig.client_of(victim).await?).await?;
+        let client = self.rig.client.clone();
+        for _ in 0..3 {
+            client.kv().put(KEY, "before").await?;
+        }
+        let begin = Instant::now();
+        match harm {
+            Harm::Killed => self.rig.own_mut()?.kill(victim),
+            Harm::Frozen => self.rig.own_mut()?.pause(victim),
+            Harm::CutOff | Harm::Follower => self.network.allow(|from, to| from != victim && to != victim)?,
+            Harm::Deaf => self.network.allow(|_, to| to != victim)?,
+            Harm::Mute => self.network.allow(|from, _| from != victim)?,
+        }
+        let cut = Instant::now();
+        client.kv().put(KEY, "after").await?;
+        let mut outcome = Outcome { gap: begin.elapsed(), ..Outcome::default() };
+        if harm == Harm::Killed {
+            lonely.end().await;
+            return Ok(outcome);
+        }
+        tokio::time::sleep(HOLD).await;
+        let (_, before) = self.reign().await?;
+        let heal = Instant::now();
+        match harm {
+            Harm::Frozen => self.rig.own_mut()?.resume(victim),
+            _ => self.network.heal()?,
+        }
+        outcome.healed = Some(lonely.first_ack_after(heal).await?);
+        let acks = lonely.end().await;
+        outcome.minority_acks = acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
+        self.rig.mend().await?;
+        let (_, after) = self.reign().await?;
+        outcome.healed_epochs = after - before;
+        let last = acks.last().map_or(0, |ack| ack.number);
+        let found = client.kv().get(LONELY_KEY).await?;
+        let found = found.and_then(|found| std::str::from_utf8(&found.value).ok()?.parse::<u64>().ok());
+        outcome.lost_acks = usize::from(found < Some(last));
+        Ok(outcome)
+    }
+
+    /// Kills all nodes and restarts them. Returns the time until the next acknowledged write.
+    async fn kill_all(&mut self) -> Result<Duration, Diagnostic> {
+        let client = self.rig.client.clone();
+        let processes = self.rig.own_mut()?;
+        let begin = Instant::now();
+        processes.kill_all();
+        for place in 0..processes.len() {
+            processes.restart(place)?;
+        }
+        client.kv().put(KEY, "after").await?;
+        Ok(begin.elapsed())
+    }
+
+    /// Cuts every node off from every other for a while. Returns the time from the end of the cut to the first
+    /// acknowledged write through the former master.
+    async fn lose_quorum(&mut self, totals: &mut Totals) -> Result<Duration, Diagnostic> {
+        let (master, _) = self.reign().await?;
+        let lonely = Lonely::begin(self.rig.client_of(master).await?).await?;
+        self.network.allow(|_, _| false)?;
+        let cut = Instant::now();
+        tokio::time::sleep(HOLD).await;
+        let heal = Instant::now();
+        self.network.heal()?;
+        let span = lonely.first_ack_after(heal).await?;
+        let acks = lonely.end().await;
+        totals.minority_acks += acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
+        Ok(span)
+    }
+
+    /// Returns the index of the leader and its epoch. If several nodes report to be the leader, the one with the
+    /// highest epoch counts.
+    async fn reign(&self) -> Result<(usize, u64), Diagnostic> {
+        let processes = self.rig.own()?;
+        let begin = Instant::now();
+        while begin.elapsed() < PATIENCE {
+            let mut found = None;
+            for place in 0..processes.len() {
+                let Some(status) = processes.get::<Status>(place, "/v1/status").await else { continue };
+                if status.role == Role::Leader && found.is_none_or(|(_, highest)| status.epoch > highest) {
+                    found = Some((place, status.epoch));
+                }
+            }
+            if let Some(found) = found {
+                return Ok(found);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Err(Diagnostic::new(Code::NoQuorum, format!("no master within {} s", PATIENCE.as_secs())))
+    }
+}
+
+/// A client that knows only one node, and writes a greater number to it again and again.
+struct Lonely {
+    acks: tokio::sync::watch::Receiver<Vec<Ack>>,
+    is_over: Arc<AtomicBool>,
+    writer: JoinHandle<()>,
+}
+
+/// A write that was acknowledged.
+#[derive(Clone, Copy)]
+struct Ack {
+    number: u64,
+    begin: Instant,
+    end: Instant,
+}
+
+impl Lonely {
+    /// Starts the client, and waits until it has its session.
+    async fn begin(client: Client) -> Result<Self, Diagnostic> {
+        client.kv().put(LONELY_KEY, "0").await?;
+        let client = client.timeout(TRY);
+        let (sender, acks) = tokio::sync::watch::channel(Vec::new());
+        let is_over = Arc::new(AtomicBool::new(false));
+        let over = is_over.clone();
+        let writer = tokio::spawn(async move {
+            for number in (1..).take_while(|_| !over.load(Ordering::Relaxed)) {
+                let begin = Instant::now();
+                match client.kv().put(LONELY_KEY, number.to_string()).await {
+                    Ok(_) => sender.send_modify(|acks| acks.push(Ack { number, begin, end: Instant::now() })),
+                    Err(error) => tracing::debug!(%error, "the lonely client"),
+                }
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        });
+        Ok(Self { acks, is_over, writer })
+    }
+
+    /// Returns the time from `from` until the first write was acknowledged that had begun after `from`.
+    async fn first_ack_after(&self, from: Instant) -> Result<Duration, Diagnostic> {
+        let mut acks = self.acks.clone();
+        let is_there = |acks: &Vec<Ack>| acks.iter().any(|ack| ack.begin >= from);
+        let late =
+            || Diagnostic::new(Code::Timeout, format!("no write {} s after the end of the fault", PATIENCE.as_secs()));
+        let acks = tokio::time::timeout(PATIENCE, acks.wait_for(is_there)).await.map_err(|_| late())?;
+        let first = acks.map_err(|_| late())?.iter().find(|ack| ack.begin >= from).map(|ack| ack.end - from);
+        first.ok_or_else(late)
+    }
+
+    /// Ends the client, and returns the acknowledged writes.
+    async fn end(self) -> Vec<Ack> {
+        self.is_over.store(true, Ordering::Relaxed);
+        // The writer ends by itself. A panic in it would be a defect of this benchmark, and shows as missing
+        // acknowledgements.
+        let _ = self.writer.await;
+        self.acks.borrow().clone()
+    }
+}
+
+/// Writes again and again, with `width` writes at a time. Returns the time of the start and of each acknowledgement,
+/// in order.
+async fn repeat(client: &Client, width: usize, length: Duration) -> Vec<Instant> {
+    let begin = Instant::now();
+    let loops = (0..width).map(|place| async move {
+        let (kv, key) = (client.kv(), format!("{KEY}/{place}"));
+        let mut acks = Vec::new();
+        while begin.elapsed() < length {
+            // A write that fails is a gap, and is visible as one.
+            if kv.put(key.as_str(), VALUE).await.is_ok() {
+                acks.push(Instant::now());
+            }
+        }
+        acks
+    });
+    let mut acks: Vec<Instant> = futures_util::future::join_all(loops).await.into_iter().flatten().collect();
+    acks.push(begin);
+    acks.sort_unstable();
+    acks
+}
+
+const HARMS: [(&str, Harm); 6] = [
+    ("killed", Harm::Killed),
+    ("frozen", Harm::Frozen),
+    ("cut_off", Harm::CutOff),
+    ("deaf", Harm::Deaf),
+    ("mute", Harm::Mute),
+    ("follower_cut_off", Harm::Follower),
+];
+
+/// Duration of a freeze or cut after the other nodes have continued. Gossip has noticed it by then.
+const HOLD: Duration = Duration::from_secs(3);
+
+/// Number of keys that are written before an outage and read after it.
+const KEYS: u32 = 30;
+
+const PARTIAL_ROUNDS: u32 = 3;
+
+const PARTIAL_LENGTH: Duration = Duration::from_secs(5);
+
+const LOSS_LENGTH: Duration = Duration::from_secs(20);
+
+const LOSS_WIDTH: usize = 16;
+
+/// Time that a lonely client waits for one answer.
+const TRY: Duration = Duration::from_millis(250);
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+const KEY: &str = "bench/netns";
+
+const LONELY_KEY: &str = "bench/lonely";
+
+/// The size of a small record.
+const VALUE: &[u8] = &[b'v'; 256];

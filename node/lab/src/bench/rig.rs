@@ -1,0 +1,185 @@
+//! The cluster that a benchmark measures, with its client.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Members, Role, Status};
+use protocol::Profile;
+use sdk::client::Client;
+use sdk::remote::ClientSettings;
+
+use super::usage::Usage;
+use crate::processes::{Network, Processes, Settings};
+
+/// A cluster and a client of it.
+pub(super) struct Rig {
+    pub(super) client: Client,
+    /// The processes of the cluster, if the benchmark has started them.
+    pub(super) processes: Option<Processes>,
+}
+
+impl Rig {
+    /// Starts a cluster and waits until it is ready. Each node runs up to `slots` tasks at once.
+    pub(super) async fn start(slots: u32) -> Result<Self, Diagnostic> {
+        let processes = Processes::start(settings(slots)?, PATIENCE).await?;
+        let client = connect(CLUSTER, processes.links(), false).await?;
+        Ok(Self { client, processes: Some(processes) })
+    }
+
+    /// Starts the same cluster, perhaps with the secret in a file, and perhaps on a network. The caller must be inside of
+    /// that network. [`Rig::client_of`] does not know the secret.
+    pub(super) async fn with(
+        slots: u32,
+        secret: Option<&Path>,
+        network: Option<Arc<Network>>,
+    ) -> Result<Self, Diagnostic> {
+        let mut settings = settings(slots)?;
+        settings.flags = secret.iter().map(|file| format!("--secret={}", file.display())).collect();
+        settings.network = network;
+        let processes = Processes::start(settings, PATIENCE).await?;
+        let of_client = of_client(CLUSTER, &processes.links(), processes.is_on_network());
+        let client = match secret {
+            Some(file) => Client::connect_with_secret(of_client, file).await,
+            None => Client::connect_with(of_client).await,
+        };
+        let client = client.map_err(|error| error.diagnostic().clone())?.timeout(PATIENCE);
+        Ok(Self { client, processes: Some(processes) })
+    }
+
+    /// Starts a cluster of `nodes` nodes on a network. The caller must be inside of that network.
+    pub(super) async fn on(network: Arc<Network>, nodes: usize) -> Result<Self, Diagnostic> {
+        let mut settings = Settings::new(CLUSTER, nodes)?;
+        settings.network = Some(network);
+        let processes = Processes::start(settings, PATIENCE).await?;
+        let client = connect(CLUSTER, processes.links(), true).await?;
+        Ok(Self { client, processes: Some(processes) })
+    }
+
+    /// Returns another client, which knows only this node.
+    pub(super) async fn client_of(&self, place: usize) -> Result<Client, Diagnostic> {
+        let processes = self.own()?;
+        connect(CLUSTER, vec![processes.link(place)], processes.is_on_network()).await
+    }
+
+    /// Starts the processes of a cluster, and does not wait until they are ready.
+    pub(super) async fn spawn() -> Result<Self, Diagnostic> {
+        let processes = Processes::spawn(Settings::new(CLUSTER, NODES)?)?;
+        let client = connect(CLUSTER, processes.links(), false).await?;
+        Ok(Self { client, processes: Some(processes) })
+    }
+
+    /// Connects to the cluster with these HTTP addresses.
+    pub(super) async fn find(cluster: &Cluster) -> Result<Self, Diagnostic> {
+        let status: Status = cluster.get("/v1/status").await?;
+        let answer: Members = cluster.get("/v1/members").await?;
+        let links: Vec<SocketAddr> =
+            answer.members.iter().filter_map(|member| member.link.as_ref()?.parse().ok()).collect();
+        Ok(Self { client: connect(&status.cluster, links, false).await?, processes: None })
+    }
+
+    /// Returns the index of the working master, as the master itself reports it.
+    pub(super) async fn master(&self) -> Result<usize, Diagnostic> {
+        let processes = self.own()?;
+        let begin = Instant::now();
+        while begin.elapsed() < PATIENCE {
+            for place in 0..processes.len() {
+                if let Some(status) = processes.get::<Status>(place, "/v1/status").await
+                    && status.role == Role::Leader
+                    && status.master_is_fresh
+                {
+                    return Ok(place);
+                }
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Err(Diagnostic::new(Code::NoQuorum, format!("no master within {} s", PATIENCE.as_secs())))
+    }
+
+    /// Returns the id of a node.
+    pub(super) async fn node(&self, place: usize) -> Result<String, Diagnostic> {
+        let processes = self.own()?;
+        let status: Option<Status> = processes.get(place, "/v1/status").await;
+        let silent = || Diagnostic::new(Code::Unreachable, format!("{} does not answer", processes.label(place)));
+        status.map(|status| status.node).ok_or_else(silent)
+    }
+
+    /// Restarts the nodes that were killed, and waits until the cluster is complete and idle.
+    pub(super) async fn mend(&mut self) -> Result<(), Diagnostic> {
+        let processes = self.own_mut()?;
+        for place in 0..processes.len() {
+            if !processes.is_alive(place) {
+                processes.restart(place)?;
+            }
+        }
+        processes.ready(PATIENCE).await?;
+        // The worker of a restarted node gets work only after the master has opened its session.
+        let begin = Instant::now();
+        while begin.elapsed() < PATIENCE {
+            match self.client.nodes().await {
+                Ok(members) if members.len() >= NODES => break,
+                _ => tokio::time::sleep(LOOK_EVERY).await,
+            }
+        }
+        tokio::time::sleep(REST).await;
+        Ok(())
+    }
+
+    /// Returns the usage of all nodes together so far, if the benchmark has started them.
+    pub(super) fn usage(&self) -> Option<Usage> {
+        self.processes.as_ref().map(Usage::of_all)
+    }
+
+    pub(super) fn own(&self) -> Result<&Processes, Diagnostic> {
+        self.processes.as_ref().ok_or_else(not_ours)
+    }
+
+    pub(super) fn own_mut(&mut self) -> Result<&mut Processes, Diagnostic> {
+        self.processes.as_mut().ok_or_else(not_ours)
+    }
+}
+
+/// Connects to the nodes of a benchmark. They have a secret if `TENURE_SECRET_FILE` is set.
+pub(super) async fn open(settings: ClientSettings) -> Result<Client, Diagnostic> {
+    let client = match std::env::var_os("TENURE_SECRET_FILE") {
+        Some(file) => Client::connect_with_secret(settings, file).await,
+        None => Client::connect_with(settings).await,
+    };
+    client.map_err(|error| error.diagnostic().clone())
+}
+
+async fn connect(cluster: &str, links: Vec<SocketAddr>, insecure: bool) -> Result<Client, Diagnostic> {
+    Ok(open(of_client(cluster, &links, insecure)).await?.timeout(PATIENCE))
+}
+
+/// Returns the settings of a client.
+fn of_client(cluster: &str, links: &[SocketAddr], insecure: bool) -> ClientSettings {
+    let nodes = links.iter().map(ToString::to_string).collect();
+    ClientSettings { cluster: cluster.to_owned(), nodes, profile: Profile::LAN, insecure }
+}
+
+/// Returns the settings of a cluster whose nodes run up to `slots` tasks at once.
+fn settings(slots: u32) -> Result<Settings, Diagnostic> {
+    let mut settings = Settings::new(CLUSTER, NODES)?;
+    settings.allow_exec = true;
+    settings.slots = slots;
+    Ok(settings)
+}
+
+fn not_ours() -> Diagnostic {
+    Diagnostic::new(Code::Usage, "this benchmark needs a cluster that it has started itself")
+}
+
+pub(super) const CLUSTER: &str = "bench";
+
+const NODES: usize = 3;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// Pause between two rounds. After it, all links are up again and every session was renewed.
+const REST: Duration = Duration::from_millis(700);

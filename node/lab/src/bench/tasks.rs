@@ -1,0 +1,65 @@
+//! Benchmark of tasks that do nothing, so that only the cost of the cluster itself is measured.
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::Diagnostic;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use protocol::state::TaskSpec;
+use sdk::client::Client;
+use sdk::error::Error;
+
+use super::figure::Figure;
+use super::load::Load;
+use super::rig::Rig;
+
+/// Measures all figures.
+pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::new();
+    for width in WIDTHS {
+        figures.extend(single(rig, width, length).await?);
+    }
+    let (submit, finish) = batch(&rig.client).await?;
+    figures.push(Figure::new("tasks.batch_submit.per_s", f64::from(BATCH) / submit.as_secs_f64(), "1/s"));
+    figures.push(Figure::new("tasks.batch_finish.per_s", f64::from(BATCH) / finish.as_secs_f64(), "1/s"));
+    Ok(figures)
+}
+
+/// Measures only single tasks, with `width` of them in flight. The latency is the time from the submission until the
+/// result is known.
+pub(super) async fn single(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    let name = format!("tasks.{width}");
+    let load = Load { name: &name, width, length };
+    let once = async |_| rig.client.submit_raw(KIND, "").keep(KEEP).await?.result().await.map(drop);
+    Ok(load.run(rig, once).await?)
+}
+
+/// Records many tasks at once, and waits for all. Returns the time that the recording took, and the time for both.
+async fn batch(client: &Client) -> Result<(Duration, Duration), Error> {
+    let begin = Instant::now();
+    let spec = TaskSpec { keep: KEEP, ..TaskSpec::new(KIND, "") };
+    let mut tasks = Vec::new();
+    for _ in 0..BATCH / PIECE {
+        tasks.extend(client.submit_all(vec![spec.clone(); PIECE as usize]).await?);
+    }
+    let submit = begin.elapsed();
+    // The results are requested in the order of submission, so most tasks have already ended.
+    stream::iter(tasks)
+        .map(|task| async move { client.task(task.task).result().await })
+        .buffered(WAITS)
+        .try_for_each(|_| async { Ok(()) })
+        .await?;
+    Ok((submit, begin.elapsed()))
+}
+
+const KIND: &str = "tenure.noop";
+
+const WIDTHS: [usize; 2] = [1, 256];
+
+const BATCH: u32 = 5000;
+
+const PIECE: u32 = 500;
+
+const WAITS: usize = 64;
+
+/// Long enough for reading the result, and short enough not to fill the cluster.
+const KEEP: Duration = Duration::from_secs(120);

@@ -1,0 +1,183 @@
+//! The loads and faults of the benchmark. Each returns one number: milliseconds, or requests per second.
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use bytes::Bytes;
+use cli::keys::zookeeper::client::{ZooKeeper, create};
+use cli::shell::output::ms;
+use futures_util::future::try_join_all;
+use zookeeper::wire::{Create, Hello, Request};
+
+use super::servers::{Roles, Servers};
+use crate::bench::figure::median;
+
+/// The operation of a load.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Create,
+    Set,
+    Get,
+    /// A read of a client that accepts old data. ZooKeeper treats every read so.
+    GetOld,
+}
+
+/// A connection with a znode of its own.
+struct Load {
+    client: ZooKeeper,
+    path: String,
+    kind: Kind,
+    sent: u64,
+}
+
+/// Returns the median time of one request at a time.
+pub(super) async fn latency(address: &str, kind: Kind, length: Duration) -> Result<f64, Diagnostic> {
+    let mut load = Load::begin(address, kind).await?;
+    let (begin, mut times) = (Instant::now(), Vec::new());
+    while begin.elapsed() < length {
+        let sent = Instant::now();
+        load.send();
+        load.receive().await?;
+        times.push(ms(sent.elapsed()));
+    }
+    load.end().await.map(|()| median(times))
+}
+
+/// Returns the requests per second of several connections, each with many in flight.
+pub(super) async fn rate(roles: &Roles, kind: Kind, length: Duration) -> Result<f64, Diagnostic> {
+    let addresses = roles.followers.iter().chain([&roles.leader]).cycle().take(CONNECTIONS);
+    let mut loads = try_join_all(addresses.map(|address| Load::begin(address, kind))).await?;
+    let begin = Instant::now();
+    let run = async |load: &mut Load| {
+        (0..IN_FLIGHT).for_each(|_| load.send());
+        while begin.elapsed() < length {
+            load.receive().await?;
+            load.send();
+        }
+        for _ in 0..IN_FLIGHT {
+            load.receive().await?;
+        }
+        Ok::<_, Diagnostic>(load.sent)
+    };
+    let rate =
+        try_join_all(loads.iter_mut().map(run)).await?.iter().sum::<u64>() as f64 / begin.elapsed().as_secs_f64();
+    try_join_all(loads.into_iter().map(Load::end)).await.map(|_| rate)
+}
+
+/// Returns the median time from a write at one follower to its event at the other.
+pub(super) async fn watch(roles: &Roles, length: Duration) -> Result<f64, Diagnostic> {
+    let mut writer = Load::begin(&roles.followers[0], Kind::Set).await?;
+    let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION).await?;
+    watcher.require(&Request::Sync { path: "/".into() }).await?;
+    let (begin, mut times) = (Instant::now(), Vec::new());
+    while begin.elapsed() < length {
+        watcher.require(&Request::GetData { path: writer.path.clone(), watch: true }).await?;
+        let sent = Instant::now();
+        writer.send();
+        let told = async { watcher.event().await.map(|_| sent.elapsed()) };
+        times.push(ms(tokio::try_join!(writer.receive(), told)?.1));
+    }
+    watcher.require(&Request::CloseSession).await?;
+    writer.end().await.map(|()| median(times))
+}
+
+/// Returns the time by which an ephemeral znode outlives the timeout of its session, counted from the last request.
+pub(super) async fn expiry(roles: &Roles) -> Result<f64, Diagnostic> {
+    let mut owner = ZooKeeper::open(&roles.followers[0], SHORT_SESSION).await?;
+    let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION).await?;
+    let path = new_path();
+    owner.require(&Request::Create(Create { flags: 1, ..create(path.clone(), None) })).await?;
+    watcher.require(&Request::Sync { path: "/".into() }).await?;
+    watcher.require(&Request::Exists { path: path.clone(), watch: true }).await?;
+    // The last request falls anywhere in a tick of ZooKeeper.
+    tokio::time::sleep((SHORT_SESSION / 2).mul_f64(rand::random())).await;
+    let last = Instant::now();
+    owner.require(&Request::Exists { path, watch: false }).await?;
+    let timeout_ms = owner.session.timeout_ms;
+    drop(owner);
+    watcher.event().await?;
+    let late = ms(last.elapsed()) - f64::from(timeout_ms);
+    watcher.require(&Request::CloseSession).await.map(|_| late)
+}
+
+/// Kills the leader, and returns the time until a write is acknowledged. The client resumes its session at once whenever
+/// it loses its connection. Real clients wait up to a second before that.
+pub(super) async fn failover(servers: &mut Servers) -> Result<f64, Diagnostic> {
+    let roles = servers.roles().await?;
+    let mut load = Load::begin(&roles.followers[0], Kind::Set).await?;
+    let killed = Instant::now();
+    servers.kill(roles.leader_at);
+    load.send();
+    let mut addresses = roles.followers.iter().cycle();
+    while let Err(error) = load.receive().await {
+        if killed.elapsed() > SESSION {
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        if let Ok(client) = ZooKeeper::connect(addresses.next().expect("a cycle has no end"), load.client.hello()).await
+        {
+            load.client = client;
+            load.send();
+        }
+    }
+    let gap = ms(killed.elapsed());
+    load.end().await?;
+    servers.restart(roles.leader_at)?;
+    servers.roles().await?;
+    tokio::time::sleep(REST).await;
+    Ok(gap)
+}
+
+impl Load {
+    async fn begin(address: &str, kind: Kind) -> Result<Self, Diagnostic> {
+        let hello =
+            Hello { timeout_ms: SESSION.as_millis() as i32, read_only: Some(kind == Kind::GetOld), ..Hello::default() };
+        let (mut client, path) = (ZooKeeper::connect(address, hello).await?, new_path());
+        client.require(&Request::Create(create(path.clone(), DATA))).await?;
+        Ok(Self { client, path, kind, sent: 0 })
+    }
+
+    fn send(&mut self) {
+        let path = self.path.clone();
+        self.client.send(&match self.kind {
+            Kind::Create => Request::Create(create(format!("{path}/{}", self.sent), DATA)),
+            Kind::Set => Request::SetData { path, data: DATA, version: -1 },
+            Kind::Get | Kind::GetOld => Request::GetData { path, watch: false },
+        });
+        self.sent += 1;
+    }
+
+    async fn receive(&mut self) -> Result<(), Diagnostic> {
+        let refused = |code| Diagnostic::new(Code::Invalid, format!("a request of the benchmark was refused: {code}"));
+        self.client.receive().await?.map(drop).map_err(refused)
+    }
+
+    /// Removes the znodes, so that each load finds the same tree, and ends the session.
+    async fn end(mut self) -> Result<(), Diagnostic> {
+        let children =
+            (0..if self.kind == Kind::Create { self.sent } else { 0 }).map(|number| format!("{}/{number}", self.path));
+        let deletes: Vec<_> =
+            children.chain([self.path.clone()]).map(|path| Request::Delete { path, version: -1 }).collect();
+        for part in deletes.chunks(1_000) {
+            self.client.require(&Request::Multi(part.to_vec())).await?;
+        }
+        self.client.require(&Request::CloseSession).await.map(drop)
+    }
+}
+
+fn new_path() -> String {
+    format!("/bench-{:016x}", rand::random::<u64>())
+}
+
+const DATA: Option<Bytes> = Some(Bytes::from_static(&[b'x'; 100]));
+const CONNECTIONS: usize = 6;
+const IN_FLIGHT: usize = 32;
+const SESSION: Duration = Duration::from_secs(30);
+
+/// The shortest timeout that both systems allow by default.
+const SHORT_SESSION: Duration = Duration::from_secs(4);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
+
+/// The pause after a restart, in which the server catches up and a JVM ends its start.
+const REST: Duration = Duration::from_secs(2);

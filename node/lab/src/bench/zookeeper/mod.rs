@@ -1,0 +1,111 @@
+//! Benchmark of the port for ZooKeeper's clients, beside an ensemble of ZooKeeper itself.
+//!
+//! Both have three servers on this machine with their default settings, so both sync each write to the disk. The same
+//! client measures both. Each row has three figures: `.tenure`, `.reference`, and `.ratio`, which says how many times
+//! better Tenure is.
+//!
+//! | row | meaning |
+//! |---|---|
+//! | `create`, `set`, `get` with `.leader` or `.follower` | median time of one request at a time, at such a server |
+//! | the same with `.per_s` | requests per second of two connections per server, each with 32 in flight |
+//! | `get_old` | the same for a client with `readOnly`, whose reads may be as old as those of ZooKeeper |
+//! | `watch` | median time from sending a write at one follower to the event at the other |
+//! | `expiry` | time by which an ephemeral znode outlives the timeout of its silent session |
+//! | `failover` | time from killing the leader to the next acknowledged write of a client of a follower |
+//!
+//! # Invariants
+//!
+//! * Both systems are measured in each round, in changing order. A figure is the median of the rounds.
+//! * A first round of loads is not counted, because the JVM compiles its code meanwhile.
+
+mod loads;
+mod reference;
+mod servers;
+
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use cli::shell::output::Output;
+
+use self::loads::Kind;
+use self::servers::Servers;
+use super::figure::{Figure, median};
+
+/// The name, the unit and the value of each row.
+type Rows = Vec<(String, &'static str, f64)>;
+
+/// Measures all figures.
+pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    let mut both = [(Servers::tenure().await?, Rows::new()), (Servers::reference()?, Rows::new())];
+    for (servers, _) in &mut both {
+        requests(servers, WARMING).await?;
+    }
+    for round in 0..rounds as usize {
+        for place in [round % 2, 1 - round % 2] {
+            let (servers, rows) = &mut both[place];
+            rows.extend(requests(servers, length).await?);
+            output.note(format!("zookeeper.{} {}/{rounds}", SYSTEMS[place], round + 1));
+        }
+    }
+    // These come last, because a JVM that was restarted is slow again.
+    for round in 1..=rounds {
+        for (servers, rows) in &mut both {
+            rows.push(("expiry".into(), "ms", loads::expiry(&servers.roles().await?).await?));
+            rows.push(("failover".into(), "ms", loads::failover(servers).await?));
+        }
+        output.note(format!("zookeeper.faults {round}/{rounds}"));
+    }
+    Ok(compare(&both.map(|(_, rows)| rows)))
+}
+
+async fn requests(servers: &mut Servers, length: Duration) -> Result<Rows, Diagnostic> {
+    let roles = servers.roles().await?;
+    let mut rows = Rows::new();
+    for (name, kind) in [("create", Kind::Create), ("set", Kind::Set), ("get", Kind::Get)] {
+        rows.push((format!("{name}.leader"), "ms", loads::latency(&roles.leader, kind, length).await?));
+        rows.push((format!("{name}.follower"), "ms", loads::latency(&roles.followers[0], kind, length).await?));
+        rows.push((format!("{name}.per_s"), "1/s", loads::rate(&roles, kind, length).await?));
+    }
+    rows.push(("get_old.follower".into(), "ms", loads::latency(&roles.followers[0], Kind::GetOld, length).await?));
+    rows.push(("watch".into(), "ms", loads::watch(&roles, length).await?));
+    Ok(rows)
+}
+
+/// Returns the medians of each row for both systems, and their ratio.
+fn compare(both: &[Rows; 2]) -> Vec<Figure> {
+    let mut figures: Vec<Figure> = Vec::new();
+    for (place, (name, unit, _)) in both[0].iter().enumerate() {
+        if both[0][..place].iter().any(|(earlier, ..)| earlier == name) {
+            continue;
+        }
+        let of = |rows: &Rows| median(rows.iter().filter(|row| row.0 == *name).map(|row| row.2).collect());
+        let [ours, theirs] = both.each_ref().map(of);
+        let ratio = if *unit == "ms" { theirs / ours } else { ours / theirs };
+        let values = [(SYSTEMS[0], ours, *unit), (SYSTEMS[1], theirs, unit), ("ratio", ratio, "")];
+        figures.extend(values.map(|(part, value, unit)| Figure::new(format!("zookeeper.{name}.{part}"), value, unit)));
+    }
+    figures
+}
+
+const SYSTEMS: [&str; 2] = ["tenure", "reference"];
+
+/// The length of each load in the round that is not counted.
+const WARMING: Duration = Duration::from_secs(4);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ratio_above_one_means_less_time_or_more_requests() {
+        let rows = |times: [f64; 3], rate: f64| -> Rows {
+            times
+                .into_iter()
+                .flat_map(|time| [("watch".into(), "ms", time), ("get.per_s".into(), "1/s", rate)])
+                .collect()
+        };
+        let figures = compare(&[rows([1.0, 2.0, 9.0], 10.0), rows([6.0, 6.0, 6.0], 20.0)]);
+        assert_eq!(figures.iter().map(|figure| figure.value).collect::<Vec<_>>(), [2.0, 6.0, 3.0, 10.0, 20.0, 0.5]);
+        assert_eq!([2, 5].map(|place| figures[place].pass()), [Some(true), Some(false)]);
+    }
+}

@@ -1,0 +1,99 @@
+//! An ensemble of ZooKeeper itself: three JVMs with the settings of its sample configuration.
+
+use std::fs::{self, File};
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use api::diagnostic::{Code, Diagnostic};
+use tempfile::TempDir;
+
+use crate::processes::free_addresses;
+
+/// Three servers on loopback. Dropping them kills their processes.
+pub(super) struct Ensemble {
+    servers: [Option<Child>; 3],
+    /// For each server: the ports for clients, for followers and for elections.
+    ports: Vec<SocketAddr>,
+    folder: TempDir,
+}
+
+impl Ensemble {
+    pub(super) fn start() -> Result<Self, Diagnostic> {
+        let (ports, folder) = (free_addresses(9).map_err(failed)?, tempfile::tempdir().map_err(failed)?);
+        let mut ensemble = Self { servers: [None, None, None], ports, folder };
+        for place in 0..3 {
+            ensemble.configure(place).map_err(failed)?;
+            ensemble.restart(place)?;
+        }
+        Ok(ensemble)
+    }
+
+    /// Returns the addresses for clients.
+    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+        self.ports.iter().copied().step_by(3).collect()
+    }
+
+    /// Fails if a server has ended by itself.
+    pub(super) fn check(&mut self) -> Result<(), Diagnostic> {
+        for (place, server) in self.servers.iter_mut().enumerate() {
+            if let Some(Ok(Some(status))) = server.as_mut().map(Child::try_wait) {
+                let log = fs::read_to_string(self.folder.path().join(format!("{place}/log"))).unwrap_or_default();
+                let error = failed(io::Error::other(format!("a server ended with {status}")));
+                return Err(log.lines().rev().take(3).fold(error, Diagnostic::cause));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn kill(&mut self, place: usize) {
+        if let Some(mut server) = self.servers[place].take() {
+            // Both fail only if the process has ended already.
+            let _ = server.kill().and_then(|()| server.wait());
+        }
+    }
+
+    pub(super) fn restart(&mut self, place: usize) -> Result<(), Diagnostic> {
+        self.servers[place] = Some(spawn(&self.folder.path().join(place.to_string())).map_err(failed)?);
+        Ok(())
+    }
+
+    fn configure(&self, place: usize) -> io::Result<()> {
+        let folder = self.folder.path().join(place.to_string());
+        fs::create_dir(&folder)?;
+        fs::write(folder.join("myid"), (place + 1).to_string())?;
+        let line = |(number, ports): (u8, &[SocketAddr])| format!("server.{number}={}:{}\n", ports[1], ports[2].port());
+        let servers: String = (1..).zip(self.ports.chunks(3)).map(line).collect();
+        let own = self.ports[3 * place];
+        let (ip, port, data) = (own.ip(), own.port(), folder.display());
+        fs::write(
+            folder.join("zoo.cfg"),
+            format!("{SETTINGS}dataDir={data}\nclientPortAddress={ip}\nclientPort={port}\n{servers}"),
+        )
+    }
+}
+
+impl Drop for Ensemble {
+    fn drop(&mut self) {
+        (0..3).for_each(|place| self.kill(place));
+    }
+}
+
+fn spawn(folder: &Path) -> io::Result<Child> {
+    let log = File::create(folder.join("log"))?;
+    let classes = std::env::var_os("CLASSPATH").unwrap_or_else(|| DEBIAN_JAR.into());
+    let mut command = Command::new("java");
+    // The heap is that of `zkServer.sh`.
+    command.args(["-Xmx1000m", "-cp"]).arg(classes).arg(MAIN).arg(folder.join("zoo.cfg"));
+    command.stdin(Stdio::null()).stderr(log.try_clone()?).stdout(log).spawn()
+}
+
+fn failed(error: io::Error) -> Diagnostic {
+    Diagnostic::new(Code::Config, format!("cannot run ZooKeeper: {error}"))
+        .hint("install `java` and Debian's package `zookeeper`, or name ZooKeeper's jars in CLASSPATH")
+}
+
+const SETTINGS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nadmin.enableServer=false\n";
+const DEBIAN_JAR: &str = "/usr/share/java/zookeeper.jar";
+const MAIN: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";

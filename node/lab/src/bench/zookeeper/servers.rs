@@ -1,0 +1,88 @@
+//! Three servers of either system, as the benchmark sees them.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::reference::Ensemble;
+use crate::processes::{Processes, Settings};
+
+/// Three servers. Dropping them kills their processes.
+pub(super) enum Servers {
+    Tenure(Processes),
+    Reference(Ensemble),
+}
+
+/// The addresses of the servers, by their roles.
+pub(super) struct Roles {
+    pub(super) leader: String,
+    pub(super) followers: [String; 2],
+    /// The place of the leader among the servers.
+    pub(super) leader_at: usize,
+}
+
+impl Servers {
+    pub(super) async fn tenure() -> Result<Self, Diagnostic> {
+        let zookeeper = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
+        Ok(Self::Tenure(Processes::start(Settings { zookeeper, ..Settings::new("bench", 3)? }, PATIENCE).await?))
+    }
+
+    pub(super) fn reference() -> Result<Self, Diagnostic> {
+        Ensemble::start().map(Self::Reference)
+    }
+
+    /// Waits until one server leads and two follow.
+    pub(super) async fn roles(&mut self) -> Result<Roles, Diagnostic> {
+        let addresses = match self {
+            Self::Tenure(processes) => processes.zookeepers(),
+            Self::Reference(ensemble) => ensemble.addresses(),
+        };
+        let begin = Instant::now();
+        while begin.elapsed() < PATIENCE {
+            let (mut leader, mut followers) = (None, Vec::new());
+            for (place, address) in addresses.iter().enumerate() {
+                match tokio::time::timeout(LOOK_MAX, summary(*address)).await {
+                    Ok(Ok(text)) if text.contains("Mode: leader") => leader = Some((place, address.to_string())),
+                    Ok(Ok(text)) if text.contains("Mode: follower") => followers.push(address.to_string()),
+                    _ => {}
+                }
+            }
+            if let (Some((leader_at, leader)), Ok(followers)) = (leader, followers.try_into()) {
+                return Ok(Roles { leader, followers, leader_at });
+            }
+            if let Self::Reference(ensemble) = self {
+                ensemble.check()?;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Err(Diagnostic::new(Code::NoQuorum, format!("{addresses:?} have no leader after {} s", PATIENCE.as_secs())))
+    }
+
+    pub(super) fn kill(&mut self, place: usize) {
+        match self {
+            Self::Tenure(processes) => processes.kill(place),
+            Self::Reference(ensemble) => ensemble.kill(place),
+        }
+    }
+
+    pub(super) fn restart(&mut self, place: usize) -> Result<(), Diagnostic> {
+        match self {
+            Self::Tenure(processes) => Ok(processes.restart(place)?),
+            Self::Reference(ensemble) => ensemble.restart(place),
+        }
+    }
+}
+
+/// Returns the answer to the four-letter word `srvr`.
+async fn summary(address: SocketAddr) -> std::io::Result<String> {
+    let (mut stream, mut text) = (TcpStream::connect(address).await?, String::new());
+    stream.write_all(b"srvr").await?;
+    stream.take(4096).read_to_string(&mut text).await.map(|_| text)
+}
+
+const PATIENCE: Duration = Duration::from_secs(90);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LOOK_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,276 @@
+//! Faults that the demo causes on purpose, and their consequences.
+//!
+//! # Invariants
+//!
+//! * Two faults never overlap. The second one waits until the node of the first is back, so that there is always a
+//!   quorum.
+//! * A master is paused only while it runs a frame, because only then can it send a late result.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{TaskEvent, TaskEventKind, millis};
+use cli::shell::output::Paint;
+use render::FRAMES;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::job::{self, Open};
+use super::screen::Screen;
+use super::watch::{Reign, Watch};
+use crate::processes::Processes;
+
+/// A fault that the demo can cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Fault {
+    /// Kill the master with `kill -9` after 40 % of the frames, and restart it 3 s later
+    Kill,
+    /// Freeze the master with SIGSTOP after 75 % of the frames, and continue it 7 s later
+    Pause,
+    /// No fault
+    None,
+}
+
+/// A change of master that a fault caused.
+#[derive(Clone, Debug)]
+pub(super) struct Failover {
+    pub(super) fault: Fault,
+    pub(super) from: Reign,
+    pub(super) to: Reign,
+    /// Time from the fault until the next master was at work.
+    pub(super) gap: Duration,
+}
+
+/// The late result that followed the pause, for the checks.
+#[derive(Clone, Debug)]
+pub(super) struct Late {
+    /// The task whose late result was refused, and the text of the event.
+    pub(super) task: String,
+    pub(super) text: String,
+}
+
+/// Access to the cluster for causing faults.
+pub(super) struct Faults<'a> {
+    pub(super) processes: &'a mut Processes,
+    pub(super) watch: &'a Watch,
+    pub(super) open: watch::Receiver<Open>,
+}
+
+impl Failover {
+    pub(super) fn to_json(&self, label: impl Fn(usize) -> String) -> Value {
+        json!({
+            "fault": match self.fault { Fault::Kill => "kill", Fault::Pause => "pause", Fault::None => "none" },
+            "from": label(self.from.place),
+            "from_epoch": self.from.epoch,
+            "to": label(self.to.place),
+            "to_epoch": self.to.epoch,
+            "gap_ms": millis(self.gap),
+        })
+    }
+}
+
+impl Faults<'_> {
+    /// Waits until this many frames are done.
+    pub(super) async fn until(&mut self, frames: u32) -> Result<(), Diagnostic> {
+        self.open.wait_for(|open| open.ended >= frames).await.map(drop).map_err(|_| over("the job ended early"))
+    }
+
+    /// Kills the master and starts it again. Returns when the node is back.
+    pub(super) async fn kill(&mut self, screen: &Screen<'_>) -> Result<Failover, Diagnostic> {
+        let from = self.master()?;
+        let label = self.processes.label(from.place).to_owned();
+        let held = self.held(&from).await?;
+        screen.event(Paint::Bad, "✕", &format!("kill -9 {label} (master, epoch {}) — on purpose", from.epoch));
+        let at = Instant::now();
+        self.processes.kill(from.place);
+        let failover = self.failover(Fault::Kill, from, at, screen).await?;
+        if !held.is_empty() && self.again(&failover.from, &held, at).await? {
+            screen.event(Paint::Odd, "↻", &format!("tasks of {label} assigned to other nodes: {}", held.join(", ")));
+        }
+        tokio::time::sleep(RESTART_AFTER.saturating_sub(at.elapsed())).await;
+        self.processes.restart(failover.from.place)?;
+        screen.event(Paint::Odd, "↻", &format!("{label} restarted with its data"));
+        self.processes.ready(PATIENCE).await?;
+        screen.event(Paint::Good, "●", &format!("{label} is ready again"));
+        Ok(failover)
+    }
+
+    /// Freezes the master while it runs a frame, and continues it later. Returns when its late result was refused.
+    pub(super) async fn pause(&mut self, screen: &Screen<'_>) -> Result<(Failover, Late), Diagnostic> {
+        for _ in 0..PAUSE_TRIES {
+            let from = self.until_it_works().await?;
+            let label = self.processes.label(from.place).to_owned();
+            let words = format!("pause {label} (master, epoch {}) for {} s — on purpose", from.epoch, PAUSE.as_secs());
+            screen.event(Paint::Bad, "✕", &words);
+            let at = Instant::now();
+            self.processes.pause(from.place);
+            let failover = self.failover(Fault::Pause, from, at, screen).await?;
+            // The frame may have been recorded just before the pause. Then this pause leads to no late result.
+            let held = self.held(&failover.from).await?;
+            if held.is_empty() {
+                screen.event(Paint::Dim, "·", &format!("{label} had already finished its frame: trying again"));
+                self.processes.resume(failover.from.place);
+                self.processes.ready(PATIENCE).await?;
+                continue;
+            }
+            tokio::time::sleep(PAUSE.saturating_sub(at.elapsed())).await;
+            self.processes.resume(failover.from.place);
+            screen.event(
+                Paint::Odd,
+                "●",
+                &format!("{label} continues as the old master of epoch {}", failover.from.epoch),
+            );
+            let late = self.refused(&failover.from, &held).await?;
+            screen.event(Paint::Good, "⊘", &format!("late result of {label} refused: {}", late.text));
+            return Ok((failover, late));
+        }
+        Err(over("the master was paused several times, but never while it rendered a frame"))
+    }
+
+    fn master(&self) -> Result<Reign, Diagnostic> {
+        self.watch.now().ok_or_else(|| Diagnostic::new(Code::NoQuorum, "no node reports that it is the master"))
+    }
+
+    async fn failover(
+        &self,
+        fault: Fault,
+        from: Reign,
+        at: Instant,
+        screen: &Screen<'_>,
+    ) -> Result<Failover, Diagnostic> {
+        let to = tokio::time::timeout(PATIENCE, self.watch.after(from.epoch)).await.map_err(|_| {
+            Diagnostic::new(Code::NoQuorum, format!("no new master after {} s", PATIENCE.as_secs()))
+                .hint("see the logs of the nodes")
+        })?;
+        let gap = to.since.saturating_duration_since(at);
+        let text = format!(
+            "{} is the new master (epoch {}), after {:.1} s without a master",
+            self.processes.label(to.place),
+            to.epoch,
+            gap.as_secs_f64()
+        );
+        screen.event(Paint::Good, "★", &text);
+        Ok(Failover { fault, from, to, gap })
+    }
+
+    /// Waits until the master runs a frame, and returns the master of that moment.
+    async fn until_it_works(&self) -> Result<Reign, Diagnostic> {
+        loop {
+            let reign = self.master()?;
+            if !self.held(&reign).await?.is_empty() {
+                return Ok(reign);
+            }
+            if self.open.borrow().ended >= FRAMES {
+                return Err(over("all frames were done before the master could be paused"));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Returns the unfinished tasks that this node runs, as the other nodes know it.
+    async fn held(&self, reign: &Reign) -> Result<Vec<String>, Diagnostic> {
+        let open = self.open.borrow().tasks.clone();
+        job::held(&self.others(reign.place), &open, &reign.node).await
+    }
+
+    /// Waits until all these tasks of a dead node were dispatched to other nodes. Returns false if that takes longer
+    /// than the node stays dead: a task may have been recorded just before the node died.
+    async fn again(&self, from: &Reign, held: &[String], at: Instant) -> Result<bool, Diagnostic> {
+        let cluster = self.others(from.place);
+        while at.elapsed() < RESTART_AFTER {
+            let mut all = true;
+            for task in held {
+                let history = job::history(&cluster, task).await?;
+                let last = history.iter().rev().find(|line| line.event == TaskEventKind::Assigned);
+                all &= last.is_some_and(|line| line.node.as_ref() != Some(&from.node));
+            }
+            if all {
+                return Ok(true);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(false)
+    }
+
+    /// Waits until a late result of the paused node was refused for one of these tasks.
+    async fn refused(&self, from: &Reign, held: &[String]) -> Result<Late, Diagnostic> {
+        let cluster = self.others(from.place);
+        let begin = Instant::now();
+        while begin.elapsed() < PATIENCE {
+            for task in held {
+                let history = job::history(&cluster, task).await?;
+                if let Some(text) = refusal(task, &history, &from.node) {
+                    return Ok(Late { task: task.clone(), text });
+                }
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        let message = format!("no late result of {} was refused within {} s", held.join(", "), PATIENCE.as_secs());
+        Err(Diagnostic::new(Code::TaskFailed, message))
+    }
+
+    fn others(&self, place: usize) -> Cluster {
+        let nodes: BTreeSet<String> = (0..self.processes.len())
+            .filter(|other| *other != place)
+            .map(|other| self.processes.http(other).to_string())
+            .collect();
+        Cluster::new(nodes).timeout(job::PATIENCE).patient()
+    }
+}
+
+/// Returns a text if a late result of an attempt that ran on `node` was refused.
+fn refusal(task: &str, history: &[TaskEvent], node: &str) -> Option<String> {
+    let is_assigned = |line: &&TaskEvent| line.event == TaskEventKind::Assigned;
+    let theirs = history.iter().filter(is_assigned).filter(|line| line.node.as_deref() == Some(node));
+    let refused = history.iter().find(|line| {
+        line.event == TaskEventKind::LateResultRefused && theirs.clone().any(|other| other.attempt == line.attempt)
+    })?;
+    let winner = history.iter().rev().find(is_assigned)?;
+    Some(format!("attempt {task}#{} was replaced by {task}#{}", refused.attempt, winner.attempt))
+}
+
+fn over(why: &str) -> Diagnostic {
+    Diagnostic::new(Code::TaskFailed, why)
+}
+
+const RESTART_AFTER: Duration = Duration::from_secs(3);
+
+const PAUSE: Duration = Duration::from_secs(7);
+
+const PAUSE_TRIES: u32 = 5;
+
+/// Time limit for steps that should take two seconds, long enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn history(refused_attempt: u32) -> Vec<TaskEvent> {
+        let event = |event, attempt| TaskEvent { event, attempt, ..TaskEvent::default() };
+        let assigned =
+            |attempt, node: &str| TaskEvent { node: Some(node.to_owned()), ..event(TaskEventKind::Assigned, attempt) };
+        vec![
+            assigned(1, "a"),
+            event(TaskEventKind::Released, 1),
+            assigned(2, "b"),
+            event(TaskEventKind::Done, 2),
+            event(TaskEventKind::LateResultRefused, refused_attempt),
+        ]
+    }
+
+    #[test]
+    fn a_refusal_names_the_attempt_and_the_one_that_replaced_it() {
+        assert_eq!(refusal("t3", &history(1), "a").as_deref(), Some("attempt t3#1 was replaced by t3#2"));
+    }
+
+    #[test]
+    fn a_refusal_of_another_node_is_not_the_one_that_is_waited_for() {
+        assert_eq!(refusal("t3", &history(2), "a"), None);
+        assert_eq!(refusal("t3", &history(1)[..4], "a"), None);
+    }
+}

@@ -1,0 +1,137 @@
+//! `tenure demo lock-is-not-enough`: one task, two workers, and a comparison of the ways to guard the effect of the
+//! task.
+//!
+//! A worker gets a task, takes a lock, does the work and releases the lock. Before it can report, it is frozen. The
+//! cluster must assume that the worker is dead, and gives the task to another worker, which also takes the lock. The
+//! steps of the two workers never overlap, so no lock and no fence can prevent the second effect. A record that is
+//! stored together with the effect can.
+//!
+//! # Invariants
+//!
+//! * Effects are counted where they happen: as lines of a file outside the cluster, or as a counter in it.
+//! * The frozen worker is never the master, so that the demo shows only the death of a worker.
+//! * The exit code is 0 only if the numbers of effects are as expected.
+
+mod journal;
+mod stage;
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::millis;
+use cli::shell::output::{Output, Paint};
+use serde_json::{Value, json};
+use stage::Stage;
+
+use crate::processes::Processes;
+
+/// One way to guard the effect of a task.
+struct Way {
+    name: &'static str,
+    title: &'static str,
+    /// The shell command of the effect. `$SINK` is a file, and `$TENURE_FENCE` is the fence of the lock.
+    effect: &'static str,
+    lesson: &'static str,
+}
+
+const WAYS: [Way; 4] = [
+    Way {
+        name: "lock",
+        title: "a lock",
+        effect: r#"echo $TENURE_ONCE_KEY >> "$SINK""#,
+        lesson: "The lock kept the workers apart, but it does not record that the work was already done.",
+    },
+    Way {
+        name: "lock-and-fence",
+        title: "a lock and a fence check",
+        effect: r#"tenure fence check "$SINK" && echo $TENURE_ONCE_KEY >> "$SINK""#,
+        lesson: "A fence check refuses a replaced lock holder. Here, each worker wrote while it held the lock.",
+    },
+    Way {
+        name: "once-key",
+        title: "a lock, a fence check, and a once key in the file",
+        effect: r#"tenure fence check "$SINK" && { grep -sqx $TENURE_ONCE_KEY "$SINK" || echo $TENURE_ONCE_KEY >> "$SINK"; }"#,
+        lesson: "The file stores the once key with the data. The second worker finds the key and writes nothing.",
+    },
+    Way {
+        name: "effects",
+        title: "cx.effects(), which stores it with the result",
+        effect: r#"echo '{"add":"lock-is-not-enough"}' >> "$TENURE_EFFECTS""#,
+        lesson: "The cluster stores effect and result in one step. A late result is refused, and its effect with it.",
+    },
+];
+
+/// The outcome of one task.
+struct Story {
+    /// Number of effects, counted where they happen.
+    effects: usize,
+    /// The workers that got the task, in order, with the fence of each attempt.
+    attempts: Vec<(String, u64)>,
+    /// The fences under which the lock was granted, in order.
+    locks: Vec<u64>,
+}
+
+/// Runs all stories and prints their outcomes. Returns true if these are as expected.
+pub(super) async fn play(
+    processes: &mut Processes,
+    output: &Output,
+    is_shown: bool,
+    ready: Duration,
+) -> Result<bool, Diagnostic> {
+    let begin = Instant::now();
+    let mut stage = Stage::new(processes, output, is_shown);
+    let mut stories = Vec::new();
+    for way in &WAYS {
+        stories.push(stage.delayed(way).await?);
+    }
+    let reported = stage.reported(&WAYS[3]).await?;
+    let effects: Vec<usize> = stories.iter().map(|story| story.effects).collect();
+    let pass = effects == EXPECTED && (reported.effects, reported.attempts.len()) == (1, 1);
+    if output.is_json() {
+        let runs: Vec<Value> = stories.iter().zip(&WAYS).map(|(story, way)| story.to_json(way)).collect();
+        output.json(json!({
+            "pass": pass,
+            "effects": effects,
+            "runs": runs,
+            "reported": reported.to_json(&WAYS[3]),
+            "ready_ms": millis(ready),
+            "elapsed_ms": millis(begin.elapsed()),
+        }));
+    } else {
+        summarize(output, &stories, &reported);
+    }
+    Ok(pass)
+}
+
+fn summarize(output: &Output, stories: &[Story], reported: &Story) {
+    output.line("");
+    output.line("Summary: the first worker did the work, but was frozen before it reported the result");
+    let rows = stories.iter().zip(&WAYS).zip(EXPECTED).map(|((story, way), expected)| (way.title, story, expected));
+    for (title, story, expected) in rows.chain([("the last one, frozen after the report", reported, 1)]) {
+        let is_right = story.effects == expected;
+        let (paint, symbol) = if is_right { (Paint::Good, "✓") } else { (Paint::Bad, "✕") };
+        let (effects, attempts) = (counted(story.effects, "effect"), counted(story.attempts.len(), "attempt"));
+        let should = if is_right { String::new() } else { format!(", and should be {expected}") };
+        let mark = output.paint(paint, output.symbol(symbol));
+        output.line(format!("  {mark} {title:<52} {attempts:<11} {effects}{should}"));
+    }
+}
+
+impl Story {
+    fn to_json(&self, way: &Way) -> Value {
+        let attempts: Vec<Value> =
+            self.attempts.iter().map(|(worker, fence)| json!({ "worker": worker, "fence": fence })).collect();
+        json!({ "guard": way.name, "effects": self.effects, "attempts": attempts, "lock_fences": self.locks })
+    }
+}
+
+fn counted(number: usize, what: &str) -> String {
+    format!("{number} {what}{}", if number == 1 { "" } else { "s" })
+}
+
+fn failed(why: impl Into<String>) -> Diagnostic {
+    Diagnostic::new(Code::TaskFailed, why)
+}
+
+/// The expected number of effects for each way, in the same order.
+const EXPECTED: [usize; 4] = [2, 2, 1, 1];

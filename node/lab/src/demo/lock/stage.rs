@@ -1,0 +1,265 @@
+//! The cluster on which the stories run: controls its nodes, and prints what happens.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use api::client::{Cluster, Request};
+use api::diagnostic::Diagnostic;
+use api::types::{
+    Counter, Document, Member, Members, NewTask, Recorded, Role, Status, Task, TaskEventKind, TaskState, TransferTarget,
+};
+use cli::shell::output::{Output, Paint};
+use sdk::handler::exec;
+use sdk::handler::exec::Exec;
+
+use super::journal::{BEGINS, ENDS, LOCKS, Line, SCRIPT, UNDER_LOCK, UNLOCKS};
+use super::{Story, Way, counted, failed};
+use crate::demo::job::{self, PATIENCE};
+use crate::demo::screen::Screen;
+use crate::processes::Processes;
+
+/// The cluster of a story, and the output.
+pub(super) struct Stage<'a> {
+    processes: &'a mut Processes,
+    cluster: Cluster,
+    screen: Screen<'a>,
+    /// Number of lines of the journal that were printed.
+    shown: usize,
+}
+
+impl<'a> Stage<'a> {
+    pub(super) fn new(processes: &'a mut Processes, output: &'a Output, is_shown: bool) -> Self {
+        let cluster = Cluster::new(processes.https()).timeout(PATIENCE).patient();
+        Self { processes, cluster, screen: Screen::new(output, is_shown), shown: 0 }
+    }
+
+    /// Runs a task whose first worker does the work and is frozen before it reports.
+    pub(super) async fn delayed(&mut self, way: &Way) -> Result<Story, Diagnostic> {
+        self.introduce(way, "");
+        let task = self.submit(way, "delayed").await?;
+        let first = self.granted(&task, 1).await?;
+        self.until(&task, 1, UNLOCKS, way).await?;
+        self.spare_master(first).await?;
+        self.freeze(first, "before it reports the result");
+        self.granted(&task, 2).await?;
+        self.until(&task, 2, UNLOCKS, way).await?;
+        self.done(&task).await?;
+        std::fs::write(self.file("gate", way), "")
+            .map_err(|error| failed(format!("cannot create the gate file: {error}")))?;
+        self.until(&task, 1, ENDS, way).await?;
+        tokio::time::sleep(SETTLE).await;
+        self.wake(first).await?;
+        let words = if self.is_refused(&task).await? {
+            format!("{} wakes up: its late result of {task}#1 is refused", self.processes.label(first))
+        } else {
+            format!("{} wakes up and sends no result, because {task}#1 was replaced", self.processes.label(first))
+        };
+        self.screen.event(Paint::Good, "⊘", &words);
+        self.told(way, &task, 0, way.lesson).await
+    }
+
+    /// Runs a task whose report reaches the quorum before its worker is frozen.
+    pub(super) async fn reported(&mut self, way: &Way) -> Result<Story, Diagnostic> {
+        let before = self.effects(way).await?;
+        self.introduce(way, " (now frozen after the report)");
+        // The gate file already exists.
+        let task = self.submit(way, "reported").await?;
+        let first = self.granted(&task, 1).await?;
+        self.until(&task, 1, UNLOCKS, way).await?;
+        self.done(&task).await?;
+        self.spare_master(first).await?;
+        self.freeze(first, "after it has reported the result");
+        self.taken_for_dead(first).await?;
+        self.screen.event(
+            Paint::Good,
+            "●",
+            &format!("the session of {} has ended, and the task does not run again", self.processes.label(first)),
+        );
+        self.wake(first).await?;
+        self.told(
+            way,
+            &task,
+            before,
+            "Result and effect were recorded before the freeze, so the task does not run again.",
+        )
+        .await
+    }
+
+    fn introduce(&mut self, way: &Way, more: &str) {
+        self.shown = self.journal(way).len();
+        self.screen.line("");
+        self.screen.line(&format!("One task with one side effect, protected by {}{more}", way.title));
+        self.screen.line(&format!("  $ {}", way.effect));
+    }
+
+    async fn submit(&self, way: &Way, name: &str) -> Result<String, Diagnostic> {
+        let program = std::env::current_exe().map_err(|error| failed(format!("cannot find this program: {error}")))?;
+        let file = |name| self.file(name, way).display().to_string();
+        let under_lock = UNDER_LOCK.replace("EFFECT", &way.effect.replace("tenure ", "\"$TENURE\" "));
+        let env = [
+            ("TENURE", program.display().to_string()),
+            ("SINK", file("sink")),
+            ("JOURNAL", file("journal")),
+            ("GATE", file("gate")),
+            ("LOCK", format!("demo/{}", way.name)),
+            ("UNDER_LOCK", under_lock),
+        ];
+        let env = env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        let exec = Exec { command: ["sh", "-c", SCRIPT].map(str::to_owned).to_vec(), env, ..Exec::default() };
+        let once_key = Some(format!("{}-{name}", way.name));
+        // No retries, because a failed attempt must not look like one that was replaced.
+        let task = NewTask { retries: Some(0), once_key, ..NewTask::new(exec::KIND, &exec) };
+        let recorded: Recorded = self.cluster.post("/v1/tasks", &task).await?;
+        Ok(recorded.id)
+    }
+
+    /// Waits until this attempt of a task is granted, and returns the index of its worker.
+    async fn granted(&self, task: &str, number: usize) -> Result<usize, Diagnostic> {
+        let begin = Instant::now();
+        while begin.elapsed() < PATIENCE {
+            if let Some(label) = self.workers(task).await?.get(number - 1) {
+                self.screen.event(Paint::Odd, "→", &format!("attempt {task}#{number} is assigned to {label}"));
+                let place = (0..self.processes.len()).find(|place| self.processes.label(*place) == label);
+                return place.ok_or_else(|| failed(format!("{label} is not a node of this cluster")));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Err(failed(format!("{task}#{number} was not granted within {} s", PATIENCE.as_secs())))
+    }
+
+    /// Waits until the journal shows that an attempt has reached this point. Prints the new lines of the journal.
+    async fn until(&mut self, task: &str, number: usize, what: &str, way: &Way) -> Result<(), Diagnostic> {
+        let begin = Instant::now();
+        let attempt = format!("{task}#{number}");
+        while begin.elapsed() < PATIENCE {
+            let journal = self.journal(way);
+            for line in &journal[self.shown..] {
+                self.screen.event(Paint::Dim, "·", &line.words());
+            }
+            self.shown = journal.len();
+            if journal.iter().any(|line| line.attempt == attempt && line.what == what) {
+                return Ok(());
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        let view: Document<Task> = self.cluster.get(format!("/v1/tasks/{task}")).await?;
+        let seconds = PATIENCE.as_secs();
+        Err(failed(format!("{attempt} did not reach the step `{what}` within {seconds} s: {}", view.json)))
+    }
+
+    async fn done(&self, task: &str) -> Result<(), Diagnostic> {
+        let view = self.cluster.ended(task).await?;
+        if view.state != TaskState::Done {
+            let message = view.message.as_deref().unwrap_or_default();
+            return Err(failed(format!("{task} is {:?}: {message:?}", view.state.as_str())));
+        }
+        self.screen.event(Paint::Good, "●", &format!("{task} is done"));
+        Ok(())
+    }
+
+    /// Makes another node the master, if this one is.
+    async fn spare_master(&self, place: usize) -> Result<(), Diagnostic> {
+        let status: Option<Status> = self.processes.get(place, "/v1/status").await;
+        if status.is_none_or(|status| status.role != Role::Leader) {
+            return Ok(());
+        }
+        let heir = self.processes.label((place + 1) % self.processes.len());
+        let target = TransferTarget { to: Some(heir.to_owned()) };
+        let request = Request::post("/v1/master/transfer").json(&target).waits(PATIENCE);
+        Cluster::new(self.processes.https()).send(request).await?;
+        self.screen.event(Paint::Dim, "★", &format!("{heir} becomes master first, so that only a worker is frozen"));
+        Ok(())
+    }
+
+    fn freeze(&mut self, place: usize, when: &str) {
+        let words = format!("{} is frozen {when} — on purpose", self.processes.label(place));
+        self.screen.event(Paint::Bad, "✕", &words);
+        self.processes.pause(place);
+        let others = (0..self.processes.len()).filter(|other| *other != place);
+        let others: Vec<String> = others.map(|other| self.processes.http(other).to_string()).collect();
+        self.cluster = Cluster::new(others).timeout(PATIENCE).patient();
+    }
+
+    /// Waits until the cluster no longer counts a frozen node as a worker.
+    async fn taken_for_dead(&self, place: usize) -> Result<(), Diagnostic> {
+        let begin = Instant::now();
+        while begin.elapsed() < PATIENCE {
+            let answer: Members = self.cluster.get("/v1/members").await?;
+            let works = |member: &Member| member.label == self.processes.label(place) && member.session.is_some();
+            if !answer.members.iter().any(works) {
+                return Ok(());
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Err(failed(format!("{} is still a worker after {} s", self.processes.label(place), PATIENCE.as_secs())))
+    }
+
+    async fn wake(&mut self, place: usize) -> Result<(), Diagnostic> {
+        self.processes.resume(place);
+        self.processes.ready(PATIENCE).await?;
+        self.cluster = Cluster::new(self.processes.https()).timeout(PATIENCE).patient();
+        Ok(())
+    }
+
+    /// Returns true if a late result of this task was refused. A worker that wakes up may also notice first that its
+    /// right has ended. It then sends no result.
+    async fn is_refused(&self, task: &str) -> Result<bool, Diagnostic> {
+        let begin = Instant::now();
+        while begin.elapsed() < LATE {
+            let history = job::history(&self.cluster, task).await?;
+            if history.iter().any(|line| line.event == TaskEventKind::LateResultRefused) {
+                return Ok(true);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(false)
+    }
+
+    /// Returns the outcome of a task, and prints it. The effects that were there `before` do not count.
+    async fn told(&self, way: &Way, task: &str, before: usize, lesson: &str) -> Result<Story, Diagnostic> {
+        let journal: Vec<Line> =
+            self.journal(way).into_iter().filter(|line| line.attempt.split('#').next() == Some(task)).collect();
+        let fences = |what| journal.iter().filter(move |line| line.what == what).map(|line| line.fence);
+        let story = Story {
+            effects: self.effects(way).await?.saturating_sub(before),
+            attempts: self.workers(task).await?.into_iter().zip(fences(BEGINS)).collect(),
+            locks: fences(LOCKS).collect(),
+        };
+        self.screen.line(&format!("  {}. {}", counted(story.effects, "effect"), lesson));
+        Ok(story)
+    }
+
+    /// Returns the number of effects: the lines of a file outside the cluster, or the value of a counter.
+    async fn effects(&self, way: &Way) -> Result<usize, Diagnostic> {
+        if way.effect.contains("TENURE_EFFECTS") {
+            let counter: Counter = self.cluster.get("/v1/counters/lock-is-not-enough").await?;
+            return Ok(usize::try_from(counter.value).unwrap_or_default());
+        }
+        Ok(std::fs::read_to_string(self.file("sink", way)).unwrap_or_default().lines().count())
+    }
+
+    /// Returns the names of the workers that got a task, in order.
+    async fn workers(&self, task: &str) -> Result<Vec<String>, Diagnostic> {
+        let history = job::history(&self.cluster, task).await?;
+        let assigned = history.into_iter().filter(|line| line.event == TaskEventKind::Assigned);
+        Ok(assigned.filter_map(|line| line.label).collect())
+    }
+
+    /// Returns the lines that the scripts have written, oldest first.
+    fn journal(&self, way: &Way) -> Vec<Line> {
+        let text = std::fs::read_to_string(self.file("journal", way)).unwrap_or_default();
+        text.split_inclusive('\n').filter_map(|line| Line::read(line.strip_suffix('\n')?)).collect()
+    }
+
+    fn file(&self, name: &str, way: &Way) -> PathBuf {
+        self.processes.folder().join(format!("{name}-{}", way.name))
+    }
+}
+
+/// Time between the last line of a script and its end.
+const SETTLE: Duration = Duration::from_millis(100);
+
+/// Time limit for a late result. A worker sends it as soon as it wakes up.
+const LATE: Duration = Duration::from_secs(1);
+
+const LOOK_EVERY: Duration = Duration::from_millis(20);

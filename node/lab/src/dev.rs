@@ -1,0 +1,258 @@
+//! `tenure dev`: a cluster on this machine that runs until Ctrl-C.
+//!
+//! It is meant for trying things out. A node can be killed from another terminal, and is started again a moment
+//! later.
+//!
+//! # Invariants
+//!
+//! * A context file names this cluster as long as it runs, so that a second terminal needs no flags.
+//! * Nothing is left behind: no process, and no folder unless `--data` names one.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Master, Status, millis};
+use cli::shell::context::Context;
+use cli::shell::exit::Exit;
+use cli::shell::frame::Frame;
+use cli::shell::output::{Format, Output, Paint};
+use cli::shell::signals::interrupted;
+use serde_json::json;
+
+use crate::process_table::table;
+use crate::processes::{Processes, Settings};
+
+/// Flags of `dev`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Number of nodes, at most 50; an odd number of them vote, at most seven
+    #[arg(short, default_value_t = 3, value_parser = nodes)]
+    n: u8,
+    /// Number of tasks that one node runs at once
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    slots: u32,
+    /// Profile for all timers
+    #[arg(long, default_value = "lan", value_parser = ["dev", "lan", "wan"])]
+    profile: String,
+    /// Keep the nodes' data in this folder [default: a temporary one, removed at the end]
+    #[arg(long, value_name = "FOLDER")]
+    data: Option<PathBuf>,
+    /// Name of the cluster
+    #[arg(long, default_value = "dev")]
+    cluster: String,
+    /// Do not restart a node that has ended
+    #[arg(long)]
+    no_restart: bool,
+    /// Answer the clients of ZooKeeper: the first node at this address, the others at the next ports [default: 127.0.0.1:2181]
+    #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:2181", value_name = "ADDR")]
+    zookeeper: Option<SocketAddr>,
+}
+
+/// Runs the verb.
+///
+/// # Errors
+///
+/// If the cluster does not start.
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let output = &frame.output;
+    let mut settings = Settings::new(&args.cluster, args.n.into())?;
+    settings.slots = args.slots;
+    settings.profile.clone_from(&args.profile);
+    settings.folder.clone_from(&args.data);
+    settings.allow_exec = true;
+    settings.zookeeper = args.zookeeper;
+    let begin = Instant::now();
+    let patience = frame.timeout.unwrap_or(START_PATIENCE + NODE_PATIENCE * u32::from(args.n));
+    let started = tokio::select! {
+        started = Processes::start(settings, patience) => started,
+        exit = interrupted() => return Ok(exit),
+    };
+    let mut processes = started?;
+    tokio::select! {
+        // If a node has just died, the cluster works without the newest features until that node is back.
+        _ = processes.upgraded(UPGRADE_PATIENCE) => {}
+        exit = interrupted() => return Ok(exit),
+    }
+    let context = Context::new(&args.cluster, processes.https());
+    if let Err(why) = context.save() {
+        // The cluster runs, but other terminals do not find it without help.
+        output.note(format!(
+            "{}; in another terminal, first run: export TENURE_NODES={}",
+            why.message,
+            context.nodes.join(",")
+        ));
+    }
+    introduce(&mut processes, begin.elapsed(), output).await;
+    let result = tokio::select! {
+        result = watch(&mut processes, &context, args.no_restart, output) => result,
+        exit = interrupted() => Ok(exit),
+    };
+    Context::remove_own();
+    output.note("stopping; Ctrl-C again to stop at once");
+    tokio::select! {
+        _ = processes.terminate(STOP_PATIENCE) => {}
+        _ = interrupted() => {}
+    }
+    match result {
+        // The user ends this verb with Ctrl-C, so an interrupt is a success.
+        Ok(Exit::INTERRUPTED) => Ok(Exit::OK),
+        result => result,
+    }
+}
+
+/// Parses the number of nodes.
+fn nodes(text: &str) -> Result<u8, String> {
+    let number = text.parse::<u8>().ok().filter(|number| (1..=NODES_MAX).contains(number));
+    number.ok_or_else(|| format!("`tenure dev` starts 1 to {NODES_MAX} nodes"))
+}
+
+async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
+    let status = led(processes).await;
+    let zookeepers: Vec<String> = processes.zookeepers().iter().map(ToString::to_string).collect();
+    if output.is_json() {
+        let nodes: Vec<_> = (0..processes.len())
+            .map(|place| {
+                json!({
+                    "label": processes.label(place),
+                    "pid": processes.pid(place),
+                    "link": processes.link(place).to_string(),
+                    "http": processes.http(place).to_string(),
+                    "zookeeper": zookeepers.get(place),
+                    "log": processes.log(place).display().to_string(),
+                })
+            })
+            .collect();
+        output.json(json!({
+            "nodes": nodes,
+            "master": status.as_ref().and_then(|status| status.master.as_ref()),
+            "master_label": status.as_ref().and_then(|status| status.master_label.as_ref()),
+            "epoch": status.as_ref().map(|status| status.epoch),
+            "ready_ms": millis(took),
+        }));
+        return;
+    }
+    if output.format() == Format::Name {
+        processes.https().iter().for_each(|http| output.line(http));
+        return;
+    }
+    output.note(format!("open http://{}/ui in a browser", processes.http(0)));
+    if !zookeepers.is_empty() {
+        output.note(format!("clients of ZooKeeper connect to {}", zookeepers.join(",")));
+    }
+    let (head, rows) = table(processes, output).await;
+    output.table(&head, &rows);
+    if let Some(Status { master_label: Some(master), epoch, .. }) = status {
+        output.note(format!("{} {master} is master, epoch {epoch}", output.symbol("★")));
+    }
+    output.note(format!("ready in {:.1} s; logs and data in {}", took.as_secs_f64(), processes.folder().display()));
+    output.note(
+        "in another terminal, try `tenure status`, `seq 9 | tenure map -- echo {}`, or `kill -9 PID` of a node; \
+         Ctrl-C stops the cluster",
+    );
+}
+
+/// Returns the status of a node that knows a working master, or `None` if no node knows one for some seconds.
+async fn led(processes: &Processes) -> Option<Status> {
+    for _ in 0..LOOKS {
+        for place in 0..processes.len() {
+            let status: Option<Status> = processes.get(place, "/v1/status").await;
+            if status.as_ref().is_some_and(|status| status.master_is_fresh) {
+                return status;
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    None
+}
+
+/// Returns the label and the epoch of the master, from the first node that hears one.
+async fn master(processes: &Processes) -> Option<(String, u64)> {
+    for place in 0..processes.len() {
+        if let Some(master) = processes.get::<Master>(place, "/v1/master").await
+            && master.master_is_fresh
+        {
+            return Some((master.master_label, master.epoch));
+        }
+    }
+    None
+}
+
+/// Restarts nodes that have ended, and prints each change of the master. Returns only if a node cannot be started, or
+/// ends too often.
+async fn watch(
+    processes: &mut Processes,
+    context: &Context,
+    no_restart: bool,
+    output: &Output,
+) -> Result<Exit, Diagnostic> {
+    let mut known = master(processes).await;
+    let mut restarts: Vec<Vec<Instant>> = vec![Vec::new(); processes.len()];
+    let mut reported = vec![false; processes.len()];
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        context.keep();
+        let heard = master(processes).await;
+        if let Some((label, epoch)) =
+            heard.as_ref().filter(|heard| known.as_ref().is_none_or(|known| heard.1 > known.1))
+        {
+            output.note(format!("{} {label} is master, epoch {epoch}", output.symbol("★")));
+            known = heard;
+        }
+        for place in 0..processes.len() {
+            let Some((status, log)) = processes.ended(place) else { continue };
+            if !reported[place] {
+                reported[place] = true;
+                let what = format!("{} ended ({status})", processes.label(place));
+                output.note(format!("{} {what}", output.paint_err(Paint::Bad, output.symbol("✕"))));
+            }
+            if no_restart {
+                continue;
+            }
+            let recent = &mut restarts[place];
+            recent.retain(|at| at.elapsed() < RESTART_WINDOW);
+            if recent.len() >= RESTARTS_MAX {
+                let diagnostic = Diagnostic::new(
+                    Code::Fatal,
+                    format!("{} ended more than {RESTARTS_MAX} times within a minute", processes.label(place)),
+                );
+                return Err(log.into_iter().fold(diagnostic, Diagnostic::cause));
+            }
+            recent.push(Instant::now());
+            tokio::time::sleep(RESTART_AFTER).await;
+            processes.restart(place)?;
+            reported[place] = false;
+            let text = format!("{} started again, pid {}", processes.label(place), processes.pid(place).unwrap_or(0));
+            output.note(format!("{} {text}", output.paint_err(Paint::Odd, output.symbol("↻"))));
+        }
+    }
+}
+
+/// Maximum number of nodes. Fifty idle ones take 1.5 GiB of memory and a third of a processor. At the start, every node
+/// connects to all others: with two processors, that takes 11 s for 50 nodes, and up to 30 s for 64.
+const NODES_MAX: u8 = 50;
+
+/// Time limit for the start of the cluster, long enough for a busy machine.
+const START_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Additional time for each node.
+const NODE_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Time limit for the rise to the newest cluster version. It takes less than a second with the profile `lan`.
+const UPGRADE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// Time that the nodes have for a graceful shutdown.
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
+
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Number of tries to find a master, in case it has stepped down just after the cluster was ready.
+const LOOKS: usize = 20;
+
+/// Pause before a node is restarted: long enough to see in another terminal that the cluster works without it.
+const RESTART_AFTER: Duration = Duration::from_secs(2);
+
+const RESTART_WINDOW: Duration = Duration::from_secs(60);
+
+const RESTARTS_MAX: usize = 10;

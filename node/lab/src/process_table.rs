@@ -1,0 +1,36 @@
+//! The nodes of a cluster of child processes, as one table.
+
+use api::types::Status;
+use cli::shell::output::{Output, Paint};
+
+use crate::processes::Processes;
+
+/// Returns the heads and the rows of the table: the addresses of each node, and its role and state at this moment.
+pub(crate) async fn table(processes: &mut Processes, output: &Output) -> (Vec<&'static str>, Vec<Vec<String>>) {
+    let mut rows = Vec::with_capacity(processes.len());
+    for place in 0..processes.len() {
+        let answer = processes.get(place, "/v1/status").await;
+        let status: Option<Status> = answer.and_then(|answer| serde_json::from_value(answer).ok());
+        let (role, state) = match &status {
+            Some(status) if status.master.as_ref() == Some(&status.node) => {
+                (output.paint(Paint::Good, &format!("{} master", output.symbol("★"))), true)
+            }
+            Some(status) => (status.part.to_string(), true),
+            None => ("-".to_owned(), processes.is_alive(place)),
+        };
+        let state = match (state, status.is_some()) {
+            (true, true) => output.paint(Paint::Good, &format!("{} alive", output.symbol("●"))),
+            (true, false) => output.paint(Paint::Odd, &format!("{} no answer", output.symbol("○"))),
+            (false, _) => output.paint(Paint::Bad, &format!("{} ended", output.symbol("✕"))),
+        };
+        rows.push(vec![
+            processes.label(place).to_owned(),
+            processes.pid(place).map_or("-".to_owned(), |pid| pid.to_string()),
+            processes.link(place).to_string(),
+            processes.http(place).to_string(),
+            role,
+            state,
+        ]);
+    }
+    (vec!["NODE", "PID", "LISTEN", "HTTP", "ROLE", "STATE"], rows)
+}

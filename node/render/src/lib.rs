@@ -1,0 +1,9 @@
+//! The pictures of `tenure demo`. They have their own crate, so that a debug build can optimise only them.
+
+mod frame;
+pub mod picture;
+
+pub use frame::{FRAMES, Frame, HEIGHT, WIDTH, golden};
+
+/// The kind of task that draws one frame.
+pub const KIND: &str = "tenure.render";

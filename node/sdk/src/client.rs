@@ -1,0 +1,618 @@
+//! The client: access to the cluster, inside a node ([`tenure::node::Node::client`]) or from another process
+//! ([`Client::connect`]).
+//!
+//! This file has the handle, its calls and the plain queries. Each feature, such as `submit`, `kv` or `session`, adds
+//! its own methods to [`Client`].
+//!
+//! # Invariants
+//!
+//! * A write is executed only once, even if it is sent several times: retries within the deadline carry the same
+//!   number.
+//! * A read sees everything that was acknowledged before it began, unless the method is called `stale`.
+//! * Dropping a future of a client ends the wait, but does not cancel the write.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::KeptSession;
+use api::diagnostic::Diagnostic;
+use futures_util::future::BoxFuture;
+use protocol::client::{Consistency, Work};
+use protocol::state::limits::Quota;
+use protocol::state::{
+    Answer, Changes, ClientEnd, LimitWait, NodeView, OpenSession, Operation, PlanView, Query, RightId, RightLine, Room,
+    SessionView, Summary, TaskView, Watch,
+};
+use protocol::version::{Build, Version};
+use protocol::{Epoch, NodeId, Profile, Revision, SessionId, TaskId};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+
+use crate::error::{self, Error};
+
+/// A client of the cluster. Cheap to clone.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use tenure::prelude::*;
+/// # async fn example(node: Node) -> Result<(), Box<dyn std::error::Error>> {
+/// let client = node.client();                                                      // inside a node
+/// let client = Client::connect("orders", ["127.0.0.1:7001", "127.0.0.1:7002"]).await?; // in any process
+/// let quick = client.clone().timeout(Duration::from_millis(200));                  // with a shorter timeout
+/// match quick.kv().get("config/limit").await {
+///     Ok(found) => println!("{found:?}"),
+///     Err(error) if error.is_retryable() => println!("not now: {error}"),
+///     Err(error) => return Err(error.into()),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Client {
+    backend: Arc<dyn Backend>,
+    timeout: Duration,
+    /// The timers of the cluster, as far as the creator of this client knows them.
+    profile: Profile,
+    /// The session of all rights that name no other session. It is opened when it is first needed.
+    shared: Arc<SharedSession>,
+    /// Consistency of reads: linearizable or stale.
+    consistency: Consistency,
+    /// Permits for requests that claim or release a right. Such a request continues after its caller has stopped
+    /// waiting.
+    ways: Arc<Semaphore>,
+}
+
+/// The place of the session that all clones of a client share. A session contains a client, so only `session.rs` knows
+/// the type of the content.
+type SharedSession = Mutex<Option<Box<dyn Any + Send + Sync>>>;
+
+/// Transport of calls to the client state machine, which may run in this process or behind a connection.
+pub trait Backend: Send + Sync + 'static {
+    /// Executes the work, or returns an error after `timeout`.
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>>;
+
+    /// Opens a session and renews it until it is ended.
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>>;
+
+    /// Ends a session that is kept, in the background.
+    fn end(&self, session: SessionId);
+
+    /// The node in whose process this client runs, with its incarnation, if there is one.
+    fn host(&self) -> Option<protocol::state::Host>;
+
+    /// Returns the number of calls of this process that are in progress.
+    fn calls(&self) -> usize {
+        0
+    }
+
+    /// Returns the version of the cluster, as far as this process has applied the log. A process without the log does
+    /// not know the version.
+    fn version(&self) -> BoxFuture<'_, Option<Version>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the beginning of all names that the calls may use. It is empty unless a token limits them.
+    fn name_prefix(&self) -> &str {
+        ""
+    }
+}
+
+impl Client {
+    #[doc(hidden)]
+    pub fn new(backend: Arc<dyn Backend>, profile: Profile) -> Self {
+        let (shared, ways) = (Arc::default(), Arc::new(Semaphore::new(WAYS)));
+        Self { backend, timeout: TIMEOUT, profile, shared, consistency: Consistency::Linearizable, ways }
+    }
+
+    /// Returns a client that reads the state of the asked node, even if there is no quorum. Newer writes may be
+    /// missing. This client cannot write, because a decision based on an old answer may be wrong.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let survivor = client.stale(); // works without a quorum
+    /// println!("{} orders", survivor.counter("orders").get().await?);
+    /// println!("{:?}", survivor.tasks(TaskId(0), 100).await?);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn stale(mut self) -> Self {
+        self.consistency = Consistency::Stale;
+        self
+    }
+
+    /// Sets the timeout of each call. The default is ten seconds.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let quick = client.timeout(Duration::from_millis(200));
+    /// assert!(quick.kv().get("a").await.is_ok_and(|found| found.is_none()));
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Returns the plan of a task, if it has one that is not fulfilled. The caller has checked the version of the
+    /// cluster.
+    #[doc(hidden)]
+    pub async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error> {
+        match self.read(Query::Plan(task)).await? {
+            Answer::Plan(plan) => Ok(plan),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the limits for which a task waits, if it waits for nothing else. The caller has checked the version of
+    /// the cluster.
+    pub(crate) async fn limit_wait(&self, task: TaskId) -> Result<Option<LimitWait>, Error> {
+        match self.read(Query::LimitWait(task)).await? {
+            Answer::LimitWait(wait) => Ok(wait),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Lists tasks with ids greater than `after`, at most `limit`, oldest first.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let mut after = TaskId(0);
+    /// loop {
+    ///     let page = client.tasks(after, 100).await?;
+    ///     let Some(last) = page.last() else { break };
+    ///     after = last.id;
+    ///     page.iter().for_each(|task| println!("{}: {:?}", task.id, task.state));
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn tasks(&self, after: TaskId, limit: u32) -> Result<Vec<TaskView>, Error> {
+        tasks(self.read(Query::Tasks { after, limit }).await?)
+    }
+
+    /// Lists tasks, at most `limit`, newest first. If `before` is given, only tasks with smaller ids are listed.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let [newest] = &client.newest_tasks(None, 1).await?[..] {
+    ///     println!("{} was submitted last", newest.id);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn newest_tasks(&self, before: Option<TaskId>, limit: u32) -> Result<Vec<TaskView>, Error> {
+        tasks(self.read(Query::NewestTasks { before, limit }).await?)
+    }
+
+    /// Returns the quota and how much of it is taken, in bytes. The quota limits the memory that tasks, keys, rights
+    /// and counters may take together on every node that holds them.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let room = client.quota().await?;
+    /// println!("{} of {} bytes are taken", room.taken, room.quota.0);
+    /// println!("unfinished tasks take {} of {} bytes", room.backlog, room.backlog_limit);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    pub async fn quota(&self) -> Result<Room, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        match self.read(Query::Room).await? {
+            Answer::Room(room) => Ok(room),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sets the quota, in bytes: 64 MiB to 1 TiB. Every node that holds the data needs this much memory for it. If more
+    /// is taken already, nothing is removed, but nothing can be added.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.set_quota(4 << 30).await?; // 4 GiB
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the quota is too small or too large, or while a node of an earlier release is in the
+    /// cluster; see [`Error`].
+    pub async fn set_quota(&self, bytes: u64) -> Result<(), Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        match self.write(Operation::SetQuota(Quota(bytes))).await? {
+            Answer::Ok => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns a report about an error of this client, for users. If a submission failed with [`Error::Busy`] because
+    /// the cluster is full, the report says how many tasks wait, and how much room they take. For this, the client must
+    /// run in a node that holds the log.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) {
+    /// if let Err(error) = client.submit_raw("report", "42").await {
+    ///     let why = client.explain(error).await;
+    ///     eprintln!("{}; {}", why.message, why.hint.unwrap_or_default());
+    /// }
+    /// # }
+    /// ```
+    pub async fn explain(&self, error: Error) -> Diagnostic {
+        if error != Error::Busy {
+            return error.into();
+        }
+        self.full().await.unwrap_or_else(|| self.busy())
+    }
+
+    /// Returns the report about too many calls, with the number of calls that this process makes.
+    #[doc(hidden)]
+    pub fn busy(&self) -> Diagnostic {
+        let calls = self.backend.calls();
+        Diagnostic::from(Error::Busy).cause(format!("this process has {calls} calls in progress"))
+    }
+
+    /// Returns the report about a cluster without room for further tasks. `None` if there is room, or if this process
+    /// cannot know the figures.
+    async fn full(&self) -> Option<Diagnostic> {
+        let client = self.clone().timeout(FIGURES_PATIENCE);
+        if !client.has_reached(Version::LARGE_BACKLOG).await {
+            return None;
+        }
+        let Ok(Answer::Room(room)) = client.read(Query::Room).await else { return None };
+        error::full(&room, client.status().await.ok()?.pending)
+    }
+
+    /// Returns true if the cluster has certainly reached this version. A process without the log does not know it.
+    #[doc(hidden)]
+    pub async fn has_reached(&self, version: Version) -> bool {
+        self.backend.version().await.is_some_and(|reached| reached >= version)
+    }
+
+    /// Returns an error if the cluster does not understand the requests of this version. A node of an earlier release
+    /// would drop them without an answer.
+    #[doc(hidden)]
+    pub async fn require(&self, version: Version) -> Result<(), Error> {
+        let is_understood = match self.backend.version().await {
+            Some(reached) => reached >= version,
+            // A process without the log knows only the builds of the nodes. If all of them are new enough and the
+            // version has not risen yet, the leader refuses what it must.
+            None => self.nodes().await?.iter().all(|node| Build::of(&node.offer).speaks >= version),
+        };
+        if is_understood {
+            return Ok(());
+        }
+        let why = format!("this needs cluster version {version}; the version rises when all nodes run this release");
+        Err(Error::Invalid(why))
+    }
+
+    /// Lists the nodes that have a session.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let busy: u32 = client.nodes().await?.iter().map(|node| node.assigned).sum();
+    /// println!("{busy} attempts are under way");
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn nodes(&self) -> Result<Vec<NodeView>, Error> {
+        nodes(self.read(Query::Nodes).await?)
+    }
+
+    /// Returns counts over the whole state, its revision and its hash.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let status = client.status().await?;
+    /// println!("{} tasks wait, {} are done", status.pending, status.done);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn status(&self) -> Result<Summary, Error> {
+        match self.read(Query::Summary).await? {
+            Answer::Summary(summary) => Ok(summary),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Lists client sessions with ids greater than `after`, at most `limit`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use tenure::SessionId;
+    /// for session in client.sessions(SessionId(0), 100).await? {
+    ///     println!("{} owns {} keys", session.id, session.keys);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn sessions(&self, after: SessionId, limit: u32) -> Result<Vec<SessionView>, Error> {
+        match self.read(Query::Sessions { after, limit }).await? {
+            Answer::Sessions(sessions) => Ok(sessions),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Lists the rights that are in use, ordered by kind and name, at most `limit`. If `after` is given, the list
+    /// begins behind it.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// for line in client.rights(None, 100).await? {
+    ///     println!("{}: {} hold it, {} wait", line.right, line.holders, line.waiting);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn rights(&self, after: Option<RightId>, limit: u32) -> Result<Vec<RightLine>, Error> {
+        match self.read(Query::Rights { after, limit }).await? {
+            Answer::Rights(rights) => Ok(rights),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Ends any client session at once, and with it everything that the session owns.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use tenure::SessionId;
+    /// client.end_session(SessionId(42)).await?; // removes its keys and rights, too
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSession`] if there is no such session; see [`Error`].
+    pub async fn end_session(&self, session: SessionId) -> Result<(), Error> {
+        match self.write(Operation::EndSession { session, cause: ClientEnd::Killed }).await? {
+            Answer::Ok => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Opens a session that the caller must renew.
+    #[doc(hidden)]
+    pub async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error> {
+        match self.write(Operation::OpenSession(opening)).await? {
+            Answer::Registered(session) => Ok(session),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Renews a session that was opened with [`Client::open_session`].
+    #[doc(hidden)]
+    pub async fn renew_session(&self, session: SessionId) -> Result<(), Error> {
+        match self.call(Work::Renew(session), self.timeout).await? {
+            Answer::Renewed { ended } if ended.is_empty() => Ok(()),
+            Answer::Renewed { .. } => Err(Error::NoSession(session)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn backend(&self) -> &dyn Backend {
+        &*self.backend
+    }
+
+    /// Waits for a permit to send a request that continues until its result is known. Calls without such a permit are
+    /// not delayed.
+    pub(crate) async fn way(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.ways).acquire_owned().await.expect("nobody closes it")
+    }
+
+    #[doc(hidden)]
+    pub fn patience(&self) -> Duration {
+        self.timeout
+    }
+
+    #[doc(hidden)]
+    pub fn profile(&self) -> Profile {
+        self.profile
+    }
+
+    pub(crate) fn shared(&self) -> &SharedSession {
+        &self.shared
+    }
+
+    /// Returns a clone that does not share the session of this client.
+    pub(crate) fn unshared(&self) -> Self {
+        Self { shared: Arc::default(), ..self.clone() }
+    }
+
+    #[doc(hidden)]
+    pub async fn write(&self, operation: Operation) -> Result<Answer, Error> {
+        if self.consistency == Consistency::Stale {
+            return Err(Error::Invalid("a client for stale reads cannot write".into()));
+        }
+        self.call(Work::Write(operation), self.timeout).await
+    }
+
+    #[doc(hidden)]
+    pub async fn read(&self, query: Query) -> Result<Answer, Error> {
+        self.call(Work::Read(query, self.consistency), self.timeout).await
+    }
+
+    /// Waits for changes of keys after a revision. If there are none for some time, returns the revision that the asked
+    /// node has reached.
+    #[doc(hidden)]
+    pub async fn changes(&self, prefix: &str, after: Revision, patience: Duration) -> Result<Changes, Error> {
+        let query = Query::Watch(Watch { prefix: prefix.into(), after });
+        match self.call(Work::Read(query, Consistency::Stale), patience).await? {
+            Answer::Changes(changes) => Ok(changes),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn read_stale(&self, query: Query) -> Result<Answer, Error> {
+        self.call(Work::Read(query, Consistency::Stale), self.timeout).await
+    }
+
+    /// Asks the master of this epoch to transfer the leadership, to the best voter if `to` is `None`.
+    #[doc(hidden)]
+    pub async fn hand_over(&self, to: Option<NodeId>, epoch: Epoch) -> Result<Answer, Error> {
+        self.call(Work::HandOver { to, epoch }, self.timeout).await
+    }
+
+    /// Returns the task as soon as it has ended, or its current state after `patience`.
+    #[doc(hidden)]
+    pub async fn wait(&self, task: TaskId, patience: Duration) -> Result<TaskView, Error> {
+        if !patience.is_zero() {
+            match self.call(Work::Read(Query::Await(task), self.consistency), patience).await {
+                Ok(answer) => return view(answer),
+                // A task that takes longer is no error. The query below reports any real problem.
+                Err(Error::NoQuorum { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        view(self.read(Query::Task(task)).await?)
+    }
+
+    async fn call(&self, work: Work, timeout: Duration) -> Result<Answer, Error> {
+        match self.backend.call(work, timeout).await? {
+            Answer::Refused(refused) => Err(refused.into()),
+            answer => Ok(answer),
+        }
+    }
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").field("timeout", &self.timeout).finish_non_exhaustive()
+    }
+}
+
+/// Sends a query that may take long, and repeats it while there is no quorum. Cancellation safe.
+pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
+    let patient = client.clone().timeout(LONG);
+    loop {
+        match patient.read(query.clone()).await {
+            // This error may come at once if the client has stopped.
+            Err(Error::NoQuorum { .. }) => tokio::time::sleep(PAUSE).await,
+            answered => return answered,
+        }
+    }
+}
+
+fn view(answer: Answer) -> Result<TaskView, Error> {
+    match answer {
+        Answer::Task(task) => Ok(*task),
+        other => Err(unexpected(&other)),
+    }
+}
+
+fn tasks(answer: Answer) -> Result<Vec<TaskView>, Error> {
+    match answer {
+        Answer::Tasks(tasks) => Ok(tasks),
+        other => Err(unexpected(&other)),
+    }
+}
+
+pub(crate) fn nodes(answer: Answer) -> Result<Vec<NodeView>, Error> {
+    match answer {
+        Answer::Nodes(nodes) => Ok(nodes),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Returns the opened session, or the reason why there is none.
+pub fn kept(opened: Result<KeptSession, Answer>) -> Result<KeptSession, Error> {
+    opened.map_err(|answer| match answer {
+        Answer::Refused(refused) => refused.into(),
+        other => unexpected(&other),
+    })
+}
+
+/// Returns the error for an answer that does not fit the question. The cluster is newer than this client, or there is a
+/// bug.
+pub fn unexpected(answer: &Answer) -> Error {
+    let text: String = format!("{answer:?}").chars().take(80).collect();
+    Error::Codec(format!("unexpected answer from the cluster: {text}"))
+}
+
+/// Number of claims and releases of one client that may be in flight. It is far below the limit for calls.
+const WAYS: usize = 256;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time limit of one query that waits for a change.
+const LONG: Duration = Duration::from_secs(3600);
+
+/// Pause before an unanswered query is repeated.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Time limit for each figure in the report about a full cluster.
+const FIGURES_PATIENCE: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// A backend without a cluster: it refuses every call at once.
+    struct Nowhere;
+
+    impl Client {
+        /// Returns a client for tests that send no calls.
+        pub(crate) fn nowhere() -> Self {
+            Self::new(Arc::new(Nowhere), Profile::DEV)
+        }
+    }
+
+    impl Backend for Nowhere {
+        fn call(&self, _: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+            std::future::ready(Err(Error::Busy)).boxed()
+        }
+
+        fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+            std::future::ready(Err(Error::Busy)).boxed()
+        }
+
+        fn end(&self, _: SessionId) {}
+
+        fn host(&self) -> Option<protocol::state::Host> {
+            None
+        }
+    }
+
+    #[tokio::test]
+    async fn a_busy_client_names_the_limits_and_the_number_of_its_calls() {
+        let why = Client::nowhere().explain(Error::Busy).await;
+        assert!(why.message.contains("65,536 calls"), "{}", why.message);
+        assert_eq!(why.causes, ["this process has 0 calls in progress"]);
+    }
+}

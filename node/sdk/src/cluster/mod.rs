@@ -1,0 +1,4 @@
+//! The cluster: its nodes, its master and its events.
+
+pub mod events;
+pub mod nodes;

@@ -1,0 +1,311 @@
+//! A claim, from the request for a right to its end.
+//!
+//! # Invariants
+//!
+//! * A claim is withdrawn when its caller stops waiting, even if the cluster's answer arrives later.
+//! * [`Error::Held`] is returned only if the cluster has reported it and has removed this claim.
+//! * Pending claims and releases never block other calls, even if the cluster does not answer.
+//! * A right that is dropped is released in the background. At the latest, it ends with its session.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::state::limits::MAX_FORGOTTEN;
+use protocol::state::{
+    Answer, Claim, ClaimState, Claimed, Grant, Mode, Operation, Query, RightId, RightKind, RightOperation,
+};
+use protocol::{ClaimId, Fence, Revision, SessionId};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::watch::look;
+use crate::client::{Client, long, unexpected};
+use crate::error::Error;
+
+/// A request for a right.
+#[derive(Clone, Debug)]
+pub struct ClaimRequest {
+    pub right: RightId,
+    pub session: SessionId,
+    pub mode: Mode,
+    pub value: Bytes,
+    /// The time to wait for the grant.
+    pub patience: Patience,
+}
+
+/// The time to wait for the grant of a right.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patience {
+    /// Do not wait.
+    None,
+    /// Wait at most this long.
+    UpTo(Duration),
+    /// Wait without a limit.
+    Endless,
+}
+
+impl Patience {
+    /// Returns the remaining time after `elapsed`.
+    pub(super) fn after(self, elapsed: Duration) -> Self {
+        match self {
+            Self::UpTo(span) => Self::UpTo(span.saturating_sub(elapsed)),
+            Self::None | Self::Endless => self,
+        }
+    }
+
+    /// Returns the time limit for an answer of the cluster. `patience` is the client's timeout.
+    pub(super) fn at_most(self, patience: Duration) -> Duration {
+        match self {
+            Self::UpTo(span) => span.min(patience),
+            Self::None | Self::Endless => patience,
+        }
+    }
+}
+
+/// A claim that the cluster has accepted. It is withdrawn in the background when it is dropped.
+pub struct ClaimHandle {
+    client: Client,
+    right: RightId,
+    session: SessionId,
+    claim: ClaimId,
+    /// Runs the withdrawal, because the handle may be dropped outside of a runtime.
+    runtime: Handle,
+    is_over: bool,
+}
+
+impl ClaimHandle {
+    /// Claims a right and waits until it is granted. Cancellation safe: dropping the future withdraws the claim.
+    ///
+    /// If the wait fails, the reason is known within the client's timeout: [`Error::Held`] from the cluster, or
+    /// [`Error::NoQuorum`].
+    pub async fn take(client: &Client, request: ClaimRequest) -> Result<(Self, Grant), Error> {
+        let says_more = matches!(request.right.kind, RightKind::Queue | RightKind::Barrier);
+        let (began, patience) = (Instant::now(), request.patience);
+        let (claim, fence) = Self::enter(client, request).await?;
+        let grant = match fence {
+            // The answer to the claim does not contain the item of a queue or the round of a barrier.
+            Some(fence) if !says_more => Grant { fence, round: fence, item: None },
+            _ => match patience.after(began.elapsed()) {
+                Patience::UpTo(left) => match tokio::time::timeout(left, claim.granted()).await {
+                    Ok(granted) => granted?,
+                    Err(_) => return claim.leave_line().await,
+                },
+                Patience::None | Patience::Endless => claim.granted().await?,
+            },
+        };
+        Ok((claim, grant))
+    }
+
+    /// Sends a claim, with the time limit of the client or of the request. If the future is dropped, the request
+    /// continues, and its claim is withdrawn afterwards.
+    pub async fn enter(client: &Client, request: ClaimRequest) -> Result<(Self, Option<Fence>), Error> {
+        let runtime = Handle::current();
+        let (sender, mut receiver) = oneshot::channel();
+        let (client, handle) = (client.clone(), runtime.clone());
+        let patience = request.patience.at_most(client.patience());
+        let begun = Arc::new(AtomicBool::new(false));
+        let begins = begun.clone();
+        let work = async move {
+            let Ok(_way) = tokio::time::timeout(patience, client.way()).await else { return };
+            begins.store(true, Ordering::SeqCst);
+            if sender.is_closed() {
+                return; // The caller has stopped waiting, and was told that nothing was claimed.
+            }
+            let entered = enter_for_certain(&client, request, handle).await;
+            // If the caller has gone, the handle is dropped here, which withdraws the claim.
+            let _ = sender.send(entered);
+        };
+        runtime.spawn(work);
+        if let Ok(Ok(entered)) = tokio::time::timeout(patience, &mut receiver).await {
+            return entered;
+        }
+        receiver.close();
+        // A claim is withdrawn when its answer arrives. Until then it may exist, and a barrier may count it.
+        let maybe_applied = begun.load(Ordering::SeqCst);
+        Err(nobody(patience, maybe_applied))
+    }
+
+    /// Withdraws the claim and returns [`Error::Held`]. Returns the grant instead if the right was granted at the last
+    /// moment.
+    async fn leave_line(self) -> Result<(Self, Grant), Error> {
+        let (client, right) = (self.client.clone(), self.right.clone());
+        let patience = client.patience();
+        let leaves = async {
+            let query = Query::Claim { right: right.clone(), claim: self.claim };
+            if let Some(grant) = grant(client.read(query).await?)? {
+                return Ok(Some((self, grant)));
+            }
+            let _way = client.way().await;
+            self.release().await?;
+            Ok(None)
+        };
+        match tokio::time::timeout(patience, leaves).await {
+            Ok(Ok(Some(granted))) => Ok(granted),
+            Ok(Ok(None)) => {
+                let view = look(&client, &right).await?;
+                Err(Error::Held { fence: view.holders.last().map_or(Fence(0), |holder| holder.fence) })
+            }
+            // The claim still exists, and may be granted until it is withdrawn.
+            Ok(Err(Error::NoQuorum { waited, master, .. })) => {
+                Err(Error::NoQuorum { maybe_applied: true, waited, master })
+            }
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(nobody(patience, true)),
+        }
+    }
+
+    /// Waits for the grant.
+    pub async fn granted(&self) -> Result<Grant, Error> {
+        let query = Query::AwaitClaim { right: self.right.clone(), claim: self.claim };
+        grant(long(&self.client, query).await?)?.ok_or(Error::NotHeld { current: Fence(0) })
+    }
+
+    /// Returns the id of the claim.
+    pub fn id(&self) -> ClaimId {
+        self.claim
+    }
+
+    /// Returns the id of the right.
+    pub fn right(&self) -> &RightId {
+        &self.right
+    }
+
+    /// Returns the client that made the claim.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Leaves the claim to the caller: it is no longer withdrawn when this value is dropped.
+    pub fn keep(mut self) -> ClaimId {
+        self.is_over = true;
+        self.claim
+    }
+
+    /// Releases the right, or withdraws the claim, and waits until that is done. A claim that does not exist any more
+    /// counts as released. If the future is dropped, the release continues in the background.
+    pub(crate) async fn release(mut self) -> Result<(), Error> {
+        release(&self.client, self.right.clone(), (self.session, self.claim)).await?;
+        self.is_over = true;
+        Ok(())
+    }
+
+    /// Changes the value that other clients see next to the claim.
+    pub(crate) async fn set_value(&self, value: Bytes) -> Result<Revision, Error> {
+        let (right, session, claim) = (self.right.clone(), self.session, self.claim);
+        let operation = Operation::Right(RightOperation::SetValue { right, session, claim, value });
+        written(self.client.write(operation).await?)
+    }
+
+    /// Ends the right for good.
+    pub async fn settle(mut self, outcome: Bytes) -> Result<Revision, Error> {
+        let (right, session, claim) = (self.right.clone(), self.session, self.claim);
+        let operation = Operation::Right(RightOperation::Settle { right, session, claim, outcome });
+        let revision = written(self.client.write(operation).await?)?;
+        self.is_over = true;
+        Ok(revision)
+    }
+}
+
+impl Drop for ClaimHandle {
+    fn drop(&mut self) {
+        if !self.is_over {
+            let (client, right) = (self.client.clone(), self.right.clone());
+            let (session, claim) = (self.session, self.claim);
+            self.runtime.spawn(async move {
+                // The time limit is as long as the session may live, because no other process can release the claim.
+                let client = client.timeout(UNTIL_KNOWN);
+                let _way = client.way().await;
+                while let Err(error) = release(&client, right.clone(), (session, claim)).await {
+                    if !error.is_retryable() || matches!(error, Error::NoQuorum { .. }) {
+                        return tracing::debug!(%claim, %error, "the claim was not released, and ends with its session");
+                    }
+                    tokio::time::sleep(PAUSE).await;
+                }
+            });
+        }
+    }
+}
+
+/// Sends a claim until its result is known. A claim with an unknown result could never be released.
+async fn enter_for_certain(
+    client: &Client,
+    request: ClaimRequest,
+    runtime: Handle,
+) -> Result<(ClaimHandle, Option<Fence>), Error> {
+    let ClaimRequest { right, session, mode, value, patience } = request;
+    let wait = patience != Patience::None;
+    let claim = Claim { right: right.clone(), session, mode, value, wait };
+    let client = client.clone();
+    let patient = client.clone().timeout(UNTIL_KNOWN);
+    match patient.write(Operation::Right(RightOperation::Claim(claim))).await {
+        Ok(Answer::Claimed(Claimed { claim, fence })) => {
+            Ok((ClaimHandle { client, right, session, claim, runtime, is_over: false }, fence))
+        }
+        Ok(other) => Err(unexpected(&other)),
+        Err(error) => {
+            // The claim may exist, but its id is unknown. It can be released only by ending its session.
+            if error.maybe_applied() {
+                client.backend().end(session);
+            }
+            Err(error)
+        }
+    }
+}
+
+/// Returns the grant of a claim, or `None` while it waits.
+fn grant(answer: Answer) -> Result<Option<Grant>, Error> {
+    match answer {
+        Answer::Claim(ClaimState::Held(grant)) => Ok(Some(grant)),
+        Answer::Claim(ClaimState::Waiting) => Ok(None),
+        Answer::Claim(ClaimState::Settled(_)) => Err(Error::Settled),
+        // Another client has withdrawn the claim, or the session has ended.
+        Answer::Claim(ClaimState::Gone) => Err(Error::NotHeld { current: Fence(0) }),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Returns the error for a request without an answer.
+fn nobody(waited: Duration, maybe_applied: bool) -> Error {
+    Error::NoQuorum { maybe_applied, waited, master: None }
+}
+
+/// Releases a claim of a session.
+pub async fn release(client: &Client, right: RightId, (session, claim): (SessionId, ClaimId)) -> Result<(), Error> {
+    match client.write(Operation::Right(RightOperation::Release { right, session, claim })).await {
+        Ok(Answer::Ok) | Err(Error::NotFound) => Ok(()),
+        Ok(other) => Err(unexpected(&other)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Deletes the outcome of a `Once`, or the waiting items of a queue. Many items are deleted in several steps. If the
+/// future is dropped, only some of them may be deleted.
+pub async fn forget(client: &Client, right: &RightId) -> Result<Revision, Error> {
+    let step = || client.write(Operation::Right(RightOperation::Forget(right.clone())));
+    let items = if right.kind == RightKind::Queue { look(client, right).await?.items } else { 0 };
+    let mut revision = written(step().await?)?;
+    for _ in 1..items.div_ceil(MAX_FORGOTTEN as u64) {
+        revision = match step().await {
+            Ok(answer) => written(answer)?,
+            Err(Error::NotFound) => break,
+            Err(error) => return Err(error),
+        };
+    }
+    Ok(revision)
+}
+
+pub fn written(answer: Answer) -> Result<Revision, Error> {
+    match answer {
+        Answer::Written(revision) => Ok(revision),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Time limit for a claim. It is longer than a session lives without renewal, and the claim ends with its session.
+const UNTIL_KNOWN: Duration = Duration::from_secs(24 * 3600);
+
+/// Pause before a refused release is repeated.
+const PAUSE: Duration = Duration::from_millis(100);

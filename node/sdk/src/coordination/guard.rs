@@ -1,0 +1,188 @@
+//! The common interface of all rights that can be lost: the fence, the remaining time, and a way to stop work in time.
+
+use std::future::Future;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use protocol::Fence;
+use protocol::state::Condition;
+
+use super::held_right::HeldRight;
+use crate::coordination::session::Lost;
+
+/// A right that this process holds and may lose.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// async fn under<G: Guard>(guard: G, work: impl Future<Output = ()> + Send) {
+///     println!("fence {}, certainly ours for {:?}", guard.fence(), guard.valid_for());
+///     match guard.run(work).await {
+///         Ok(()) => println!("done, and still ours"),
+///         Err(lost) => println!("dropped before anybody else can be granted it: {lost}"),
+///     }
+/// }
+/// ```
+///
+/// The right ends for this process before the cluster grants it to another session. This process measures the time with
+/// its own clock. The guarantee holds under these conditions:
+///
+/// * The rates of the clocks differ by at most a tenth.
+/// * The process is not frozen.
+/// * No other client releases the claim or ends the session, and the session is not ended early by evidence of death
+///   ([`fast_release`](crate::coordination::session::Opening::fast_release)). If this happens, the process learns of it as soon as the cluster
+///   can report it.
+///
+/// For safety without these conditions, use the fence: send it with every change, and let the target system refuse a
+/// fence that is smaller than one it has seen.
+pub trait Guard: Send + Sync {
+    /// Returns the fence: the revision of this grant. It is greater than the fence of every earlier grant of any right.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(guard: impl Guard) {
+    /// println!("every write carries {}", guard.fence());
+    /// # }
+    /// ```
+    fn fence(&self) -> Fence;
+
+    /// Returns a condition for a transaction: it holds only if this grant is still valid when the transaction is
+    /// applied. See [`held`](crate::keys::kv::held).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use tenure::kv::put;
+    /// let guard = client.lock("stock").await?;
+    /// client.kv().txn().when(guard.condition()).then(put("stock/42", "6")).await?;
+    /// # Ok(()) }
+    /// ```
+    fn condition(&self) -> Condition;
+
+    /// Returns the time for which the right is certainly valid without another renewal of its session. Returns `None`
+    /// if the right has ended. It ends with its session, or when its claim is released. Another client can release the
+    /// claim in the session's name (`DELETE …/claims/c57`).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(guard: impl Guard) {
+    /// match guard.valid_for() {
+    ///     Some(left) => println!("certainly ours for another {left:?}"),
+    ///     None => println!("it is over"),
+    /// }
+    /// # }
+    /// ```
+    fn valid_for(&self) -> Option<Duration>;
+
+    /// Waits until the right is lost, and returns the reason. Cancellation safe.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(guard: impl Guard) {
+    /// println!("stop: {}", guard.lost().await);
+    /// # }
+    /// ```
+    fn lost(&self) -> impl Future<Output = Lost> + Send;
+
+    /// Runs `work` while the right is valid. `work` is dropped 20 ms before the right ends, so a poll that takes less
+    /// time returns before the end. After that it is never polled, even if the process wakes up from a pause. Dropping
+    /// the future drops `work`, but keeps the right.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(guard: impl Guard) {
+    /// if let Err(lost) = guard.run(async { println!("alone") }).await {
+    ///     println!("dropped in time: {lost}");
+    /// }
+    /// # }
+    /// ```
+    fn run<F>(&self, work: F) -> impl Future<Output = Result<F::Output, Lost>> + Send
+    where
+        F: Future + Send,
+        F::Output: Send;
+}
+
+/// Runs `work` until the right has ended.
+async fn run_under<F: Future>(held: &HeldRight, work: F) -> Result<F::Output, Lost> {
+    let mut work = pin!(work);
+    loop {
+        let mut turn = pin!(tokio::time::timeout(held.step()?, held.over()));
+        let step = std::future::poll_fn(|cx| {
+            // This check comes before every poll, because the process may have been paused in between.
+            if let Err(why) = held.step() {
+                return Poll::Ready(Err(why));
+            }
+            if let Poll::Ready(output) = work.as_mut().poll(cx) {
+                return Poll::Ready(Ok(Some(output)));
+            }
+            turn.as_mut().poll(cx).map(|over| over.map_or(Ok(None), Err))
+        });
+        if let Some(output) = step.await? {
+            return Ok(output);
+        }
+    }
+}
+
+impl Guard for HeldRight {
+    fn fence(&self) -> Fence {
+        self.grant().fence
+    }
+
+    fn condition(&self) -> Condition {
+        Condition::Held { right: self.claim().right().clone(), fence: self.fence() }
+    }
+
+    fn valid_for(&self) -> Option<Duration> {
+        Some(self.left()).filter(|left| !left.is_zero())
+    }
+
+    async fn lost(&self) -> Lost {
+        self.over().await
+    }
+
+    async fn run<F>(&self, work: F) -> Result<F::Output, Lost>
+    where
+        F: Future + Send,
+        F::Output: Send,
+    {
+        run_under(self, work).await
+    }
+}
+
+/// Implements [`Guard`] for types with a field `held`.
+macro_rules! guards {
+    ($($name:ident)*) => {$(
+        impl $crate::coordination::Guard for $name {
+            fn fence(&self) -> protocol::Fence {
+                self.held.fence()
+            }
+
+            fn condition(&self) -> protocol::state::Condition {
+                self.held.condition()
+            }
+
+            fn valid_for(&self) -> Option<std::time::Duration> {
+                self.held.valid_for()
+            }
+
+            fn lost(&self) -> impl Future<Output = $crate::coordination::session::Lost> + Send {
+                self.held.lost()
+            }
+
+            fn run<F>(&self, work: F) -> impl Future<Output = Result<F::Output, $crate::coordination::session::Lost>> + Send
+            where
+                F: Future + Send,
+                F::Output: Send,
+            {
+                self.held.run(work)
+            }
+        }
+
+        impl From<&$name> for protocol::Fence {
+            fn from(guard: &$name) -> Self {
+                $crate::coordination::Guard::fence(guard)
+            }
+        }
+    )*};
+}
+pub(super) use guards;

@@ -1,0 +1,248 @@
+//! A right that this process holds, and the request for one.
+
+use std::future::IntoFuture;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::Revision;
+use protocol::client::{GuardPolicy, Validity};
+use protocol::state::{Grant, Mode, RightId};
+use tokio::time::Instant;
+
+use super::claim::{ClaimHandle, ClaimRequest, Patience};
+use crate::client::Client;
+use crate::coordination::claim_watch::Watched;
+use crate::coordination::session::{Lost, Session};
+use crate::error::Error;
+
+/// A right that this process holds, until its session or its claim ends.
+pub struct HeldRight {
+    claim: ClaimHandle,
+    grant: Grant,
+    session: Session,
+    watched: Watched,
+}
+
+impl HeldRight {
+    pub(super) fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
+    /// Returns the time for which the right is certainly valid.
+    pub(super) fn left(&self) -> Duration {
+        self.validity().left(self.session.clock().now())
+    }
+
+    /// Checks if the next step of work may begin. Returns the time until the next check, or the reason why the right
+    /// has ended. It is called before every step, and again after the returned time.
+    pub(super) fn step(&self) -> Result<Duration, Lost> {
+        let clock = self.session.clock();
+        GuardPolicy::WORK.step(self.validity(), clock.now()).map(|look| clock.until(look))
+    }
+
+    /// Waits until the right has ended, and returns the reason.
+    pub(super) async fn over(&self) -> Lost {
+        tokio::select! {
+            biased;
+            why = self.session.lost() => why,
+            () = self.watched.over() => Lost::Gone,
+        }
+    }
+
+    fn validity(&self) -> Validity {
+        self.session.validity().of_claim(self.watched.is_over())
+    }
+
+    pub fn claim(&self) -> &ClaimHandle {
+        &self.claim
+    }
+
+    /// Releases the right. The session is kept until that is done, even if this is its last owner.
+    pub(super) async fn release(self) -> Result<(), Error> {
+        let Self { claim, session: _lives, .. } = self;
+        claim.release().await
+    }
+
+    /// Ends the right for good. The session is kept until that is recorded, even if this is its last owner.
+    pub(super) async fn settle(self, outcome: Bytes) -> Result<Revision, Error> {
+        let Self { claim, session: _lives, .. } = self;
+        claim.settle(outcome).await
+    }
+}
+
+impl std::fmt::Debug for HeldRight {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HeldRight")
+            .field("right", self.claim.right())
+            .field("claim", &self.claim.id())
+            .field("fence", &self.grant.fence)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A request for a right. Await it to claim the right. Dropping the future withdraws the claim.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let session = client.session(Duration::from_secs(10)).await?;
+/// let permit = client
+///     .semaphore("ffmpeg", 4)
+///     .acquire(2)
+///     .session(&session)                 // ends with this session, not with the shared one
+///     .value("transcoder 7")             // visible to other clients
+///     .wait(Duration::from_secs(30))     // `Error::Held` if it takes longer
+///     .await?;
+/// permit.release().await
+/// # }
+/// ```
+///
+/// The right belongs to a session that all rights of this client share. That session is renewed as long as the client
+/// exists. Use [`Acquire::session`] to select another one.
+#[must_use = "nothing is claimed until this is awaited"]
+pub struct Acquire<G> {
+    client: Client,
+    right: RightId,
+    mode: Mode,
+    value: Bytes,
+    patience: Patience,
+    session: Option<Session>,
+    make: fn(HeldRight) -> G,
+}
+
+impl<G> Acquire<G> {
+    pub(super) fn new(
+        client: &Client,
+        right: RightId,
+        mode: Mode,
+        patience: Patience,
+        make: fn(HeldRight) -> G,
+    ) -> Self {
+        Self { client: client.clone(), right, mode, value: Bytes::new(), patience, session: None, make }
+    }
+
+    pub(super) fn mode(mut self, mode: Mode) -> Self {
+        self.mode = mode;
+        self
+    }
+
+    /// Waits at most this long for the right, and then returns [`Error::Held`]. Zero means the same as
+    /// [`Acquire::no_wait`].
+    ///
+    /// The error is [`Error::NoQuorum`] if the cluster has not accepted the claim by then, or if it does not answer
+    /// when the time is over. The second case is known only after the client's timeout.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let guard = client.lock("stock").wait(Duration::from_secs(5)).await?; // `Error::Held` if it is not free by then
+    /// # drop(guard);
+    /// # Ok(()) }
+    /// ```
+    pub fn wait(mut self, patience: Duration) -> Self {
+        self.patience = if patience.is_zero() { Patience::None } else { Patience::UpTo(patience) };
+        self
+    }
+
+    /// Waits for the right without a time limit.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let guard = client.lock("stock").wait_long().await?;
+    /// # drop(guard);
+    /// # Ok(()) }
+    /// ```
+    pub fn wait_long(mut self) -> Self {
+        self.patience = Patience::Endless;
+        self
+    }
+
+    /// Does not wait: returns [`Error::Held`] at once if the right is not free.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// match client.semaphore("ffmpeg", 4).acquire(1).no_wait().await {
+    ///     Err(Error::Held { .. }) => println!("all four are taken"),
+    ///     permit => permit?.release().await?,
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn no_wait(mut self) -> Self {
+        self.patience = Patience::None;
+        self
+    }
+
+    /// Makes this session the owner of the right. The right ends with the session.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
+    /// let guard = client.lock("stock").session(&session).await?; // ends with the session
+    /// # drop(guard);
+    /// # Ok(()) }
+    /// ```
+    pub fn session(mut self, session: &Session) -> Self {
+        self.session = Some(session.clone());
+        self
+    }
+
+    /// Sets a value that other clients see next to the holder.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let guard = client.lock("stock").value("by the nightly job").await?;
+    /// # drop(guard);
+    /// # Ok(()) }
+    /// ```
+    pub fn value(mut self, value: impl Into<Bytes>) -> Self {
+        self.value = value.into();
+        self
+    }
+}
+
+impl<G: 'static> IntoFuture for Acquire<G> {
+    type Output = Result<G, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Self { client, right, mode, value, patience, session, make } = self;
+        async move {
+            let began = Instant::now();
+            let take = async |session: &Session| {
+                let patience = patience.after(began.elapsed());
+                let request =
+                    ClaimRequest { right: right.clone(), session: session.id(), mode, value: value.clone(), patience };
+                ClaimHandle::take(&client, request).await
+            };
+            let share =
+                async || client.shared_session(patience.after(began.elapsed()).at_most(client.patience())).await;
+            let (session, taken) = match session {
+                Some(session) => (session.clone(), take(&session).await),
+                None => {
+                    let shared = share().await?;
+                    match take(&shared).await {
+                        // Another client has ended the shared session, and this client did not know it yet. Nothing was
+                        // claimed.
+                        Err(Error::NoSession(_)) => {
+                            client.forget_shared(shared.id()).await;
+                            let next = share().await?;
+                            (next.clone(), take(&next).await)
+                        }
+                        taken => (shared, taken),
+                    }
+                }
+            };
+            let (claim, grant) = taken?;
+            let watched = session.watch(claim.id());
+            Ok(make(HeldRight { claim, grant, session, watched }))
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,35 @@
+//! Rights for applications: locks, elections, semaphores, barriers, groups, queues, one-time work, and counters.
+//!
+//! Each file contains one of them. A right that can be lost is a [`Guard`]: it has a fence, knows until when it is
+//! valid, and stops the work under it before the cluster grants the right to another session. Claims are granted in
+//! strict order. Dropping the future of a claim withdraws it.
+
+mod barrier;
+pub mod claim;
+pub mod claim_watch;
+mod counter;
+mod election;
+pub mod fenced;
+mod group;
+mod guard;
+mod held_right;
+mod lock;
+mod once;
+mod queue;
+mod semaphore;
+pub mod session;
+pub mod watch;
+
+pub use barrier::{Barrier, Pass};
+pub use counter::{Addition, Counter};
+pub use election::{Election, Leader, Leadership};
+pub use group::{Group, GroupMember, Membership};
+pub use guard::Guard;
+use guard::guards;
+pub use held_right::Acquire;
+pub use lock::LockGuard;
+pub use once::{Once, OnceError};
+pub use queue::{Push, Queue, Taken};
+pub use semaphore::{Permit, Semaphore};
+
+guards! { LockGuard Leadership Permit Pass Membership Taken }

@@ -1,0 +1,179 @@
+//! One-time work: the cluster records one success.
+
+use std::future::Future;
+
+use bytes::Bytes;
+use protocol::state::limits::MAX_OUTCOME;
+use protocol::state::{Mode, RightId, RightKind};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::claim::{Patience, forget};
+use super::guard::Guard as _;
+use super::held_right::{Acquire, HeldRight};
+use super::watch::look;
+use crate::client::Client;
+use crate::coordination::session::Lost;
+use crate::error::Error;
+
+/// Work that is to be done once.
+///
+/// ```no_run
+/// use tenure::OnceError;
+/// use tenure::prelude::*;
+///
+/// async fn migrate(client: Client) -> Result<u32, OnceError<std::io::Error>> {
+///     client.once("migrate-v7").run(|| async { Ok(7) }).await // 7 for every caller, but only one runs the work
+/// }
+/// ```
+///
+/// Created by [`Client::once`]. The cluster records one success. If a process dies after the work but before the
+/// record, another process runs the work again. So the work must tolerate a repetition.
+#[derive(Clone, Debug)]
+pub struct Once {
+    client: Client,
+    right: RightId,
+}
+
+/// The reason why there is no outcome.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// # use tenure::OnceError;
+/// let done = client.once("migrate-v7").run(|| async { std::fs::read_to_string("migrate.sql") }).await;
+/// match done {
+///     Ok(sql) => println!("{} bytes, whoever read them", sql.len()),
+///     Err(OnceError::Failed(why)) => println!("it failed here, and the next one tries: {why}"),
+///     Err(other) => println!("not now: {other}"),
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug, thiserror::Error)]
+pub enum OnceError<E> {
+    /// The work ran here and failed. The next caller runs it again.
+    #[error("the work failed, and the next caller runs it again: {0}")]
+    Failed(E),
+    /// The right to run the work was lost while it ran. Another process runs it.
+    #[error("the right to run the work was lost: {0}")]
+    Lost(Lost),
+    /// The work was done here, but its success may not be recorded. Then the next caller runs it again. With
+    /// [`Error::TooLarge`], the outcome has more than 64 KiB as JSON, so every run fails in this way.
+    #[error("the work was done, but its success may not be recorded: {0}")]
+    Unrecorded(Error),
+    /// The cluster did not answer, or refused the claim. The work did not run here.
+    #[error(transparent)]
+    Cluster(#[from] Error),
+}
+
+impl Client {
+    /// Returns the one-time work with this key.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn migrate() -> Result<u32, std::io::Error> { Ok(7) }
+    /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let rows: u32 = client.once("migrate-v7").run(migrate).await?; // the same number for every caller
+    /// # let _ = rows;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn once(&self, key: impl AsRef<str>) -> Once {
+        Once { client: self.clone(), right: RightId::new(RightKind::Once, key.as_ref()) }
+    }
+}
+
+impl Once {
+    /// Runs `work` if it has not succeeded yet, and returns the recorded outcome. Only one process runs it at a time.
+    /// If the right to run it is about to be lost, the future of `work` is dropped. If this future is dropped, the next
+    /// caller runs the work.
+    ///
+    /// An outcome may have at most 64 KiB as JSON. Store larger data elsewhere, and return a reference.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let rows: Result<u32, _> = client.once("migrate-v7").run(|| async { Ok::<_, std::io::Error>(7) }).await;
+    /// # drop(rows);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`OnceError`].
+    pub async fn run<T, E, F>(&self, work: impl FnOnce() -> F) -> Result<T, OnceError<E>>
+    where
+        T: Serialize + DeserializeOwned + Send,
+        E: Send,
+        F: Future<Output = Result<T, E>> + Send,
+    {
+        let held = match self.claim().await {
+            Ok(held) => held,
+            Err(Error::Settled) => return self.known().await,
+            Err(error) => return Err(error.into()),
+        };
+        let outcome = held.run(work()).await.map_err(OnceError::Lost)?.map_err(OnceError::Failed)?;
+        let bytes = recordable(&outcome).map_err(OnceError::Unrecorded)?;
+        held.settle(bytes.into()).await.map_err(OnceError::Unrecorded)?;
+        Ok(outcome)
+    }
+
+    /// Returns the outcome, if it is recorded. It is JSON if [`run`](Self::run) has recorded it. An empty outcome,
+    /// recorded by other means, counts as `null` in `run`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if client.once("migrate-v7").outcome().await?.is_none() {
+    ///     println!("nobody has done it yet");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn outcome(&self) -> Result<Option<Bytes>, Error> {
+        Ok(look(&self.client, &self.right).await?.settled)
+    }
+
+    /// Deletes the outcome, so that the work can be done again.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.once("migrate-v7").forget().await?; // the work may run again
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no outcome; see [`Error`].
+    pub async fn forget(&self) -> Result<(), Error> {
+        forget(&self.client, &self.right).await.map(drop)
+    }
+
+    fn claim(&self) -> Acquire<HeldRight> {
+        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, |held| held)
+    }
+
+    async fn known<T: DeserializeOwned, E>(&self) -> Result<T, OnceError<E>> {
+        let bytes = self.outcome().await?.ok_or(Error::NotFound)?;
+        // A record without an outcome also counts as success.
+        let bytes = if bytes.is_empty() { NOTHING } else { &bytes };
+        serde_json::from_slice(bytes).map_err(|error| Error::Codec(format!("invalid outcome: {error}")).into())
+    }
+}
+
+/// Encodes an outcome. Returns an error if the cluster would refuse it.
+fn recordable(outcome: &impl Serialize) -> Result<Vec<u8>, Error> {
+    let bytes = serde_json::to_vec(outcome).map_err(|error| Error::Codec(format!("invalid outcome: {error}")))?;
+    if bytes.len() > MAX_OUTCOME {
+        return Err(Error::TooLarge { len: bytes.len() as u64, limit: MAX_OUTCOME as u64 });
+    }
+    Ok(bytes)
+}
+
+/// The JSON form of `()`.
+const NOTHING: &[u8] = b"null";

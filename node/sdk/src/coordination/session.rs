@@ -1,0 +1,458 @@
+//! Client sessions. A session owns keys and rights in the cluster, and they end with it.
+//!
+//! # Invariants
+//!
+//! * A session ends for its owner before the cluster gives its rights to another session, if clocks keep their error
+//!   bound. The owner counts the time from the moment at which it sent the last successful renewal, with a clock that
+//!   also runs while the machine sleeps.
+//! * A session that is not renewed in time is lost. An ended session never becomes valid again.
+
+use std::any::Any;
+use std::future::IntoFuture;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+
+use actors::Clock;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::client::{GuardPolicy, Loss, Validity};
+use protocol::state::{About, Answer, ClientEnd, OpenSession, Operation};
+use protocol::{ClaimId, SessionId};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::client::{Client, unexpected};
+use crate::coordination::claim_watch::{ClaimWatch, Watched};
+use crate::error::Error;
+
+/// A session of this process, which owns keys and rights in the cluster.
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use tenure::prelude::*;
+///
+/// async fn index(client: Client) -> Result<(), Error> {
+///     let session = client.session(Duration::from_secs(6)).label("indexer").await?;
+///     client.kv().put("workers/w1", "here").ephemeral(&session).await?; // removed when the session ends
+///     tokio::select! {
+///         why = session.lost() => println!("everything it owned is gone: {why}"),
+///         () = tokio::time::sleep(Duration::from_secs(60)) => session.close().await?,
+///     }
+///     Ok(())
+/// }
+/// ```
+///
+/// Created by [`Client::session`], and renewed in the background. Clones share the same session. It ends with
+/// [`close`](Session::close), or in the background when the last clone is dropped.
+#[must_use = "a session ends when it is dropped"]
+#[derive(Clone)]
+pub struct Session {
+    inside: Arc<Inside>,
+}
+
+/// A session that is about to be opened. Await it to open the session. If the future is dropped, a session that was
+/// opened nevertheless is ended.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// # use std::time::Duration;
+/// let session = client.session(Duration::from_secs(6)).label("indexer").fast_release().await?;
+/// # drop(session);
+/// # Ok(()) }
+/// ```
+#[must_use = "nothing is opened until this is awaited"]
+pub struct Opening {
+    client: Client,
+    ttl: Duration,
+    label: String,
+    fast_release: bool,
+    patience: Duration,
+}
+
+/// The reason why a session ended. The cluster gives everything that it owned to others, at once or soon.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// use tenure::Lost;
+/// # async fn example(session: Session) {
+/// match session.lost().await {
+///     Lost::Silence => println!("the cluster was out of reach for too long"),
+///     other => println!("stop: {other}"),
+/// }
+/// # }
+/// ```
+pub type Lost = Loss;
+
+struct Inside {
+    client: Client,
+    id: SessionId,
+    ttl: Duration,
+    validity: watch::Receiver<Validity>,
+    clock: Clock,
+    claim_watch: OnceLock<ClaimWatch>,
+}
+
+impl Client {
+    /// Opens a session and renews it in the background until it is dropped. `ttl` is the time for which the session
+    /// stays valid without a renewal. With several seconds, it survives a change of the master.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let session = client.session(Duration::from_secs(6)).await?;
+    /// client.kv().put("workers/w1", "here").ephemeral(&session).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// When awaited; see [`Error`].
+    pub fn session(&self, ttl: Duration) -> Opening {
+        Opening { client: self.clone(), ttl, label: String::new(), fast_release: false, patience: self.patience() }
+    }
+
+    /// Returns the session of all rights of this client that name no other session. A lost session is replaced by a new
+    /// one. The function itself returns an error after `patience`, so the caller learns the reason.
+    pub(crate) async fn shared_session(&self, patience: Duration) -> Result<Session, Error> {
+        let nobody = |_| Error::NoQuorum { maybe_applied: false, waited: patience, master: None };
+        let began = Instant::now();
+        // Other callers may hold the lock, one after the other, while they wait for the same answer.
+        let mut shared = tokio::time::timeout(patience, self.shared().lock()).await.map_err(nobody)?;
+        if let Some(session) = shared.as_deref().and_then(stored).filter(|session| !session.is_lost()) {
+            return Ok(session.clone());
+        }
+        // The client inside the session has no shared session. Otherwise the session would own itself and would never
+        // be dropped.
+        let bare = self.unshared();
+        let opening = bare.session(self.profile().application_session()).label("rights");
+        match opening.within(patience.saturating_sub(began.elapsed())).await {
+            Ok(session) => {
+                *shared = Some(Box::new(session.clone()));
+                Ok(session)
+            }
+            // If the session was opened nevertheless, it owns nothing. So nothing was applied.
+            Err(Error::NoQuorum { waited, master, .. }) => {
+                Err(Error::NoQuorum { maybe_applied: false, waited, master })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Forgets the shared session after the cluster has reported its end. The next caller opens another one.
+    pub(crate) async fn forget_shared(&self, session: SessionId) {
+        let mut shared = self.shared().lock().await;
+        if shared.as_deref().and_then(stored).is_some_and(|known| known.id() == session) {
+            *shared = None;
+        }
+    }
+}
+
+impl Opening {
+    /// Sets the label of the session, for display.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let session = client.session(Duration::from_secs(6)).label("indexer").await?;
+    /// # drop(session);
+    /// # Ok(()) }
+    /// ```
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.label = label.into();
+        self
+    }
+
+    /// Allows the cluster to end the session early, on evidence that this node has died: another node saw its
+    /// connections close, and its address refuses new ones. This works only for clients of a node in the same process.
+    ///
+    /// Exclusive access then depends on such refusals being honest. Fences do not depend on it.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let session = client.session(Duration::from_secs(60)).fast_release().await?;
+    /// # drop(session);
+    /// # Ok(()) }
+    /// ```
+    pub fn fast_release(mut self) -> Self {
+        self.fast_release = true;
+        self
+    }
+
+    /// Sets the time limit for opening the session, instead of the client's timeout.
+    fn within(mut self, patience: Duration) -> Self {
+        self.patience = patience;
+        self
+    }
+}
+
+impl IntoFuture for Opening {
+    type Output = Result<Session, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Self { client, ttl, label, fast_release, patience } = self;
+        async move {
+            let label = if label.is_empty() { UNLABELLED.to_owned() } else { label };
+            let about = About { label, host: client.backend().host(), fast_release };
+            let kept = client.backend().keep(OpenSession { ttl, about }, patience).await?;
+            let inside = Inside {
+                client,
+                id: kept.id,
+                ttl,
+                validity: kept.validity,
+                clock: kept.clock,
+                claim_watch: OnceLock::new(),
+            };
+            Ok(Session { inside: Arc::new(inside) })
+        }
+        .boxed()
+    }
+}
+
+impl Session {
+    /// Returns the session's id. Keys and rights show the id of their owner.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
+    /// println!("tenure session kill {}", session.id());
+    /// # drop(client);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn id(&self) -> SessionId {
+        self.inside.id
+    }
+
+    /// Returns the time for which the session stays valid without a renewal.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
+    /// assert!(session.expires_in() <= session.ttl());
+    /// # drop(client);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn ttl(&self) -> Duration {
+        self.inside.ttl
+    }
+
+    /// Returns the time for which the session is certainly valid without another renewal. It is zero if the session has
+    /// ended.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
+    /// println!("certainly ours for another {:?}", session.expires_in());
+    /// # drop(client);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn expires_in(&self) -> Duration {
+        self.validity().left(self.clock().now())
+    }
+
+    /// Returns true if the session has ended.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
+    /// while !session.is_lost() {
+    ///     client.kv().put("heartbeat", "here").ephemeral(&session).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.expires_in().is_zero()
+    }
+
+    /// Waits until the session has ended, and returns the reason. Cancellation safe.
+    ///
+    /// Every poll checks the clock. Therefore a future behind this one in a `biased` `select!` does not continue if the
+    /// session ended while the machine was asleep.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
+    /// tokio::select! {
+    ///     why = session.lost() => println!("stop: {why}"),
+    ///     done = client.kv().put("work", "done").ephemeral(&session) => println!("at {}", done?),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn lost(&self) -> Lost {
+        let mut told = pin!(self.told());
+        std::future::poll_fn(|cx| match GuardPolicy::SESSION.step(self.validity(), self.clock().now()) {
+            Ok(_) => told.as_mut().poll(cx),
+            Err(why) => Poll::Ready(why),
+        })
+        .await
+    }
+
+    /// Waits until the cluster reports the end of the session or a timer detects it.
+    async fn told(&self) -> Lost {
+        let mut validity = self.inside.validity.clone();
+        loop {
+            let known = *validity.borrow_and_update();
+            let look = match GuardPolicy::SESSION.step(known, self.clock().now()) {
+                Ok(look) => look,
+                Err(why) => return why,
+            };
+            tokio::select! {
+                changed = validity.changed() => if changed.is_err() && matches!(*validity.borrow(), Validity::Until(_)) {
+                    // The client state machine has stopped, so nothing renews the session.
+                    return Loss::Silence;
+                },
+                // The timer stops while the machine sleeps, but the session's clock does not. So the clock is checked
+                // often.
+                () = tokio::time::sleep(self.clock().until(look)) => {}
+            }
+        }
+    }
+
+    /// Watches a claim of this session. Must be called within a Tokio runtime.
+    pub(crate) fn watch(&self, claim: ClaimId) -> Watched {
+        let Inside { client, id, claim_watch, .. } = &*self.inside;
+        claim_watch.get_or_init(|| ClaimWatch::new(client.clone(), *id)).watch(claim)
+    }
+
+    /// Ends the session, and with it everything that it owns.
+    ///
+    /// If the future is dropped, the session ends nevertheless.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
+    /// session.close().await?; // removes its keys and rights, too
+    /// # drop(client);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. In any case, the session has ended for this process and is not renewed any more.
+    pub async fn close(self) -> Result<(), Error> {
+        let operation = Operation::EndSession { session: self.id(), cause: ClientEnd::Closed };
+        let mut closing = Closing { session: &self, is_done: false };
+        let closed = self.inside.client.write(operation).await;
+        closing.is_done = matches!(closed, Ok(_) | Err(Error::NoSession(_)));
+        match closed {
+            Ok(Answer::Ok) | Err(Error::NoSession(_)) => Ok(()),
+            Ok(other) => Err(unexpected(&other)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the validity of the session, measured by its [clock](Self::clock).
+    pub(crate) fn validity(&self) -> Validity {
+        *self.inside.validity.borrow()
+    }
+
+    /// Returns the clock that measures the session's end.
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.inside.clock
+    }
+}
+
+/// A pending request to end a session. If it is dropped before the cluster has confirmed the end, the request continues
+/// in the background.
+struct Closing<'a> {
+    session: &'a Session,
+    is_done: bool,
+}
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        if !self.is_done {
+            self.session.inside.client.backend().end(self.session.id());
+        }
+    }
+}
+
+impl Drop for Inside {
+    fn drop(&mut self) {
+        if matches!(*self.validity.borrow(), Validity::Until(_)) {
+            self.client.backend().end(self.id);
+        }
+    }
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session")
+            .field("id", &self.id())
+            .field("expires_in", &self.expires_in())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns the session that [`Client::shared_session`] has stored.
+fn stored(shared: &(dyn Any + Send + Sync)) -> Option<&Session> {
+    shared.downcast_ref()
+}
+
+/// Label of a session without a label.
+const UNLABELLED: &str = "client";
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use actors::KeptSession;
+    use protocol::client::Work;
+    use protocol::{Nanos, Profile};
+
+    use super::*;
+    use crate::client::Backend;
+
+    /// A cluster that opens a session and executes no other call.
+    struct Deaf {
+        validity: watch::Sender<Validity>,
+        /// Refuses calls with [`Error::Busy`] instead of never answering.
+        is_busy: bool,
+        ended: Mutex<Vec<SessionId>>,
+    }
+
+    impl Backend for Deaf {
+        fn call(&self, _: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+            if self.is_busy { std::future::ready(Err(Error::Busy)).boxed() } else { std::future::pending().boxed() }
+        }
+
+        fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+            let validity = self.validity.subscribe();
+            std::future::ready(Ok(KeptSession { id: SessionId(7), validity, clock: Clock::default() })).boxed()
+        }
+
+        fn end(&self, session: SessionId) {
+            self.ended.lock().unwrap().push(session);
+        }
+
+        fn host(&self) -> Option<protocol::state::Host> {
+            None
+        }
+    }
+
+    #[tokio::test]
+    async fn a_session_ends_though_nobody_waits_for_that() {
+        for (is_busy, closed) in [(false, None), (true, Some(Err(Error::Busy)))] {
+            let validity = watch::Sender::new(Validity::Until(Nanos::NEVER));
+            let deaf = Arc::new(Deaf { validity, is_busy, ended: Mutex::default() });
+            let client = Client::new(deaf.clone(), Profile::DEV);
+            let session = client.session(Duration::from_secs(6)).await.unwrap();
+            let clone = session.clone();
+            assert_eq!(session.close().now_or_never(), closed);
+            let ended = deaf.ended.lock().unwrap().clone();
+            assert_eq!(ended, [SessionId(7)]);
+            drop(clone);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Reads the state of a right, once or after every change.
+
+use futures_util::Stream;
+use protocol::state::{Answer, Query, RightId, RightView};
+use protocol::{Fence, Revision};
+
+use crate::client::{Client, long, unexpected};
+use crate::error::Error;
+
+/// Returns a right with all its holders. This may take several queries.
+pub async fn look(client: &Client, right: &RightId) -> Result<RightView, Error> {
+    let first = page(client, right, Fence(0)).await?;
+    complete(client, right, first).await
+}
+
+/// Waits until a right has changed since `after`, and returns it with all its holders. Cancellation safe.
+pub(crate) async fn changed(client: &Client, right: &RightId, after: Revision) -> Result<RightView, Error> {
+    let first = changed_page(client, right, after).await?;
+    complete(client, right, first).await
+}
+
+/// Returns a right with one page of its holders: those with fences greater than `after`.
+pub async fn page(client: &Client, right: &RightId, after: Fence) -> Result<RightView, Error> {
+    view(client.read(Query::Right { right: right.clone(), after }).await?)
+}
+
+/// Waits until a right has changed since `after`, and returns it with the first page of its holders. Cancellation safe.
+pub async fn changed_page(client: &Client, right: &RightId, after: Revision) -> Result<RightView, Error> {
+    view(long(client, Query::AwaitRight { right: right.clone(), after }).await?)
+}
+
+/// Returns a stream of a right with all its holders: the current state, and then the new one after changes. Some states
+/// may be skipped. The stream ends after an error.
+pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result<RightView, Error>> + Send {
+    futures_util::stream::unfold(Some((client, right, None)), |state| async move {
+        let (client, right, seen) = state?;
+        let view = match seen {
+            None => look(&client, &right).await,
+            Some(revision) => changed(&client, &right, revision).await,
+        };
+        let next = view.as_ref().ok().map(|view| (client, right, Some(view.revision)));
+        Some((view, next))
+    })
+}
+
+/// Adds the holders of the remaining pages. Starts again if the right has changed in the meantime.
+async fn complete(client: &Client, right: &RightId, mut view: RightView) -> Result<RightView, Error> {
+    while view.has_more {
+        let after = view.holders.last().map_or(Fence(0), |holder| holder.fence);
+        let page = page(client, right, after).await?;
+        if page.revision == view.revision {
+            view.holders.extend(page.holders);
+            view.has_more = page.has_more;
+        } else {
+            view = self::page(client, right, Fence(0)).await?;
+        }
+    }
+    Ok(view)
+}
+
+fn view(answer: Answer) -> Result<RightView, Error> {
+    match answer {
+        Answer::Right(view) => Ok(*view),
+        other => Err(unexpected(&other)),
+    }
+}

@@ -1,0 +1,482 @@
+//! Errors, grouped by the reaction that the caller can choose.
+//!
+//! # Invariants
+//!
+//! * [`Error::maybe_applied`] returns false only if the call certainly had no effect.
+
+use std::fmt;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic, RETRY_AFTER};
+use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
+use protocol::replica::WAITING_MAX;
+use protocol::state::limits::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
+use protocol::state::{Refused, Room, Submitted};
+use protocol::text::{MAX_REFUSAL, abridged};
+use protocol::{Fence, NodeId, Revision, SessionId};
+
+/// The reason why a call to the cluster failed.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// match client.counter("orders").add(1).await {
+///     Ok(sum) => println!("{sum} orders"),
+///     Err(error) if error.maybe_applied() => println!("maybe counted: check, or add under a key with `once`"),
+///     Err(error) if error.is_retryable() => println!("not counted, and a retry may succeed: {error}"),
+///     Err(error) => return Err(error),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// No node could answer in time: there was no quorum or no master. The client has already retried the call until
+    /// its deadline.
+    #[error("no answer within {waited:.1?}: no quorum, or no master at the moment")]
+    NoQuorum {
+        /// True if the call may have been executed.
+        maybe_applied: bool,
+        /// The time that the client waited.
+        waited: Duration,
+        /// The last known master.
+        master: Option<NodeId>,
+    },
+    /// No node accepted this client: the cluster's name is wrong, or the addresses belong to another cluster.
+    #[error("no node accepts this client: {0}")]
+    NotLetIn(String),
+    /// The precondition of the write does not hold.
+    #[error("conflict: the key is at revision {current}")]
+    Conflict {
+        /// The current revision of the key; zero if there is no such key.
+        current: Revision,
+    },
+    /// The changes after the given revision are no longer stored. Read the current keys, and watch from their revision.
+    #[error("changes up to revision {oldest} are no longer stored")]
+    Compacted {
+        /// The oldest revision after which a watch can begin.
+        oldest: Revision,
+    },
+    /// The client's session ended while the call was in progress.
+    #[error("the session has expired")]
+    SessionExpired {
+        /// True if the call may have been executed.
+        maybe_applied: bool,
+    },
+    /// There is no such session: it has ended, or never existed.
+    #[error("there is no session {0}")]
+    NoSession(SessionId),
+    /// There is no such task or key.
+    #[error("not found")]
+    NotFound,
+    /// The task has ended already.
+    #[error("the task has ended already")]
+    Ended,
+    /// The right is not free, or other clients wait for it.
+    #[error("the right is not free: its newest fence is {fence}")]
+    Held {
+        /// The fence of the newest grant; zero if the right has no holder.
+        fence: Fence,
+    },
+    /// The right is not held under this claim: it was not granted yet, or it has ended.
+    #[error("the right is not held: its newest fence is {current}")]
+    NotHeld {
+        /// The fence of the newest grant; zero if the right has no holder.
+        current: Fence,
+    },
+    /// The `Once` is settled: its outcome is recorded and will not change.
+    #[error("the outcome is recorded already")]
+    Settled,
+    /// Too many calls are in progress, or too many tasks have not ended. Wait for some of them.
+    /// [`Client::explain`](crate::client::Client::explain) says how many there are.
+    #[error("too many calls or tasks are in progress: {}", limits_of_calls())]
+    Busy,
+    /// The request or a part of it is larger than allowed. Store large values elsewhere and send a reference.
+    #[error("{len} {} exceed the limit of {limit}", unit_of(*limit))]
+    TooLarge {
+        /// The actual size, in bytes, or the number of tasks, labels or steps.
+        len: u64,
+        /// The greatest allowed one.
+        limit: u64,
+    },
+    /// The values are invalid. A retry would fail, too.
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    Invalid(String),
+    /// A limit of the cluster is reached. The text says which one.
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    Quota(String),
+    /// The task ended without a result.
+    #[error("the task {0}")]
+    Task(TaskEnd),
+    /// A value could not be encoded or decoded.
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    Codec(String),
+    /// Only the first tasks of a long list are recorded. The next task failed with the error `why`, and
+    /// [`Error::maybe_applied`] refers to that task.
+    #[error("only the first {} tasks are recorded: {why}", recorded.len())]
+    Partly {
+        /// The tasks that are recorded, in order.
+        recorded: Vec<Submitted>,
+        /// The reason why the other tasks are not recorded.
+        why: Box<Error>,
+    },
+    /// The client may not do this. The text says which role is needed, or which names are allowed.
+    #[error("{}", abridged(.0, MAX_REFUSAL))]
+    Denied(String),
+}
+
+/// The way in which a task ended without a result.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// # use tenure::TaskEnd;
+/// match client.task(TaskId(42)).result().await {
+///     Err(Error::Task(TaskEnd::Lost)) => println!("its worker was lost, and it must not run twice"),
+///     Err(Error::Task(end)) => println!("the task {end}"),
+///     other => drop(other?),
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TaskEnd {
+    /// The task failed, and no retry follows.
+    #[error("failed: {0}")]
+    Failed(String),
+    /// A client cancelled the task.
+    #[error("was cancelled: {0}")]
+    Cancelled(String),
+    /// The task may run only once, and its worker vanished. It may or may not have run.
+    #[error("is lost: its worker was lost, and it must not run twice")]
+    Lost,
+}
+
+/// The reason why a node did not start, or a client did not connect.
+///
+/// ```
+/// # use tenure::prelude::*;
+/// # #[tokio::main] async fn main() {
+/// let error = Node::builder("orders").ephemeral().listen("no address").start().await.expect_err("it cannot listen there");
+/// println!("{error}");                        // the failure
+/// println!("{:?}", error.diagnostic().hint);  // the remedy
+/// println!("{error:?}");                      // everything, as printed for an error that `main` returns
+/// # }
+/// ```
+#[derive(thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct StartError(pub(crate) Box<Diagnostic>);
+
+impl Error {
+    /// Returns true if the call may have been executed in spite of the error.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Err(error) = client.kv().put("a", "1").await {
+    ///     println!("{error}; it may be written: {}", error.maybe_applied());
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn maybe_applied(&self) -> bool {
+        match self {
+            Self::NoQuorum { maybe_applied, .. } | Self::SessionExpired { maybe_applied } => *maybe_applied,
+            Self::Partly { why, .. } => why.maybe_applied(),
+            _ => false,
+        }
+    }
+
+    /// Returns true if the same call may succeed later.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// while let Err(error) = client.kv().put("a", "1").await {
+    ///     if !error.is_retryable() {
+    ///         return Err(error);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, Self::NoQuorum { .. } | Self::SessionExpired { .. } | Self::Busy)
+    }
+
+    /// Returns the time to wait before a retry. Returns `None` if a retry cannot help or could execute the call twice.
+    /// HTTP sends the same value in `Retry-After`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Err(error) = client.kv().put("a", "1").await
+    ///     && let Some(pause) = error.retry_after()
+    /// {
+    ///     tokio::time::sleep(pause).await;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        (self.is_retryable() && !self.maybe_applied()).then_some(RETRY_AFTER)
+    }
+}
+
+impl StartError {
+    #[doc(hidden)]
+    pub fn new(diagnostic: Diagnostic) -> Self {
+        Self(Box::new(diagnostic))
+    }
+
+    /// Returns the full description: the failure, its causes and a hint.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// if let Err(error) = Node::builder("orders").slots(1_000_000).start().await {
+    ///     println!("{}", error.diagnostic().message);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn diagnostic(&self) -> &Diagnostic {
+        &self.0
+    }
+}
+
+/// Prints a readable message, because `main` shows a returned error with `Debug`.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let note = if self.maybe_applied() { "; the call may have been executed nevertheless" } else { "" };
+        write!(f, "{self}{note}")
+    }
+}
+
+/// Prints a readable message, because `main` shows a returned error with `Debug`.
+impl fmt::Debug for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Diagnostic { message, causes, hint, .. } = self.diagnostic();
+        f.write_str(message)?;
+        causes.iter().try_for_each(|cause| write!(f, "\n  {cause}"))?;
+        let Some(hint) = hint else { return Ok(()) };
+        let hint = METHODS.iter().fold(hint.clone(), |hint, (flag, method)| hint.replace(flag, method));
+        write!(f, "\nhint: {hint}")
+    }
+}
+
+impl From<CallError> for Error {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Deadline { maybe_applied: false, last: Some(Denied::Busy), .. } => Self::Busy,
+            CallError::Deadline { maybe_applied, waited, leader, .. } => {
+                Self::NoQuorum { maybe_applied, waited, master: leader }
+            }
+            CallError::SessionExpired { maybe_applied } => Self::SessionExpired { maybe_applied },
+            CallError::Busy => Self::Busy,
+        }
+    }
+}
+
+impl From<Refused> for Error {
+    fn from(refused: Refused) -> Self {
+        match refused {
+            Refused::NotFound => Self::NotFound,
+            Refused::Conflict { current } => Self::Conflict { current },
+            Refused::Compacted { oldest } => Self::Compacted { oldest },
+            Refused::SessionExpired => Self::SessionExpired { maybe_applied: false },
+            Refused::NoSession(session) => Self::NoSession(session),
+            Refused::Busy => Self::Busy,
+            Refused::TooLarge { len, limit } => Self::TooLarge { len, limit },
+            Refused::Invalid(why) => Self::Invalid(abridged(&why, MAX_REFUSAL).into_owned()),
+            Refused::Quota(why) => Self::Quota(abridged(&why, MAX_REFUSAL).into_owned()),
+            Refused::Ended => Self::Ended,
+            Refused::Held { fence } => Self::Held { fence },
+            Refused::NotHeld { current } => Self::NotHeld { current },
+            Refused::Settled => Self::Settled,
+            // The cluster refuses a call as stale only after the client has dropped its answer. So the caller does not
+            // know the outcome.
+            Refused::Stale(_) => Self::SessionExpired { maybe_applied: true },
+        }
+    }
+}
+
+impl From<Error> for Diagnostic {
+    fn from(error: Error) -> Self {
+        let code = match &error {
+            Error::NoQuorum { .. } => Code::NoQuorum,
+            Error::NotLetIn(_) => Code::WrongCluster,
+            Error::Conflict { .. } => Code::Conflict,
+            Error::Compacted { .. } => Code::Compacted,
+            Error::SessionExpired { .. } => Code::SessionExpired,
+            Error::NoSession(_) => Code::NoSession,
+            Error::NotFound => Code::NotFound,
+            Error::Ended => Code::Ended,
+            Error::Held { .. } => Code::Held,
+            Error::NotHeld { .. } => Code::Fenced,
+            Error::Settled => Code::Settled,
+            Error::Busy => Code::Busy,
+            Error::TooLarge { .. } => Code::TooLarge,
+            Error::Invalid(_) | Error::Codec(_) => Code::Invalid,
+            Error::Quota(_) => Code::Quota,
+            Error::Task(_) => Code::TaskFailed,
+            Error::Partly { why, .. } => Self::from((**why).clone()).code,
+            Error::Denied(_) => Code::Forbidden,
+        };
+        let diagnostic = Self::new(code, error.to_string()).maybe_applied(error.maybe_applied());
+        match error {
+            Error::NoQuorum { master, maybe_applied, .. } => {
+                diagnostic.master(master.map(|node| node.to_string())).hint(if maybe_applied {
+                    "check the result before you try again, or retry with the same Idempotency-Key"
+                } else {
+                    "the request was not executed; try again when a majority of the voters answers"
+                })
+            }
+            Error::TooLarge { limit, .. } if limit == MAX_IMPORTED_PARENTS as u64 => {
+                diagnostic.hint("import fewer keys at a time")
+            }
+            Error::TooLarge { limit, .. } if limit >= MAX_CLAIM_VALUE as u64 => {
+                diagnostic.hint("store it elsewhere and pass a reference")
+            }
+            Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
+            Error::NoSession(_) => diagnostic.hint("its keys and rights ended with it; open a new session"),
+            Error::Busy => diagnostic.hint("try again when some of them have ended"),
+            Error::Conflict { current } if current.0 == 0 => {
+                diagnostic.hint("revision 0 means that there is no such key")
+            }
+            Error::Conflict { .. } => diagnostic.hint("read the key again before you retry"),
+            _ => diagnostic,
+        }
+    }
+}
+
+/// Returns the limits of calls, for users. [`full`] describes a cluster without room for further tasks.
+fn limits_of_calls() -> String {
+    let (calls, writes, replies) = (grouped(CALLS_MAX as u64), WAITING_MAX >> 20, MAX_REPLY_BYTES >> 20);
+    format!(
+        "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that find no room; the master takes \
+         {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them"
+    )
+}
+
+/// Returns the report about a submission that found no room, while `waiting` tasks wait. `None` if there is room, so
+/// the submission failed for another reason.
+pub(crate) fn full(room: &Room, waiting: u64) -> Option<Diagnostic> {
+    if room.backlog + LARGE_SUBMISSION < room.backlog_limit {
+        return None;
+    }
+    let mib = |bytes: u64| grouped(bytes.div_ceil(1024 * 1024));
+    let (waiting, taken, limit) = (grouped(waiting), mib(room.backlog), mib(room.backlog_limit));
+    let message = format!("the cluster is full: {waiting} tasks wait and take {taken} of {limit} MiB");
+    Some(Diagnostic::new(Code::Busy, message).hint(
+        "try again when some of them have ended; more workers help, `tenure task purge` removes waiting tasks, and \
+         `tenure quota` makes room for more",
+    ))
+}
+
+/// Returns a number with commas between groups of three digits: `1,048,576`.
+fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (place, digit) in digits.chars().enumerate() {
+        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// Room that a large submission needs, in bytes. If less is left, the cluster counts as full.
+const LARGE_SUBMISSION: u64 = 4 * 1024 * 1024;
+
+/// Flags of `tenure node` that appear in hints, with the equivalent methods of [`Builder`](tenure::node::builder::Builder).
+const METHODS: [(&str, &str); 10] = [
+    ("`tenure node --secret NAME.secret …`", "`secret_file(..)`"),
+    ("--secret", "`secret_file(..)`"),
+    ("--listen", "`listen(..)`"),
+    ("--advertise", "`advertise(..)`"),
+    ("--http-socket", "`http_socket(..)`"),
+    ("--http", "`http(..)`"),
+    ("--data", "`data_dir(..)`"),
+    ("--join", "`join(..)`"),
+    ("--insecure", "`insecure()`"),
+    ("--cluster", "the name in `Node::builder(..)`"),
+];
+
+#[cfg(test)]
+mod tests {
+    use protocol::state::limits::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
+
+    use super::*;
+
+    #[test]
+    fn a_long_quotation_is_cut_and_the_reason_stays() {
+        let text = format!("cannot read `{}`: it is closed", "x".repeat(1 << 20));
+        let Error::Invalid(cut) = Refused::Invalid(text.clone()).into() else { panic!("it is invalid") };
+        assert!(cut.len() <= MAX_REFUSAL && cut.starts_with("cannot read") && cut.ends_with("it is closed"));
+        assert_eq!(Error::Denied(text).to_string(), cut);
+    }
+
+    #[test]
+    fn what_may_have_been_done_is_not_to_be_repeated_unasked() {
+        let error = |maybe_applied| Error::NoQuorum { maybe_applied, waited: RETRY_AFTER, master: None };
+        assert_eq!((error(false).retry_after(), error(true).retry_after()), (Some(RETRY_AFTER), None));
+        assert_eq!(Error::NotFound.retry_after(), None);
+    }
+
+    #[test]
+    fn an_error_that_main_returns_reads_like_a_message() {
+        let taken = Diagnostic::new(Code::PortInUse, "cannot listen at 127.0.0.1:7001: the address is in use")
+            .cause("another process has it")
+            .hint("choose another address with --listen");
+        let shown = format!("{:?}", Box::<dyn std::error::Error>::from(StartError::new(taken)));
+        assert_eq!(
+            shown,
+            "cannot listen at 127.0.0.1:7001: the address is in use\n  another process has it\n\
+             hint: choose another address with `listen(..)`"
+        );
+        let unknown = Error::SessionExpired { maybe_applied: true };
+        assert_eq!(format!("{unknown:?}"), "the session has expired; the call may have been executed nevertheless");
+    }
+
+    #[test]
+    fn a_full_cluster_is_described_with_its_figures() {
+        let mib = |count: u64| count * 1024 * 1024;
+        let room = Room { taken: mib(460), backlog: mib(448) - 7, backlog_limit: mib(448), ..Room::default() };
+        let why = full(&room, 1_048_576).expect("there is no room");
+        assert_eq!(why.message, "the cluster is full: 1,048,576 tasks wait and take 448 of 448 MiB");
+        assert_eq!((why.code, why.is_retryable()), (Code::Busy, true));
+        assert_eq!(full(&Room { backlog: mib(400), ..room }, 7), None, "there is room");
+        assert_eq!([0, 999, 1_000, 12_345_678].map(grouped), ["0", "999", "1,000", "12,345,678"]);
+    }
+
+    #[test]
+    fn a_refusal_names_the_limit_and_its_value() {
+        let busy = Error::Busy.to_string();
+        for limit in ["65,536 calls", "512 submissions", "8 MiB of waiting writes", "64 MiB of replies"] {
+            assert!(busy.contains(limit), "{busy}");
+        }
+        let large = |len, limit: usize| Error::TooLarge { len, limit: limit as u64 }.to_string();
+        assert_eq!(large(513, MAX_KEY), "513 bytes of a key or name exceed the limit of 512");
+        assert_eq!(large(65, MAX_LABELS), "65 labels exceed the limit of 64");
+        assert_eq!(large(17, MAX_TASK_LIMITS), "17 names of limits for one task exceed the limit of 16");
+        assert!(large(1_025, MAX_FORGOTTEN).starts_with("1025 tasks"));
+        assert_eq!(large(1_048_577, protocol::wire::MAX_VALUE), "1048577 bytes exceed the limit of 1048576");
+    }
+
+    #[test]
+    fn a_call_that_was_put_off_to_its_end_was_busy() {
+        let call = |maybe_applied, last| {
+            let (waited, leader) = (RETRY_AFTER, None);
+            Error::from(CallError::Deadline { maybe_applied, waited, leader, last: Some(last) })
+        };
+        assert_eq!(call(false, Denied::Busy), Error::Busy);
+        assert!(
+            matches!(call(true, Denied::Busy), Error::NoQuorum { maybe_applied: true, .. }),
+            "an earlier try may be done"
+        );
+        assert!(matches!(call(false, Denied::NotMaster), Error::NoQuorum { maybe_applied: false, .. }));
+    }
+}

@@ -1,0 +1,492 @@
+//! The handler of `exec` tasks: it starts the command, and takes its output and effects as the result of the task.
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::Stdio;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actors::store::spare;
+use api::trace_context;
+use api::types::{Encoding, PreviousAttempt, TaskProgress, given};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use nix::fcntl::OFlag;
+use nix::unistd::{AccessFlags, access};
+use serde::Deserialize;
+use tempfile::TempDir;
+use tokio::process::Command;
+use tokio::runtime::Handle;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+
+use super::group::{Cause, FOREVER, attend};
+use super::{Order, Report, wrapped_by};
+use crate::handler::effects::Effects;
+use crate::handler::janitor::Janitor;
+use crate::handler::task::RawHandler;
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
+use crate::handler::task_logs::AttemptLog;
+use crate::handler::word::Word;
+
+/// The handler of `exec` tasks.
+pub struct ExecHandler {
+    /// The thread that starts and serves all children. It lives as long as the process, because the kernel sends the
+    /// signal for a dead parent when the thread that started the child ends.
+    thread: Handle,
+    /// True if this process is the binary, which can wrap a command so that it ends with the node.
+    is_wrapped: bool,
+    /// The address at which this node serves HTTP, or its Unix socket. By default, `tenure` in a command asks the node
+    /// that runs the command.
+    http: Option<OsString>,
+    /// The folder for the [`Files`] of commands, and for nothing else. `None` if the node keeps no data; the files are
+    /// then in the system's folder for temporary files.
+    folder: Option<PathBuf>,
+    /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
+    janitor: OnceLock<Option<Arc<Janitor>>>,
+}
+
+/// The files into which a command writes what it reports.
+pub(super) struct Files {
+    effects: PathBuf,
+    progress: PathBuf,
+    /// Removed when this is dropped, also with the files that the command has put beside these two.
+    folder: TempDir,
+}
+
+impl ExecHandler {
+    /// Starts the thread that serves the children.
+    pub fn new(is_wrapped: bool, http: Option<OsString>, folder: Option<PathBuf>) -> io::Result<Self> {
+        let folder = folder.map(std::path::absolute).transpose()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let thread = runtime.handle().clone();
+        {
+            // While SIGCHLD is ignored, the kernel does not report how a child has ended. Some programs pass this
+            // setting on to the processes that they start. A handler changes it.
+            let _entered = runtime.enter();
+            drop(signal(SignalKind::child())?);
+        }
+        std::thread::Builder::new()
+            .name("tenure-exec".into())
+            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        Ok(Self { thread, is_wrapped, http, folder, janitor: OnceLock::new() })
+    }
+
+    /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
+    /// restart.
+    pub(super) fn files(&self) -> io::Result<Files> {
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(spare::REPORT_PREFIX).permissions(fs::Permissions::from_mode(0o700));
+        let folder = match &self.folder {
+            // A cleaner of temporary files may have removed the folder.
+            Some(folder) => fs::create_dir_all(folder).and_then(|()| builder.tempdir_in(folder))?,
+            None => builder.tempdir()?,
+        };
+        let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| folder.path().join(name));
+        File::create(&effects)?;
+        File::create(&progress)?;
+        File::create(folder.path().join(spare::INTACT))?;
+        Ok(Files { effects, progress, folder })
+    }
+
+    fn janitor(&self) -> Option<Arc<Janitor>> {
+        let start = || match Janitor::start() {
+            Ok(janitor) => Some(Arc::new(janitor)),
+            Err(error) => {
+                tracing::warn!(%error, "if this node is killed, processes started by its commands may keep running");
+                None
+            }
+        };
+        self.janitor.get_or_init(|| if self.is_wrapped { start() } else { None }).clone()
+    }
+
+    /// Returns the command with its environment. `about` has the variables that describe the attempt.
+    pub(super) fn command(
+        &self,
+        order: &Order,
+        about: impl IntoIterator<Item = (&'static str, String)>,
+        previous: Option<&PreviousAttempt>,
+        files: &Files,
+    ) -> Result<Command, TaskError> {
+        let (program, args) =
+            order.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
+        let mut command = if self.is_wrapped {
+            // The binary that runs now, even if its file was replaced since.
+            let mut command = Command::new("/proc/self/exe");
+            command.arg0("tenure").args(wrapped_by(std::process::id())).arg(&program.0);
+            command
+        } else {
+            Command::new(&program.0)
+        };
+        // The service manager of the node takes reports only from the node.
+        for name in ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"] {
+            command.env_remove(name);
+        }
+        if let Some(http) = &self.http {
+            command.env("TENURE_NODES", http);
+        }
+        command
+            .args(args.iter().map(|word| &word.0))
+            .envs(order.env.iter().map(|(name, value)| (name, &value.0)))
+            .envs(about)
+            .envs(described(previous))
+            .env("TENURE_EFFECTS", &files.effects)
+            .env("TENURE_PROGRESS", &files.progress)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .process_group(0)
+            .kill_on_drop(true);
+        if let Some(Word(folder)) = &order.folder {
+            // Shells and other programs take the name of their folder from `PWD`, if it is one of its names.
+            command.current_dir(folder).env("PWD", folder);
+        }
+        Ok(command)
+    }
+
+    /// Runs a command and returns its report if it has succeeded. Otherwise, the error has the report as its output.
+    /// Its output also goes to `log`, as it comes. `stop` resolves when the command must end, with the time that it has
+    /// for that.
+    pub(super) async fn execute(
+        &self,
+        order: &Order,
+        command: Command,
+        stdin: Vec<u8>,
+        log: AttemptLog,
+        stop: impl Future<Output = Duration> + Send,
+    ) -> Result<Report, TaskError> {
+        let patience = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
+        let (sender, mut receiver) = oneshot::channel();
+        let (stopping, stopped) = oneshot::channel();
+        let name = order.command[0].0.to_string_lossy().into_owned();
+        let (folder, janitor) = (order.folder.clone(), self.janitor());
+        let work = self.thread.spawn(async move {
+            let ended = attend((command, &name, janitor), stdin, &log, patience, stopped).await;
+            let _ = sender.send(ended.map_err(|error| folder.as_ref().and_then(unusable).unwrap_or(error)));
+        });
+        // If this future is dropped, the work on the thread is aborted, and the group is killed.
+        let _abort = AbortOnDrop(work);
+        let ended = tokio::select! {
+            ended = &mut receiver => ended,
+            grace = stop => {
+                let _ = stopping.send(grace);
+                // If the command ended well before that, the cluster decides if its result counts.
+                receiver.await
+            }
+        };
+        let (report, cause) = ended.map_err(|_| TaskError::retry("the thread that runs commands has stopped"))??;
+        let error = match cause {
+            Cause::TimedOut(limit) => TaskError::retry(format!("timed out after {limit:?}")),
+            // Many programs exit with 0 when they were asked to end.
+            Cause::Stopped => TaskError::retry("stopped"),
+            Cause::Itself if report.exit_code != Some(0) => TaskError::retry(report.failure()),
+            Cause::Itself => return Ok(report),
+        };
+        Err(error.with_output(report.to_output()))
+    }
+}
+
+impl RawHandler for ExecHandler {
+    fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+        async move {
+            let order: Order = crate::handler::task::decode(&payload).map_err(|error| {
+                TaskError::fatal(format!("expected a payload like {{\"command\":[\"echo\",\"hi\"]}}: {error}"))
+            })?;
+            let stdin = order.stdin()?;
+            cx.need_time();
+            let files = self.files()?;
+            let about = [
+                ("TENURE_TASK", cx.task().to_string()),
+                ("TENURE_ATTEMPT", cx.attempt().to_string()),
+                ("TENURE_FENCE", cx.fence().to_string()),
+                ("TENURE_ONCE_KEY", cx.once_key().to_owned()),
+            ];
+            let about =
+                about.into_iter().chain(cx.traceparent().map(|span| (trace_context::VARIABLE, span.to_owned())));
+            let previous = cx.previous().await.as_ref().map(PreviousAttempt::from);
+            let command = self.command(&order, about, previous.as_ref(), &files)?;
+            let stop = async {
+                cx.cancelled().await;
+                cx.grace() / 5 * 4
+            };
+            let work = self.execute(&order, command, stdin, cx.reports().log().clone(), stop);
+            let report = reporting(work, &files, cx).await?;
+            let gathered = gather(&files.effects, cx.effects());
+            // Checked afterwards, because the files may give way while they are read.
+            files.check_intact()?;
+            gathered?;
+            Ok(report.to_output())
+        }
+        .boxed()
+    }
+}
+
+/// Returns the variables that describe the previous attempt. They are empty if there was none, because the node may have
+/// such variables itself.
+fn described(previous: Option<&PreviousAttempt>) -> [(&'static str, String); 2] {
+    let end = previous.map(|previous| previous.end.to_string()).unwrap_or_default();
+    let message = previous.and_then(|previous| previous.message.clone()).unwrap_or_default();
+    // A variable cannot contain this character.
+    [("TENURE_PREVIOUS", end), ("TENURE_PREVIOUS_ERROR", message.replace('\0', " "))]
+}
+
+impl Files {
+    /// Returns an error if files of the command were emptied, so that its result may be wrong.
+    fn check_intact(&self) -> Result<(), TaskError> {
+        if self.folder.path().join(spare::INTACT).exists() {
+            return Ok(());
+        }
+        Err(TaskError::retry(
+            "files beside TENURE_EFFECTS were emptied or removed, as happens to large ones when the node's disk is short \
+             of space: keep them elsewhere",
+        ))
+    }
+
+    /// Reads the effects that the command has written.
+    pub(super) fn effects(&self) -> io::Result<String> {
+        written(&self.effects)
+    }
+
+    /// Reads the last line that the command has written about its progress.
+    pub(super) fn progress(&self) -> Option<TaskProgress> {
+        let mut file = open(&self.progress).ok()?;
+        let len = file.metadata().ok()?.len();
+        file.seek(SeekFrom::Start(len.saturating_sub(PROGRESS_MAX))).ok()?;
+        let mut text = Vec::new();
+        file.take(PROGRESS_MAX).read_to_end(&mut text).ok()?;
+        let text = String::from_utf8_lossy(&text);
+        text.lines().rfind(|line| !line.trim().is_empty()).map(TaskProgress::parse)
+    }
+}
+
+/// Waits for the end of a command, and passes on its progress meanwhile.
+async fn reporting<T>(work: impl Future<Output = T> + Send, files: &Files, cx: &TaskCx) -> T {
+    let mut work = pin!(work);
+    let mut known = None;
+    loop {
+        if let Ok(end) = tokio::time::timeout(PROGRESS_EVERY, &mut work).await {
+            return end;
+        }
+        let now = files.progress();
+        if now != known {
+            now.iter().for_each(|now| cx.report_progress(now.clone()));
+            known = now;
+        }
+    }
+}
+
+struct AbortOnDrop(tokio::task::JoinHandle<()>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Returns an error if this folder is the reason why a command could not be started. The system's own error is the
+/// same as for a missing program.
+fn unusable(Word(folder): &Word) -> Option<TaskError> {
+    let why = match fs::metadata(folder) {
+        Ok(found) if !found.is_dir() => "it is not a folder".to_owned(),
+        Ok(_) => access(Path::new(folder), AccessFlags::X_OK).err()?.desc().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Some(TaskError::retry(format!("the folder `{}` cannot be used on this node: {why}", folder.display())))
+}
+
+/// Reads the effects that a command wrote into its file: one JSON object per line, `{"put":"key","value":"text"}`,
+/// `{"delete":"key"}` or `{"add":"counter","by":1}`. A value that is not text is written in base64, with
+/// `"value_encoding":"base64"`.
+fn gather(path: &Path, effects: &Effects) -> Result<(), TaskError> {
+    let text = written(path).map_err(|error| TaskError::fatal(format!("TENURE_EFFECTS is not readable: {error}")))?;
+    for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS:{}: {why}", number + 1));
+        let line: EffectLine = serde_json::from_str(line).map_err(|error| wrong(error.to_string()))?;
+        line.add_to(effects).map_err(wrong)?;
+    }
+    Ok(())
+}
+
+/// Reads the file that is at this path now. Refuses one that is too long, of which a part would be no result.
+fn written(path: &Path) -> io::Result<String> {
+    let file = open(path)?;
+    let mut bytes = Vec::new();
+    file.take(EFFECTS_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > EFFECTS_MAX {
+        return Err(io::Error::other(format!("it has more than {EFFECTS_MAX} bytes")));
+    }
+    String::from_utf8(bytes).map_err(io::Error::other)
+}
+
+/// Opens the file that is at this path now. It need not be the original one, because commands replace files by renaming.
+fn open(path: &Path) -> io::Result<File> {
+    // A command may have put a link or a pipe there. The link is not followed, and the pipe does not block.
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+    let file = OpenOptions::new().read(true).custom_flags(flags.bits()).open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    Ok(file)
+}
+
+/// One line of `TENURE_EFFECTS`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EffectLine {
+    put: Option<String>,
+    value: Option<String>,
+    value_encoding: Option<Encoding>,
+    delete: Option<String>,
+    add: Option<String>,
+    by: Option<i64>,
+}
+
+impl EffectLine {
+    /// Adds the effect to those of an attempt.
+    pub fn add_to(self, effects: &Effects) -> Result<(), String> {
+        let taken = match self {
+            Self { put: Some(key), value: Some(value), value_encoding, delete: None, add: None, by: None } => {
+                effects.put(key, given(value, value_encoding.as_ref())?)
+            }
+            Self { delete: Some(key), put: None, value: None, value_encoding: None, add: None, by: None } => {
+                effects.delete(key)
+            }
+            Self { add: Some(counter), by, put: None, value: None, value_encoding: None, delete: None } => {
+                effects.add(counter, by.unwrap_or(1))
+            }
+            _ => return Err("give `put` and `value`, or `delete`, or `add` and `by`".into()),
+        };
+        taken.map(drop).map_err(|why| why.to_string())
+    }
+}
+
+/// Maximum size of the file with the effects, in bytes. JSON needs more room than the effects in it.
+const EFFECTS_MAX: u64 = spare::REPORT_MAX;
+
+/// Number of bytes at the end of the file with the progress that are read.
+const PROGRESS_MAX: u64 = 4 * 1024;
+
+/// Interval between two looks at the progress of a command.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use protocol::state::TaskEffect;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::handler::exec::tests::{cx, run, shell};
+    use crate::handler::exec::{Exec, Report};
+
+    #[tokio::test]
+    async fn the_files_of_a_command_go_with_it_also_those_that_it_has_added() {
+        let data = tempfile::tempdir().unwrap();
+        let folder = data.path().join(spare::REPORTS);
+        let handler = ExecHandler::new(false, None, Some(folder.clone())).unwrap();
+        let script = r#"echo draft > "$TENURE_EFFECTS.new" && echo "$TENURE_EFFECTS""#;
+        let report = handler.run(&cx(CancellationToken::new()), shell(script).payload()).await.unwrap();
+        assert!(String::from_utf8_lossy(&report).contains(folder.to_str().unwrap()));
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_command_whose_files_have_given_way_has_no_result() {
+        let handler = ExecHandler::new(false, None, None).unwrap();
+        let script = format!(r#"rm "$(dirname "$TENURE_EFFECTS")/{}""#, spare::INTACT);
+        let error = handler.run(&cx(CancellationToken::new()), shell(&script).payload()).await.unwrap_err();
+        assert!(format!("{error:?}").contains("short of space"), "{error:?}");
+    }
+
+    #[test]
+    fn effects_that_are_too_long_are_not_read_in_part() {
+        let files = ExecHandler::new(false, None, None).unwrap().files().unwrap();
+        fs::write(&files.effects, "\n".repeat(EFFECTS_MAX as usize + 1) + r#"{"add":"n"}"#).unwrap();
+        assert!(files.effects().unwrap_err().to_string().contains("more than 2097152 bytes"));
+    }
+
+    #[tokio::test]
+    async fn a_command_gets_its_input_and_fence_and_gives_its_output() {
+        let script = "cat; echo $TENURE_ATTEMPT $TENURE_FENCE $TENURE_PREVIOUS; echo e >&2";
+        let exec = Exec { stdin: Some("in ".into()), ..shell(script) };
+        let report = Report::parse(&run(&exec).await.unwrap()).unwrap();
+        assert_eq!(report.exit_code, Some(0));
+        assert_eq!((&report.stdout[..], &report.stderr[..]), (&b"in t42#2 7 unknown\n"[..], &b"e\n"[..]));
+    }
+
+    #[tokio::test]
+    async fn a_command_writes_effects_into_a_file() {
+        let (handler, cx) = (ExecHandler::new(false, None, None).unwrap(), cx(CancellationToken::new()));
+        let lines = r#"printf '{"put":"k","value":"v"}\n\n{"delete":"old"}\n{"add":"n"}\n' > "$TENURE_EFFECTS""#;
+        handler.run(&cx, shell(lines).payload()).await.unwrap();
+        let expected = [
+            TaskEffect::Put { key: "k".into(), value: "v".into() },
+            TaskEffect::Delete("old".into()),
+            TaskEffect::Add { counter: "n".into(), by: 1 },
+        ];
+        assert_eq!(cx.effects().take(), expected);
+    }
+
+    #[tokio::test]
+    async fn the_last_line_about_the_progress_counts() {
+        let files = ExecHandler::new(false, None, None).unwrap().files().unwrap();
+        assert_eq!(files.progress(), None);
+        fs::write(&files.progress, format!("{}0.1 begins\n42% frame 42\n\n", "x\n".repeat(5_000))).unwrap();
+        assert_eq!(files.progress(), Some(TaskProgress::new(Some(0.42), "frame 42")));
+        fs::remove_file(&files.progress).unwrap();
+        assert_eq!(files.progress(), None);
+    }
+
+    #[tokio::test]
+    async fn effects_that_replace_the_file_count() {
+        let (handler, cx) = (ExecHandler::new(false, None, None).unwrap(), cx(CancellationToken::new()));
+        let lines = r#"echo '{"delete":"old"}' > "$TENURE_EFFECTS.new" && mv "$TENURE_EFFECTS.new" "$TENURE_EFFECTS""#;
+        handler.run(&cx, shell(lines).payload()).await.unwrap();
+        assert_eq!(cx.effects().take(), [TaskEffect::Delete("old".into())]);
+    }
+
+    #[tokio::test]
+    async fn what_is_no_regular_file_holds_no_effects() {
+        for what in ["ln -s /dev/zero", "mkfifo", "rm -f", "mkdir"] {
+            let error = run(&shell(&format!("rm $TENURE_EFFECTS; {what} $TENURE_EFFECTS"))).await.unwrap_err();
+            assert!(!error.is_retryable() && error.message().contains("not readable"), "{what}: {error:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn effects_that_make_no_sense_are_a_final_failure() {
+        for (line, words) in [
+            (r#"{"put":"k"}"#, "TENURE_EFFECTS:2: give `put`"),
+            (r#"{"push":"k"}"#, "unknown field"),
+            (r#"{"add":""}"#, "must not be empty"),
+        ] {
+            let error = run(&shell(&format!("printf '\\n{line}' > $TENURE_EFFECTS"))).await.unwrap_err();
+            assert!(!error.is_retryable() && error.message().contains(words), "{error:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_exit_code_is_a_failed_attempt_that_keeps_its_output() {
+        let error = run(&shell("printf '\\377'; echo no luck >&2; exit 3")).await.unwrap_err();
+        assert_eq!((error.message(), error.is_retryable()), ("exit code 3: no luck", true));
+        let report = Report::parse(&error.into_output()).unwrap();
+        assert_eq!((report.exit_code, &report.stdout[..]), (Some(3), &[0xff][..]));
+    }
+
+    #[tokio::test]
+    async fn what_is_not_there_or_no_command_is_said_in_words() {
+        let missing = Exec { command: vec!["/no/such/program".into()], ..Exec::default() };
+        assert!(run(&missing).await.unwrap_err().message().contains("cannot start `/no/such/program`"));
+        let nowhere = Exec { folder: Some("/no/such/folder".into()), ..shell("true") };
+        assert!(run(&nowhere).await.unwrap_err().message().contains("the folder `/no/such/folder` cannot be used"));
+        assert!(!run(&Exec::default()).await.unwrap_err().is_retryable());
+        let handler = ExecHandler::new(false, None, None).unwrap();
+        let error = handler.run(&cx(CancellationToken::new()), Bytes::from_static(b"[1]")).await.unwrap_err();
+        assert!(!error.is_retryable());
+    }
+}

@@ -1,0 +1,190 @@
+//! `exec`: a kind of task that runs a command on the node's machine.
+//!
+//! # Invariants
+//!
+//! * A command runs in a process group of its own, and the whole group is killed when the command itself has ended.
+//! * When the attempt's right ends or its time is up, the group gets SIGTERM, time to end, and then SIGKILL. When the
+//!   handler is dropped for any other reason, the group is killed at once.
+//! * An attempt ends shortly after its command, even if another process still holds the pipes. Only a process that
+//!   has left the group outlives the attempt.
+//! * In the binary, a command is also killed when the node itself is killed, with all processes in its group (see
+//!   `janitor`).
+//! * The output of the task contains what the command has printed, even if the command failed or was stopped. Both
+//!   streams together have a limit. A stream that is too long loses its beginning, and its first line says so. This does
+//!   not fail the attempt, and the log of the attempt has more (`task_logs`).
+//! * Effects that the command writes to the file `TENURE_EFFECTS` happen together with its result, or not at all.
+
+mod group;
+mod handler;
+mod program;
+mod report;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use api::types::from_base64;
+use bytes::Bytes;
+#[doc(hidden)]
+pub use handler::{EffectLine, ExecHandler};
+#[doc(hidden)]
+pub use program::{Program, ProgramReports};
+pub use report::Report;
+use serde::{Deserialize, Serialize};
+
+use super::word::{self, Word};
+use crate::handler::task_error::TaskError;
+
+/// The name of this kind of task.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// use tenure::builtin::exec::{Exec, KIND};
+///
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let date = Exec { command: vec!["date".into()], ..Exec::default() };
+/// let task = client.submit_raw(KIND, date.payload()).await?;
+/// # drop(task);
+/// # Ok(()) }
+/// ```
+pub const KIND: &str = protocol::access::EXEC;
+
+/// The payload of an `exec` task: the command to run.
+///
+/// ```
+/// use tenure::builtin::exec::Exec;
+///
+/// let count = Exec { command: vec!["wc".into(), "-l".into()], stdin: Some("one\ntwo\n".into()), ..Exec::default() };
+/// assert_eq!(count.timeout_ms, 0); // as long as it takes
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Exec {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// The input of the program, as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stdin: Option<String>,
+    /// The input of the program, as base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stdin_base64: Option<String>,
+    /// The folder in which the program runs. By default the folder in which the node runs.
+    #[serde(default, with = "word::path", skip_serializing_if = "Option::is_none")]
+    pub folder: Option<PathBuf>,
+    /// Additional environment variables.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
+    /// Time limit in milliseconds, after which the command is stopped. Zero means no limit. The task's own timeout
+    /// applies as well.
+    #[serde(default)]
+    pub timeout_ms: u64,
+}
+
+impl Exec {
+    /// Returns the payload of a task that runs this command.
+    ///
+    /// ```
+    /// # use tenure::builtin::exec::Exec;
+    /// let date = Exec { command: vec!["date".into()], ..Exec::default() };
+    /// assert!(date.payload().starts_with(br#"{"command":["date"]"#));
+    /// ```
+    #[must_use]
+    pub fn payload(&self) -> Bytes {
+        serde_json::to_vec(self).expect("words have a JSON form").into()
+    }
+}
+
+/// An [`Exec`] as the node receives it. Its words may be any bytes.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Order {
+    command: Vec<Word>,
+    stdin: Option<String>,
+    stdin_base64: Option<String>,
+    folder: Option<Word>,
+    #[serde(default)]
+    env: BTreeMap<String, Word>,
+    #[serde(default)]
+    timeout_ms: u64,
+}
+
+impl Order {
+    fn stdin(&self) -> Result<Vec<u8>, TaskError> {
+        match (&self.stdin, &self.stdin_base64) {
+            (Some(_), Some(_)) => Err(TaskError::fatal("give `stdin` or `stdin_base64`, not both")),
+            (Some(text), None) => Ok(text.clone().into_bytes()),
+            (None, Some(text)) => from_base64(text).map_err(|why| TaskError::fatal(format!("`stdin_base64`: {why}"))),
+            (None, None) => Ok(Vec::new()),
+        }
+    }
+}
+
+/// Returns the arguments that let the binary run the command that follows them. The command ends with the process
+/// `parent`. It may open as many files as `parent` could before it raised its own limit.
+#[doc(hidden)]
+pub fn wrapped_by(parent: u32) -> Vec<String> {
+    let files = crate::os::open_files::before().map(|files| format!("--files={files}"));
+    [WRAPPER.to_owned(), parent.to_string()].into_iter().chain(files).chain(["--".to_owned()]).collect()
+}
+
+/// The verb of the binary that lets a command end with the node that runs it.
+#[doc(hidden)]
+pub const WRAPPER: &str = "with-parent";
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+    use std::fs;
+    use std::os::unix::ffi::OsStringExt as _;
+    use std::time::Duration;
+
+    use protocol::master::Grant;
+    use protocol::state::Delivery;
+    use protocol::worker::Run;
+    use protocol::{Attempt, Epoch, Fence, SessionId, TaskId};
+    use serde_json::json;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::client::Client;
+    use crate::handler::task::RawHandler as _;
+    use crate::handler::task_cx::TaskCx;
+
+    pub(super) fn cx(cancel: CancellationToken) -> TaskCx {
+        let grant = Grant {
+            attempt: Attempt { task: TaskId(42), number: 2 },
+            fence: Fence(7),
+            session: SessionId(3),
+            kind: KIND.into(),
+            payload: Bytes::new(),
+            delivery: Delivery::AtLeastOnce,
+            timeout: Duration::ZERO,
+            once_key: None,
+        };
+        TaskCx::new(&Run { grant, epoch: Epoch(1) }, "test", cancel, Client::nowhere())
+    }
+
+    pub(super) fn shell(script: &str) -> Exec {
+        Exec { command: ["sh", "-c", script].map(String::from).to_vec(), ..Exec::default() }
+    }
+
+    pub(super) async fn run(exec: &Exec) -> Result<Bytes, TaskError> {
+        let handler = ExecHandler::new(false, None, None).unwrap();
+        handler.run(&cx(CancellationToken::new()), exec.payload()).await
+    }
+
+    #[tokio::test]
+    async fn words_may_be_any_bytes() {
+        let odd = OsString::from_vec(b"caf\xe9".to_vec());
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join(&odd)).unwrap();
+        let command = [Word("sh".into()), Word("-c".into()), Word("printf %s \"$0\"; pwd".into()), Word(odd.clone())];
+        let payload = json!({ "command": command, "folder": Word(folder.path().join(&odd).into()) });
+        let handler = ExecHandler::new(false, None, None).unwrap();
+        let output = handler.run(&cx(CancellationToken::new()), payload.to_string().into()).await.unwrap();
+        let stdout = Report::parse(&output).unwrap().stdout;
+        assert!(stdout.starts_with(b"caf\xe9/") && stdout.ends_with(b"/caf\xe9\n"), "{stdout:?}");
+        let exec = Exec { folder: Some(folder.path().join(&odd)), ..shell("pwd") };
+        assert!(Report::parse(&run(&exec).await.unwrap()).unwrap().stdout.ends_with(b"/caf\xe9\n"));
+        assert_eq!(serde_json::from_slice::<Exec>(&exec.payload()).unwrap(), exec);
+    }
+}

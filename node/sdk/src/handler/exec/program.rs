@@ -1,0 +1,158 @@
+//! A program that runs the attempts of an HTTP worker, for `tenure worker exec`.
+//!
+//! It runs like the command of an `exec` task. But its input is the payload of the task, and its output is what it writes
+//! to stdout.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api::trace_context;
+use api::types::{CompleteAttempt, FailAttempt, PolledTask, TaskProgress, decoded, encoded};
+use bytes::Bytes;
+use protocol::{Attempt, TaskId};
+use serde_json::Value;
+
+use super::Order;
+use super::handler::{ExecHandler, Files};
+use crate::handler::task_error::TaskError;
+use crate::handler::task_logs::{AttemptLog, Limits, TaskLogs};
+use crate::handler::word::Word;
+
+/// A program and its arguments.
+#[doc(hidden)]
+pub struct Program {
+    command: Vec<OsString>,
+    handler: ExecHandler,
+    /// The output that the node does not have yet.
+    logs: TaskLogs,
+    /// The file with the authority of the nodes.
+    authority: Option<PathBuf>,
+}
+
+/// The reports of one attempt while its program runs.
+#[doc(hidden)]
+pub struct ProgramReports {
+    files: Files,
+    logs: TaskLogs,
+    log: AttemptLog,
+    attempt: Attempt,
+}
+
+impl ProgramReports {
+    /// Returns the last progress that the program has reported.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn progress(&self) -> Option<TaskProgress> {
+        self.files.progress()
+    }
+
+    /// Waits for output after this position. Returns its position, the output, and true if nothing follows.
+    ///
+    /// If the output is not taken in time, its beginning is dropped.
+    #[doc(hidden)]
+    pub async fn output(&self, offset: u64) -> (u64, Bytes, bool) {
+        let part = self.logs.read(self.attempt, offset, OUTPUT_WAIT).await;
+        (part.offset, part.bytes, part.is_last)
+    }
+}
+
+impl Program {
+    /// Prepares to run this command. Only the binary may do this.
+    ///
+    /// # Errors
+    ///
+    /// If the system refuses a thread.
+    #[doc(hidden)]
+    pub fn new(command: Vec<OsString>) -> io::Result<Self> {
+        let logs = TaskLogs::start(None, Limits::default(), actors::Fatal::default())?;
+        Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs, authority: None })
+    }
+
+    /// Gives the program the file with the authority of the nodes, so that it can reach its node over HTTPS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusting(self, authority: Option<PathBuf>) -> Self {
+        Self { authority, ..self }
+    }
+
+    /// Prepares the reports of an attempt.
+    ///
+    /// # Errors
+    ///
+    /// If the system refuses a file.
+    #[doc(hidden)]
+    pub fn reports(&self, task: &PolledTask) -> io::Result<ProgramReports> {
+        // Only this process uses this name, so the fence is enough.
+        let attempt = Attempt { task: TaskId(task.fence), number: 1 };
+        let (files, logs) = (self.handler.files()?, self.logs.clone());
+        Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt })
+    }
+
+    /// Runs an attempt that `node` has given to this worker, and returns the report for the node.
+    ///
+    /// `stop` resolves when the program must end, with the time that it has for that.
+    ///
+    /// # Errors
+    ///
+    /// The report of a failure.
+    #[doc(hidden)]
+    pub async fn run(
+        &self,
+        task: &PolledTask,
+        node: &str,
+        checkpoint: &Path,
+        reports: &ProgramReports,
+        stop: impl Future<Output = Duration> + Send,
+    ) -> Result<CompleteAttempt, FailAttempt> {
+        let result = self.succeed(task, node, checkpoint, reports, stop).await;
+        reports.log.close();
+        result.map_err(|error| {
+            let (message, retry) = (error.message().to_owned(), Some(error.is_retryable()));
+            let (output, output_encoding) = encoded(&error.into_output());
+            let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
+            FailAttempt { attempt, fence, message, retry, output, output_encoding }
+        })
+    }
+
+    async fn succeed(
+        &self,
+        task: &PolledTask,
+        node: &str,
+        checkpoint: &Path,
+        ProgramReports { files, log, .. }: &ProgramReports,
+        stop: impl Future<Output = Duration> + Send,
+    ) -> Result<CompleteAttempt, TaskError> {
+        let env: [(&str, OsString); 2] = [("TENURE_NODES", node.into()), ("TENURE_CHECKPOINT", checkpoint.into())];
+        let env = env.into_iter().chain(self.authority.clone().map(|file| ("TENURE_CA", file.into())));
+        let order = Order {
+            command: self.command.iter().cloned().map(Word).collect(),
+            stdin: None,
+            stdin_base64: None,
+            folder: None,
+            env: env.map(|(name, value)| (name.to_owned(), Word(value))).collect(),
+            timeout_ms: 0,
+        };
+        let about = [
+            ("TENURE_TASK", task.id.clone()),
+            ("TENURE_ATTEMPT", task.attempt.clone()),
+            ("TENURE_FENCE", task.fence.to_string()),
+            ("TENURE_ONCE_KEY", task.once_key.clone()),
+        ];
+        let about = about.into_iter().chain(task.traceparent.clone().map(|span| (trace_context::VARIABLE, span)));
+        let command = self.handler.command(&order, about, task.previous.as_ref(), files)?;
+        let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
+        let report = self.handler.execute(&order, command, input, log.clone(), stop).await?;
+        let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
+        let effects = files.effects().map_err(|error| wrong(error.to_string()))?;
+        let lines = effects.lines().filter(|line| !line.trim().is_empty()).map(serde_json::from_str);
+        let effects: Vec<Value> = lines.collect::<Result<_, _>>().map_err(|error| wrong(error.to_string()))?;
+        let (output, output_encoding) = encoded(&report.stdout);
+        let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
+        Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects })
+    }
+}
+
+/// Time of one wait for output.
+const OUTPUT_WAIT: Duration = Duration::from_secs(60);

@@ -1,0 +1,97 @@
+//! The output of an `exec` task, and its form in JSON.
+
+use api::types::{Encoded, Encoding, coded, decoded, encoded};
+use bytes::Bytes;
+use protocol::wire::MAX_VALUE;
+use serde::{Deserialize, Serialize};
+
+/// The output of an `exec` task, also of one that failed.
+///
+/// ```
+/// use tenure::builtin::exec::Report;
+///
+/// let report = Report { exit_code: Some(0), stdout: b"2\n".to_vec(), ..Report::default() };
+/// assert_eq!(report.signal, None);
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The exit code, if the command exited.
+    pub exit_code: Option<i32>,
+    /// The signal that ended the command, if there was one.
+    pub signal: Option<i32>,
+    /// The output of the command on stdout.
+    pub stdout: Vec<u8>,
+    /// The output of the command on stderr. If it was too long, the first line says so, and the end of the output
+    /// follows.
+    pub stderr: Vec<u8>,
+}
+
+impl Report {
+    /// Parses the output of an `exec` task. Returns `None` if it is something else.
+    ///
+    /// ```
+    /// # use tenure::builtin::exec::Report;
+    /// let report = Report::parse(br#"{"exit_code": 1, "signal": null, "stdout": "", "stderr": "no such file"}"#);
+    /// assert_eq!(report.and_then(|report| report.exit_code), Some(1));
+    /// ```
+    #[must_use]
+    pub fn parse(output: &[u8]) -> Option<Self> {
+        let report: ReportText = serde_json::from_slice(output).ok()?;
+        Some(Self {
+            exit_code: report.exit_code,
+            signal: report.signal,
+            stdout: decoded(report.stdout.as_deref(), report.stdout_encoding.as_ref())?,
+            stderr: decoded(report.stderr.as_deref(), report.stderr_encoding.as_ref())?,
+        })
+    }
+
+    pub(super) fn to_output(&self) -> Bytes {
+        let output = |encode: fn(&[u8]) -> Encoded| {
+            let (stderr, stderr_encoding) = encode(&self.stderr);
+            let (stdout, stdout_encoding) = encode(&self.stdout);
+            let (exit_code, signal) = (self.exit_code, self.signal);
+            let report = ReportText { exit_code, signal, stderr, stderr_encoding, stdout, stdout_encoding };
+            serde_json::to_vec(&report).expect("a report is plain data")
+        };
+        let text = output(encoded);
+        if text.len() <= MAX_VALUE { text.into() } else { output(coded).into() }
+    }
+
+    /// Returns a description of the failure, with the last line of stderr.
+    pub(super) fn failure(&self) -> String {
+        let how = match (self.exit_code, self.signal) {
+            (Some(code), _) => format!("exit code {code}"),
+            (None, Some(signal)) => format!("killed by signal {signal}"),
+            (None, None) => "ended".to_owned(),
+        };
+        match String::from_utf8_lossy(&self.stderr).trim_end().lines().last() {
+            Some(line) => format!("{how}: {line}"),
+            None => how,
+        }
+    }
+}
+
+/// A [`Report`] as JSON, which is the output of the task.
+#[derive(Serialize, Deserialize)]
+struct ReportText {
+    exit_code: Option<i32>,
+    signal: Option<i32>,
+    stderr: Option<String>,
+    stderr_encoding: Option<Encoding>,
+    stdout: Option<String>,
+    stdout_encoding: Option<Encoding>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handler::exec::group::STDOUT_MAX;
+    use crate::handler::exec::tests::{run, shell};
+
+    #[tokio::test]
+    async fn output_that_is_longer_as_text_than_as_base64_fits() {
+        let output = run(&shell(&format!("yes 1 | head -c {STDOUT_MAX}"))).await.unwrap();
+        assert!(output.len() <= MAX_VALUE, "{}", output.len());
+        assert_eq!(Report::parse(&output).unwrap().stdout, b"1\n".repeat(STDOUT_MAX / 2));
+    }
+}

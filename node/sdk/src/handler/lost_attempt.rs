@@ -1,0 +1,185 @@
+//! The previous attempt of a task, for the handler of the next one.
+//!
+//! The end of the previous attempt is read from the history of the task.
+
+use std::time::Duration;
+
+use api::types::{PreviousAttempt, PreviousEnd};
+use bytes::Bytes;
+use protocol::NodeId;
+use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause};
+
+use crate::handler::task_cx::TaskCx;
+
+/// An attempt that ended without a result, as the next attempt sees it.
+///
+/// ```no_run
+/// use tenure::prelude::*;
+/// use tenure::AttemptEnd;
+///
+/// #[task]
+/// async fn import(cx: &TaskCx, file: String) -> Result<(), TaskError> {
+///     if let Some(previous) = cx.previous().await {
+///         match previous.end {
+///             AttemptEnd::Failed(why) => println!("attempt {} has failed: {why}", previous.number),
+///             _ => println!("attempt {} was lost, and may have imported a part of {file}", previous.number),
+///         }
+///     }
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LostAttempt {
+    /// The number of the attempt, counted from one.
+    pub number: u32,
+    /// The node that ran it, if that is known.
+    pub node: Option<NodeId>,
+    /// The way in which it ended.
+    pub end: AttemptEnd,
+    /// The last checkpoint of the task, if there is one.
+    pub checkpoint: Option<Bytes>,
+}
+
+/// The way in which an attempt ended without a result.
+///
+/// ```
+/// use tenure::AttemptEnd;
+///
+/// fn describe(end: &AttemptEnd) -> &str {
+///     match end {
+///         AttemptEnd::Failed(why) => why,
+///         _ => "it was lost",
+///     }
+/// }
+/// # assert_eq!(describe(&AttemptEnd::Unknown), "it was lost");
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AttemptEnd {
+    /// It failed with this message, of which at most 256 bytes are stored.
+    Failed(String),
+    /// The cluster took it back for this reason.
+    TakenBack(ReleaseCause),
+    /// The cluster did not answer in time, or has removed this part of the history.
+    Unknown,
+}
+
+impl LostAttempt {
+    /// Finds the last attempt that may have begun before the attempt `present`. Returns `None` if there was certainly
+    /// none.
+    fn before(present: u32, history: &[HistoryLine]) -> Option<Self> {
+        let ended = history.iter().rev().filter(|line| (1..present).contains(&line.attempt)).find_map(|line| {
+            let end = match &line.what {
+                HistoryEvent::Failed(message) => AttemptEnd::Failed(message.clone()),
+                // It has certainly not begun.
+                HistoryEvent::Released(ReleaseCause::HandedBack) => return None,
+                HistoryEvent::Released(cause) => AttemptEnd::TakenBack(*cause),
+                _ => return None,
+            };
+            Some((line.attempt, end))
+        });
+        let Some((number, end)) = ended else {
+            let is_complete = history.first().is_some_and(|line| line.attempt <= 1);
+            return (!is_complete).then(|| Self::unknown(present - 1));
+        };
+        let node = history.iter().find_map(|line| match line.what {
+            HistoryEvent::Assigned(node) if line.attempt == number => Some(node),
+            _ => None,
+        });
+        Some(Self { number, node, end, checkpoint: None })
+    }
+
+    fn unknown(number: u32) -> Self {
+        Self { number, node: None, end: AttemptEnd::Unknown, checkpoint: None }
+    }
+}
+
+impl From<&LostAttempt> for PreviousAttempt {
+    fn from(lost: &LostAttempt) -> Self {
+        let (end, message) = match &lost.end {
+            AttemptEnd::Failed(message) => (PreviousEnd::Failed, Some(message.clone())),
+            AttemptEnd::TakenBack(cause) => (
+                match cause {
+                    ReleaseCause::Evidence => PreviousEnd::Evidence,
+                    ReleaseCause::SessionEnded => PreviousEnd::SessionEnded,
+                    ReleaseCause::NotHeld => PreviousEnd::NotHeld,
+                    ReleaseCause::TimedOut => PreviousEnd::TimedOut,
+                    ReleaseCause::HandedBack => PreviousEnd::HandedBack,
+                },
+                None,
+            ),
+            AttemptEnd::Unknown => (PreviousEnd::Unknown, None),
+        };
+        Self { number: lost.number, node: lost.node.map(|node| node.to_string()), end, message }
+    }
+}
+
+impl TaskCx {
+    /// Returns the previous attempt of this task, if one may have begun. Functions with [`#[task]`](macro@crate::handler::task)
+    /// and [`RawHandler`](crate::handler::task::RawHandler)s call this. A [`TaskHandler`](crate::handler::task::TaskHandler) gets the same in
+    /// [`TaskHandler::recover`](crate::handler::task::TaskHandler::recover).
+    ///
+    /// If the cluster does not answer within two seconds, the end of the attempt is [`AttemptEnd::Unknown`].
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// if cx.previous().await.is_some() {
+    ///     println!("{} continues", cx.attempt());
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn previous(&self) -> Option<LostAttempt> {
+        let present = self.attempt().number;
+        if present <= 1 {
+            return None;
+        }
+        let client = self.client().clone().timeout(PATIENCE);
+        let (view, checkpoint) =
+            tokio::join!(client.wait(self.task(), Duration::ZERO), self.stored_checkpoint(&client));
+        let lost = match view {
+            Ok(view) => LostAttempt::before(present, &view.history)?,
+            Err(_) => LostAttempt::unknown(present - 1),
+        };
+        Some(LostAttempt { checkpoint: checkpoint.ok().flatten(), ..lost })
+    }
+}
+
+/// Time limit for reading the previous attempt.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use protocol::{ClusterTime, Fence};
+
+    use super::*;
+
+    fn line(attempt: u32, what: HistoryEvent) -> HistoryLine {
+        HistoryLine { at: ClusterTime(0), attempt, what }
+    }
+
+    #[test]
+    fn the_last_attempt_that_may_have_begun_is_found() {
+        let handed_back = || HistoryEvent::Released(ReleaseCause::HandedBack);
+        let history = [
+            line(1, HistoryEvent::Assigned(NodeId(1))),
+            line(1, handed_back()),
+            line(2, HistoryEvent::Assigned(NodeId(2))),
+            line(2, HistoryEvent::Failed("no".into())),
+            line(3, HistoryEvent::Assigned(NodeId(3))),
+            line(3, HistoryEvent::Released(ReleaseCause::Evidence)),
+            line(4, HistoryEvent::Assigned(NodeId(4))),
+            line(3, HistoryEvent::LateResultRefused(Fence(1))),
+            line(4, handed_back()),
+            line(5, HistoryEvent::Assigned(NodeId(5))),
+        ];
+        let lost = |number, end| Some(LostAttempt { number, node: Some(NodeId(number.into())), end, checkpoint: None });
+        let taken_back = AttemptEnd::TakenBack(ReleaseCause::Evidence);
+        assert_eq!(LostAttempt::before(2, &history[..3]), None);
+        assert_eq!(LostAttempt::before(3, &history[..5]), lost(2, AttemptEnd::Failed("no".into())));
+        assert_eq!(LostAttempt::before(4, &history[..8]), lost(3, taken_back.clone()));
+        assert_eq!(LostAttempt::before(5, &history), lost(3, taken_back));
+        assert_eq!(LostAttempt::before(5, &history[8..]), Some(LostAttempt::unknown(4)));
+    }
+}

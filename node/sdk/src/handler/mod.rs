@@ -1,0 +1,14 @@
+//! The running of a task: the handler, what it gets, and what it reports.
+
+pub mod effects;
+pub mod exec;
+pub mod janitor;
+pub mod lost_attempt;
+pub mod reports;
+pub mod task;
+pub mod task_cx;
+pub mod task_error;
+pub mod task_logs;
+pub mod traces;
+pub mod undo;
+pub mod word;

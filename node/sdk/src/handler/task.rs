@@ -1,0 +1,190 @@
+//! Tasks in an application: an async function with a name, an input and an output.
+//!
+//! ```
+//! use tenure::prelude::*;
+//!
+//! #[task]
+//! async fn greet(name: String) -> Result<String, TaskError> {
+//!     if name.is_empty() {
+//!         return Err(TaskError::fatal("nobody to greet")); // another attempt would not help
+//!     }
+//!     Ok(format!("hello, {name}"))
+//! }
+//! ```
+//!
+//! # Invariants
+//!
+//! * The result of a handler counts only if the log accepts it under the attempt's fence. This happens at most once per
+//!   task.
+//! * The effects in `effects()` are written together with that result, or not at all.
+//! * All attempts of a task have the same `once_key()`, so a system that remembers these keys sees one effect.
+
+use std::future::Future;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::handler::lost_attempt::LostAttempt;
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
+
+/// A handler for one kind of task.
+///
+/// ```
+/// use tenure::prelude::*;
+///
+/// struct Greet {
+///     greeting: &'static str,
+/// }
+///
+/// impl TaskHandler for Greet {
+///     const NAME: &'static str = "greet";
+///     type Input = String;
+///     type Output = String;
+///
+///     async fn run(&self, cx: &TaskCx, name: String) -> Result<String, TaskError> {
+///         if name.is_empty() {
+///             return Err(TaskError::fatal("nobody to greet")); // another attempt would not help
+///         }
+///         Ok(format!("{}, {name}, says attempt {}", self.greeting, cx.attempt()))
+///     }
+/// }
+///
+/// let builder = Node::builder("orders").register(Greet { greeting: "hello" });
+/// # drop(builder);
+/// ```
+///
+/// [`#[task]`](macro@crate::handler::task) creates a handler from a function. Implement this trait for a handler that has state.
+///
+/// Input and output are sent as JSON. For plain bytes, implement [`RawHandler`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a task handler",
+    note = "write a `#[task]` function as a type parameter: `.task::<greet>()` or `.submit::<greet>(input)`"
+)]
+pub trait TaskHandler: Send + Sync + 'static {
+    /// The name of the kind of task, unique in the cluster.
+    const NAME: &'static str;
+    /// The input that the submitter sends.
+    type Input: DeserializeOwned + Send;
+    /// The output that the submitter receives.
+    type Output: Serialize + Send;
+
+    /// Runs one attempt.
+    ///
+    /// An attempt loses its right to run when it is cancelled, times out, is cut off from the cluster, or when its node
+    /// stops. Then [`TaskCx::cancelled`] resolves at once, and the future is dropped shortly after. A handler that
+    /// blocks should poll [`TaskCx::is_cancelled`]. The cluster refuses the result of a handler that continues.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use tenure::prelude::*;
+    /// # struct Nap;
+    /// # impl TaskHandler for Nap {
+    /// #     const NAME: &'static str = "nap";
+    /// #     type Input = u64;
+    /// #     type Output = ();
+    /// async fn run(&self, cx: &TaskCx, seconds: u64) -> Result<(), TaskError> {
+    ///     tokio::select! {
+    ///         () = tokio::time::sleep(Duration::from_secs(seconds)) => Ok(()),
+    ///         () = cx.cancelled() => Err(TaskError::retry("woken up")),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    fn run(&self, cx: &TaskCx, input: Self::Input) -> impl Future<Output = Result<Self::Output, TaskError>> + Send;
+
+    /// Cleans up after the previous attempt, before [`TaskHandler::run`] is called for the next one. It is not called
+    /// if no attempt may have begun before. By default, it does nothing. If it fails, the attempt fails.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # struct Render;
+    /// # impl TaskHandler for Render {
+    /// #     const NAME: &'static str = "render";
+    /// #     type Input = u64;
+    /// #     type Output = ();
+    /// #     async fn run(&self, _: &TaskCx, _: u64) -> Result<(), TaskError> { Ok(()) }
+    /// async fn recover(&self, cx: &TaskCx, previous: &LostAttempt) -> Result<(), TaskError> {
+    ///     println!("removes what attempt {} left in scratch/{}", previous.number, cx.task());
+    ///     Ok(())
+    /// }
+    /// # }
+    /// ```
+    fn recover(&self, cx: &TaskCx, previous: &LostAttempt) -> impl Future<Output = Result<(), TaskError>> + Send {
+        let _ = (cx, previous);
+        std::future::ready(Ok(()))
+    }
+}
+
+/// A handler whose input and output are plain bytes.
+///
+/// ```
+/// use bytes::Bytes;
+/// use futures_util::future::BoxFuture;
+/// use tenure::prelude::*;
+///
+/// struct Reverse;
+///
+/// impl RawHandler for Reverse {
+///     fn run<'a>(&'a self, _cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+///         Box::pin(async move { Ok(payload.iter().rev().copied().collect()) })
+///     }
+/// }
+/// ```
+pub trait RawHandler: Send + Sync + 'static {
+    /// Runs one attempt. See [`TaskHandler::run`].
+    fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>>;
+}
+
+/// The return types that a function with `#[task]` may have. Only the macro uses this trait.
+#[doc(hidden)]
+#[diagnostic::on_unimplemented(
+    message = "a task must return a `Result`, not `{Self}`",
+    note = "its error must be a `TaskError`, or an error that `?` converts into a `TaskError`"
+)]
+pub trait Returned {
+    /// The output that the submitter receives.
+    type Output;
+
+    /// Converts the error into a [`TaskError`].
+    fn returned(self) -> Result<Self::Output, TaskError>;
+}
+
+impl<T, E: Into<TaskError>> Returned for Result<T, E> {
+    type Output = T;
+
+    fn returned(self) -> Result<T, TaskError> {
+        self.map_err(Into::into)
+    }
+}
+
+/// Adapts a typed handler to [`RawHandler`]: converts its input and output from and to JSON.
+pub struct Typed<H>(pub H);
+
+impl<H: TaskHandler> RawHandler for Typed<H> {
+    fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+        async move {
+            let input =
+                decode(&payload).map_err(|error| TaskError::fatal(format!("cannot decode the payload: {error}")))?;
+            if let Some(previous) = cx.previous().await {
+                self.0.recover(cx, &previous).await?;
+            }
+            let output = self.0.run(cx, input).await?;
+            let output = serde_json::to_vec(&output)
+                .map_err(|error| TaskError::fatal(format!("cannot convert the output to JSON: {error}")))?;
+            // An empty output is sent as no bytes, so readers need not know the JSON word `null`.
+            Ok(if output == b"null" { Bytes::new() } else { output.into() })
+        }
+        .boxed()
+    }
+}
+
+/// Decodes JSON, also with the additions of text editors. Empty input counts as `null`, so a task without input needs
+/// no payload.
+pub(crate) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, serde_json::Error> {
+    let text = api::parse::text_of_file(payload);
+    serde_json::from_slice(if text.is_empty() { b"null" } else { &text })
+}

@@ -1,0 +1,368 @@
+//! The context that a handler gets for one attempt.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use api::types::TaskProgress;
+use bytes::Bytes;
+use protocol::state::TaskEffect;
+use protocol::worker::{GRACE, LAST_WORDS, Run};
+use protocol::{Attempt, Fence, TaskId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::handler::effects::Effects;
+use crate::handler::reports::{CHECKPOINT_MAX, Reports};
+use crate::handler::task_error::TaskError;
+
+/// The context of an attempt: its ids, its effects and a client of the cluster.
+///
+/// ```no_run
+/// use tenure::prelude::*;
+///
+/// #[task]
+/// async fn report(cx: &TaskCx, month: u32) -> Result<(), TaskError> {
+///     println!("{} runs under fence {}", cx.attempt(), cx.fence());
+///     cx.effects().put(format!("reports/{month}"), "done")?; // written together with the result
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone, Debug)]
+pub struct TaskCx {
+    attempt: Attempt,
+    fence: Fence,
+    once_key: String,
+    ending: Ending,
+    effects: Arc<Effects>,
+    client: Client,
+    reports: Reports,
+    /// The span of the attempt, if its task has a trace.
+    traceparent: Option<String>,
+    /// The runtime on which the handler was started.
+    runtime: Option<Handle>,
+}
+
+/// The signal that an attempt has lost its right to run.
+#[derive(Clone, Debug)]
+pub struct Ending {
+    cancel: CancellationToken,
+    /// True if the handler then has [`LAST_WORDS`] to end, instead of only [`GRACE`].
+    has_time: Arc<AtomicBool>,
+    /// True if the handler has asked for the longer time.
+    needs_time: Arc<AtomicBool>,
+}
+
+impl From<CancellationToken> for Ending {
+    fn from(cancel: CancellationToken) -> Self {
+        Self { cancel, has_time: Arc::default(), needs_time: Arc::default() }
+    }
+}
+
+impl Ending {
+    /// Cancels the attempt. The handler gets more time if no other attempt waits for its end.
+    pub fn begin(&self, has_time: bool) {
+        self.has_time.store(has_time, Ordering::SeqCst);
+        self.cancel.cancel();
+    }
+}
+
+impl TaskCx {
+    #[doc(hidden)]
+    pub fn new(run: &Run, cluster: &str, ending: impl Into<Ending>, client: Client) -> Self {
+        let grant = &run.grant;
+        let once_key = grant.once_key.clone().unwrap_or_else(|| format!("{cluster}/{}", grant.attempt.task));
+        let ending = ending.into();
+        let (effects, reports, runtime) = (Arc::default(), Reports::default(), Handle::try_current().ok());
+        Self {
+            attempt: grant.attempt,
+            fence: grant.fence,
+            once_key,
+            ending,
+            effects,
+            client,
+            reports,
+            traceparent: None,
+            runtime,
+        }
+    }
+
+    /// Sets the place for the reports of the attempt. Without it, its log is dropped.
+    #[doc(hidden)]
+    pub fn reporting_to(mut self, reports: Reports) -> Self {
+        self.reports = reports;
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn in_trace(self, traceparent: Option<String>) -> Self {
+        Self { traceparent, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn traceparent(&self) -> Option<&str> {
+        self.traceparent.as_deref()
+    }
+
+    #[doc(hidden)]
+    pub fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    pub(crate) fn runtime(&self) -> Option<&Handle> {
+        self.runtime.as_ref()
+    }
+
+    /// Returns the signal that ends the attempt.
+    #[doc(hidden)]
+    pub fn ending(&self) -> &Ending {
+        &self.ending
+    }
+
+    /// Asks for more time to end, if that is possible. Processes need longer than futures.
+    #[doc(hidden)]
+    pub fn need_time(&self) {
+        self.ending.needs_time.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the time that the handler has to end after it lost its right to run.
+    #[doc(hidden)]
+    pub fn grace(&self) -> Duration {
+        let Ending { has_time, needs_time, .. } = &self.ending;
+        if has_time.load(Ordering::SeqCst) && needs_time.load(Ordering::SeqCst) { LAST_WORDS } else { GRACE }
+    }
+
+    /// Returns the attempt: the task and the number of its run, displayed as `t42#2`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// println!("{} begins", cx.attempt()); // t42#1 begins
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn attempt(&self) -> Attempt {
+        self.attempt
+    }
+
+    /// Returns the task's id.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// let folder = format!("results/{}", cx.task());
+    /// # drop(folder);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn task(&self) -> TaskId {
+        self.attempt.task
+    }
+
+    /// Returns the fence of this attempt. It is a number that grows with every grant of any right in the cluster. A
+    /// storage system can remember the highest fence and refuse lower ones. Then an attempt that was replaced cannot
+    /// write there.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// use tenure::fenced;
+    /// fenced::File::open("report.html", cx.fence())?.write(b"...")?; // fails if this attempt was replaced
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn fence(&self) -> Fence {
+        self.fence
+    }
+
+    /// Returns a key that is the same in all attempts of this task. It is the submitter's key, or else the cluster's
+    /// name with the task's id.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// let key = cx.once_key().to_owned(); // for the header `Idempotency-Key` of a payment, say
+    /// # drop(key);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn once_key(&self) -> &str {
+        &self.once_key
+    }
+
+    /// Returns the effects: changes that are written together with the result, exactly once per task.
+    ///
+    /// Any other action of a handler may be repeated by another attempt, unless the target system remembers
+    /// [`TaskCx::once_key`].
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// cx.effects().put("report", "done")?.add("reports", 1)?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn effects(&self) -> &Effects {
+        &self.effects
+    }
+
+    /// Returns a client that calls the cluster through the node of this attempt, for keys, rights or further tasks.
+    ///
+    /// A write through the client takes effect at once, even if the attempt fails later or is repeated. Use
+    /// [`TaskCx::effects`] for changes that must happen once per task, and submit further tasks with a key.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// let permit = cx.client().semaphore("printer", 2).acquire(1).await?;
+    /// println!("{} prints", cx.task());
+    /// permit.release().await?;
+    /// cx.client().submit_raw("notify", "42").key(format!("notify after {}", cx.once_key())).await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Waits until the attempt has lost its right to run. Cancellation safe.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// # use std::time::Duration;
+    /// tokio::select! {
+    ///     () = cx.cancelled() => return Err(TaskError::retry("stopped")),
+    ///     () = tokio::time::sleep(Duration::from_secs(10)) => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn cancelled(&self) -> WaitForCancellationFuture<'_> {
+        self.ending.cancel.cancelled()
+    }
+
+    /// Returns true if the attempt has lost its right to run.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// for row in 0..1_000_000 {
+    ///     if row % 1_000 == 0 && cx.is_cancelled() {
+    ///         return Err(TaskError::retry("stopped"));
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.ending.cancel.is_cancelled()
+    }
+
+    /// Writes a line to the log of this attempt, which `tenure task logs` shows at once. The node keeps the log up to a
+    /// size that [`Builder::task_logs`](tenure::node::builder::Builder::task_logs) sets.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// cx.log("42 of 1000 rows are invalid");
+    /// # Ok(()) }
+    /// ```
+    pub fn log(&self, line: impl AsRef<str>) {
+        self.reports.log().write_now(format!("{}\n", line.as_ref()).as_bytes());
+    }
+
+    /// Reports the progress of this attempt: the part that is done, from 0 to 1, and a short text. `tenure task ls` and
+    /// `tenure task get` show it. It is stored at most once a second, so this may be called often.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// for frame in 0..100 {
+    ///     cx.progress(f64::from(frame) / 100.0, format!("frame {frame}"));
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn progress(&self, fraction: f64, text: impl Into<String>) {
+        self.report_progress(TaskProgress::new(Some(fraction), text.into()));
+    }
+
+    /// Stores the state of the work. If this attempt is lost or fails, the next one continues there: see
+    /// [`TaskCx::resume`]. The state is sent as JSON, of at most 256 KiB, and is removed when the task is done.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// let begin: u64 = cx.resume().await?.unwrap_or(0);
+    /// for row in begin..1_000_000 {
+    ///     if row % 10_000 == 0 {
+    ///         cx.checkpoint(&row).await?; // the rows before this one are done
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If the state is too large, if the attempt has lost its right to run, or if the cluster does not answer.
+    pub async fn checkpoint(&self, state: &(impl Serialize + Sync + ?Sized)) -> Result<(), TaskError> {
+        let state = serde_json::to_vec(state)
+            .map_err(|error| TaskError::fatal(format!("cannot convert the checkpoint to JSON: {error}")))?;
+        if state.len() > CHECKPOINT_MAX {
+            let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", state.len());
+            return Err(TaskError::fatal(why));
+        }
+        if self.is_cancelled() {
+            return Err(TaskError::retry("the attempt has lost its right to run"));
+        }
+        self.store_checkpoint(state.into()).await.map_err(TaskError::from)
+    }
+
+    /// Returns the state that the last attempt of this task has stored with [`TaskCx::checkpoint`], or `None` if there is
+    /// none.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// let done: Vec<String> = cx.resume().await?.unwrap_or_default();
+    /// # drop(done);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If the state is not the JSON of a `T`, or if the cluster does not answer.
+    pub async fn resume<T: DeserializeOwned>(&self) -> Result<Option<T>, TaskError> {
+        let Some(state) = self.stored_checkpoint(self.client()).await? else { return Ok(None) };
+        let state = serde_json::from_slice(&state);
+        state.map(Some).map_err(|error| TaskError::fatal(format!("cannot decode the checkpoint: {error}")))
+    }
+
+    #[doc(hidden)]
+    pub fn report_progress(&self, now: TaskProgress) {
+        // Without a runtime, the future that stores the progress cannot be started.
+        let Some(runtime) = self.runtime() else { return };
+        self.reports.set_progress(&self.client, self.attempt, runtime, now);
+    }
+
+    /// Stores a checkpoint in any form. The caller checks its size.
+    #[doc(hidden)]
+    pub async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {
+        self.reports.store_checkpoint(&self.client, self.task(), state).await
+    }
+
+    /// Reads the checkpoint of an earlier attempt.
+    pub(crate) async fn stored_checkpoint(&self, client: &Client) -> Result<Option<Bytes>, Error> {
+        self.reports.stored_checkpoint(client, self.attempt).await
+    }
+
+    /// Returns the effects of a successful attempt. They include the removal of the checkpoint.
+    #[doc(hidden)]
+    pub fn take_effects(&self) -> Vec<TaskEffect> {
+        self.reports.remove_checkpoint(&self.effects, self.task());
+        self.effects.take()
+    }
+}

@@ -1,0 +1,98 @@
+//! The error with which a handler ends an attempt.
+
+use bytes::Bytes;
+
+/// The failure of an attempt.
+///
+/// ```
+/// use tenure::TaskError;
+///
+/// fn parse(text: &str) -> Result<u32, TaskError> {
+///     if text.is_empty() {
+///         return Err(TaskError::fatal("nothing to parse")); // permanent: a retry would fail, too
+///     }
+///     Ok(text.parse()?) // any other error is retryable
+/// }
+/// # assert!(parse("7").is_ok());
+/// ```
+///
+/// Any error type converts into a retryable failure, so `?` works in handlers. For a permanent failure, use
+/// [`TaskError::fatal`]. `TaskError` itself does not implement `Error`, because this conversion would then be
+/// ambiguous.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskError {
+    message: String,
+    is_retryable: bool,
+    output: Bytes,
+}
+
+impl TaskError {
+    /// Creates a retryable failure: another attempt may succeed.
+    ///
+    /// ```
+    /// # use tenure::TaskError;
+    /// assert!(TaskError::retry("the printer is out of paper").is_retryable());
+    /// ```
+    #[must_use]
+    pub fn retry(message: impl Into<String>) -> Self {
+        Self { message: message.into(), is_retryable: true, output: Bytes::new() }
+    }
+
+    /// Creates a permanent failure: another attempt would fail, too.
+    ///
+    /// ```
+    /// # use tenure::TaskError;
+    /// assert!(!TaskError::fatal("no such customer").is_retryable());
+    /// ```
+    #[must_use]
+    pub fn fatal(message: impl Into<String>) -> Self {
+        Self { is_retryable: false, ..Self::retry(message) }
+    }
+
+    /// Adds output that the attempt produced before it failed.
+    ///
+    /// ```
+    /// # use tenure::TaskError;
+    /// let error = TaskError::fatal("3 of 48 frames are missing").with_output("45 frames");
+    /// # drop(error);
+    /// ```
+    #[must_use]
+    pub fn with_output(mut self, output: impl Into<Bytes>) -> Self {
+        self.output = output.into();
+        self
+    }
+
+    /// Returns the message.
+    ///
+    /// ```
+    /// # use tenure::TaskError;
+    /// let error = TaskError::from("seven".parse::<u32>().unwrap_err());
+    /// assert_eq!(error.message(), "invalid digit found in string");
+    /// ```
+    #[must_use]
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// Returns true if another attempt may succeed.
+    ///
+    /// ```
+    /// # use tenure::TaskError;
+    /// assert!(TaskError::from(std::io::Error::other("no route")).is_retryable(), "as every error that comes by `?`");
+    /// ```
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        self.is_retryable
+    }
+
+    #[doc(hidden)]
+    pub fn into_output(self) -> Bytes {
+        self.output
+    }
+}
+
+impl<E: std::error::Error> From<E> for TaskError {
+    fn from(error: E) -> Self {
+        Self::retry(error.to_string())
+    }
+}

@@ -1,0 +1,398 @@
+//! The output of attempts while they run, for `tenure task logs`.
+//!
+//! A command writes to stdout and stderr, and a handler calls [`TaskCx::log`](crate::handler::task_cx::TaskCx::log). The node that runs the
+//! attempt stores both in their order of arrival. It keeps the output in files of its data folder, or in memory if it has
+//! no such folder. Other nodes read it over HTTP (`http::task_logs`).
+//!
+//! # Invariants
+//!
+//! * A slow or full disk fails no attempt and delays none for longer than [`PATIENCE`] at a time. The output that could
+//!   not be stored is replaced by a line with its length.
+//! * Output that waits for the disk is limited to [`WAITING_MAX`] for the whole node.
+//! * When an attempt is reported to have ended, all of its output can be read.
+//! * Output gives way to the log ([`spare`]), also while no attempt writes.
+//! * Unless the disk is short of space, the data folder is read or changed only after the node has locked it, because only
+//!   attempts write, and only the HTTP server reads.
+
+mod table;
+
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+
+use actors::Fatal;
+pub use actors::links::cluster::OutputPart as Part;
+use actors::store::spare::{self, Shortage};
+use bytes::Bytes;
+use protocol::Attempt;
+pub use table::Limits;
+use table::{Found, Table};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+/// The output of the attempts of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct TaskLogs {
+    store: Arc<Store>,
+    orders: mpsc::Sender<Order>,
+}
+
+struct Store {
+    folder: Option<PathBuf>,
+    limits: Limits,
+    /// Opened when it is needed first.
+    table: OnceLock<Mutex<Table>>,
+    /// The attempts that run, or whose last output is not stored yet.
+    running: Mutex<HashMap<Attempt, Arc<Source>>>,
+    /// The bytes that may wait for the disk.
+    room: Arc<Semaphore>,
+}
+
+/// An attempt that writes.
+struct Source {
+    attempt: Attempt,
+    state: watch::Sender<State>,
+    /// The position of the next output. Only the thread that writes changes it.
+    position: AtomicU64,
+    /// The number of bytes that were lost since the last output that was stored.
+    lost: AtomicU64,
+    /// True if the disk was too slow for the last output.
+    is_slow: AtomicBool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct State {
+    /// The number of parts that wait for the disk.
+    waiting: usize,
+    is_closed: bool,
+}
+
+/// Output for the thread that writes.
+struct Order {
+    source: Arc<Source>,
+    bytes: Bytes,
+    _room: OwnedSemaphorePermit,
+}
+
+/// The output of one running attempt. Without a node, as in tests, it is dropped. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct AttemptLog(Option<(TaskLogs, Arc<Source>)>);
+
+impl TaskLogs {
+    /// Starts the thread that writes. It ends with the last clone of this value, and raises `fatal` if it panics.
+    pub fn start(folder: Option<PathBuf>, limits: Limits, fatal: Fatal) -> io::Result<Self> {
+        let (orders, received) = mpsc::channel::<Order>();
+        let (table, running) = (OnceLock::new(), Mutex::default());
+        let store = Arc::new(Store { folder, limits, table, running, room: Arc::new(Semaphore::new(WAITING_MAX)) });
+        let writer = Arc::clone(&store);
+        let serve = move || fatal.catch("the writer of the output of tasks", || writer.serve(&received));
+        std::thread::Builder::new().name("tenure-logs".into()).spawn(serve)?;
+        Ok(Self { store, orders })
+    }
+
+    /// Begins the output of an attempt. It lasts until [`AttemptLog::close`].
+    pub fn begin(&self, attempt: Attempt) -> AttemptLog {
+        if !self.store.limits.allow_any() {
+            return AttemptLog::default();
+        }
+        let (position, lost, is_slow) = Default::default();
+        let state = watch::Sender::new(State::default());
+        let source = Arc::new(Source { attempt, state, position, lost, is_slow });
+        self.store.running().insert(attempt, Arc::clone(&source));
+        AttemptLog(Some((self.clone(), source)))
+    }
+
+    /// Returns output from this position on, as soon as there is any, or the attempt has ended, or the wait has expired.
+    pub async fn read(&self, attempt: Attempt, offset: u64, wait: Duration) -> Part {
+        let mut state = self.store.running().get(&attempt).map(|source| source.state.subscribe());
+        let mut expiry = std::pin::pin!(tokio::time::sleep(wait));
+        let mut is_expired = wait.is_zero();
+        loop {
+            // The state comes first. So the data is complete if the attempt had ended.
+            let has_ended = state.as_mut().is_none_or(|state| state.borrow_and_update().has_ended());
+            let store = Arc::clone(&self.store);
+            let found = tokio::task::spawn_blocking(move || store.table().read(attempt, offset, PART_MAX)).await;
+            // This fails only if the process is ending.
+            let Found { offset, bytes, is_end } = found.unwrap_or(Found { offset, bytes: Bytes::new(), is_end: false });
+            if !bytes.is_empty() || has_ended || is_expired {
+                return Part { offset, bytes, is_last: has_ended && is_end };
+            }
+            let Some(news) = &mut state else { continue };
+            tokio::select! {
+                // The sender is gone when all output is stored.
+                changed = news.changed() => if changed.is_err() { state = None },
+                () = &mut expiry => is_expired = true,
+            }
+        }
+    }
+}
+
+impl Store {
+    /// Stores output and watches the disk, until the last sender has ended.
+    fn serve(&self, orders: &mpsc::Receiver<Order>) {
+        let Some(data) = self.folder.as_deref().and_then(Path::parent) else {
+            return orders.iter().for_each(|order| self.write(order));
+        };
+        let mut looked = Instant::now();
+        loop {
+            match orders.recv_timeout(LOOK) {
+                Ok(order) => self.write(order),
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                Err(mpsc::RecvTimeoutError::Disconnected) => return,
+            }
+            if looked.elapsed() >= LOOK {
+                looked = Instant::now();
+                self.give_way(data);
+            }
+        }
+    }
+
+    /// Frees space if the log or another program has taken so much that the disk is short.
+    fn give_way(&self, data: &Path) {
+        if Shortage::of(data, 0).exists() {
+            spare::trim_reports(data);
+            // An error means that no output is left.
+            let _ = self.table().make_room(0);
+        }
+    }
+
+    /// Stores output. Called on the thread that writes.
+    fn write(&self, Order { source, bytes, _room }: Order) {
+        let lost = source.lost.swap(0, Ordering::Relaxed);
+        let why = "the disk or the connection was too slow, or the disk is full";
+        let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
+        let len = bytes.len() as u64;
+        if lost > 0 && !self.append(&source, lost, note().as_bytes()) {
+            source.lost.fetch_add(lost + len, Ordering::Relaxed);
+        } else if !self.append(&source, 0, &bytes) {
+            source.lost.fetch_add(len, Ordering::Relaxed);
+        }
+        source.state.send_modify(|state| state.waiting -= 1);
+        self.forget(&source);
+    }
+
+    /// Stores bytes after a gap of this length. Returns true if that has succeeded.
+    fn append(&self, source: &Source, gap: u64, bytes: &[u8]) -> bool {
+        let at = source.position.load(Ordering::Relaxed) + gap;
+        let stored = self.table().append(source.attempt, at, bytes);
+        match &stored {
+            Ok(()) => source.position.store(at + bytes.len() as u64, Ordering::Relaxed),
+            Err(error) => {
+                tracing::debug!(attempt = %source.attempt, %error, "the output of an attempt cannot be stored")
+            }
+        }
+        stored.is_ok()
+    }
+
+    /// Removes an attempt from the running ones if it has ended and all of its output is stored.
+    fn forget(&self, source: &Arc<Source>) {
+        if source.state.borrow().has_ended() {
+            let mut running = self.running();
+            if running.get(&source.attempt).is_some_and(|known| Arc::ptr_eq(known, source)) {
+                running.remove(&source.attempt);
+            }
+        }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        let table = self.table.get_or_init(|| Mutex::new(Table::open(self.folder.clone(), self.limits)));
+        // After a panic, the table may miss a piece, and is still consistent.
+        table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn running(&self) -> MutexGuard<'_, HashMap<Attempt, Arc<Source>>> {
+        // No code can panic while it holds this lock.
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn has_ended(self) -> bool {
+        self.is_closed && self.waiting == 0
+    }
+}
+
+impl AttemptLog {
+    /// Stores output. Waits for a slow disk, at most for [`PATIENCE`].
+    pub(crate) async fn write(&self, bytes: &[u8]) {
+        let Some((logs, source)) = &self.0 else { return };
+        for chunk in bytes.chunks(CHUNK_MAX) {
+            let room = match logs.room(chunk) {
+                None if !source.is_slow.load(Ordering::Relaxed) => {
+                    let room = Arc::clone(&logs.store.room).acquire_many_owned(cost(chunk));
+                    tokio::time::timeout(PATIENCE, room).await.ok().and_then(Result::ok)
+                }
+                room => room,
+            };
+            source.send(logs, chunk, room);
+        }
+    }
+
+    /// Stores output without waiting.
+    pub fn write_now(&self, bytes: &[u8]) {
+        let Some((logs, source)) = &self.0 else { return };
+        bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, chunk, logs.room(chunk)));
+    }
+
+    /// Notes that output is missing at this place.
+    pub fn skip(&self, count: u64) {
+        if let Some((_, source)) = &self.0 {
+            source.lost.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    /// Ends the output. Later output is dropped.
+    pub fn close(&self) {
+        if let Some((logs, source)) = &self.0 {
+            if source.lost.load(Ordering::Relaxed) > 0 {
+                // The note about it comes with the next output.
+                source.send(logs, &[], logs.room(&[]));
+            }
+            source.state.send_modify(|state| state.is_closed = true);
+            logs.store.forget(source);
+        }
+    }
+}
+
+impl std::fmt::Debug for AttemptLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("AttemptLog").field(&self.0.as_ref().map(|(_, source)| source.attempt)).finish()
+    }
+}
+
+impl TaskLogs {
+    fn room(&self, chunk: &[u8]) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.store.room).try_acquire_many_owned(cost(chunk)).ok()
+    }
+}
+
+impl Source {
+    /// Passes output to the thread that writes, or counts it as lost if there is no room.
+    fn send(self: &Arc<Self>, logs: &TaskLogs, chunk: &[u8], room: Option<OwnedSemaphorePermit>) {
+        self.is_slow.store(room.is_none(), Ordering::Relaxed);
+        let Some(room) = room else {
+            self.lost.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+            return;
+        };
+        let is_open = self.state.send_if_modified(|state| {
+            state.waiting += usize::from(!state.is_closed);
+            !state.is_closed
+        });
+        if is_open {
+            // The thread ends only after the last sender.
+            let _ = logs.orders.send(Order { source: Arc::clone(self), bytes: chunk.to_vec().into(), _room: room });
+        }
+    }
+}
+
+/// Returns the part of [`WAITING_MAX`] that this output takes. Short lines also take memory.
+fn cost(chunk: &[u8]) -> u32 {
+    u32::try_from(chunk.len()).unwrap_or(u32::MAX / 2) + ORDER_COST
+}
+
+/// Maximum number of bytes that wait for the disk.
+const WAITING_MAX: usize = 8 << 20;
+
+/// The memory for an order, in bytes.
+const ORDER_COST: u32 = 128;
+
+/// Maximum length of the output in one order, in bytes.
+const CHUNK_MAX: usize = 64 << 10;
+
+/// Maximum number of bytes that are read at a time.
+const PART_MAX: usize = 256 << 10;
+
+/// Interval between two looks at the free space of the disk.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Time for which a command waits until the disk takes its output.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use protocol::TaskId;
+
+    use super::*;
+
+    const ATTEMPT: Attempt = Attempt { task: TaskId(42), number: 1 };
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    fn logs() -> TaskLogs {
+        TaskLogs::start(None, Limits::default(), Fatal::default()).unwrap()
+    }
+
+    /// Returns the output from this position to the end of the attempt.
+    async fn rest(logs: &TaskLogs, mut offset: u64) -> String {
+        let mut text = String::new();
+        loop {
+            let part = logs.read(ATTEMPT, offset, LONG).await;
+            offset = part.offset + part.bytes.len() as u64;
+            text.push_str(&String::from_utf8_lossy(&part.bytes));
+            if part.is_last {
+                return text;
+            }
+        }
+    }
+
+    fn part(offset: u64, text: &str, is_last: bool) -> Part {
+        Part { offset, bytes: text.as_bytes().to_vec().into(), is_last }
+    }
+
+    #[tokio::test]
+    async fn a_reader_gets_output_while_the_attempt_runs_and_learns_its_end() {
+        let logs = logs();
+        let log = logs.begin(ATTEMPT);
+        assert_eq!(logs.read(ATTEMPT, 0, Duration::ZERO).await, part(0, "", false));
+        let (read, ()) = tokio::join!(logs.read(ATTEMPT, 0, LONG), async {
+            tokio::task::yield_now().await;
+            log.write(b"half").await;
+        });
+        assert_eq!(read, part(0, "half", false));
+        let (read, ()) = tokio::join!(logs.read(ATTEMPT, 4, LONG), async {
+            tokio::task::yield_now().await;
+            log.close();
+        });
+        assert_eq!(read, part(4, "", true));
+        log.write(b"late").await;
+        assert_eq!(logs.read(ATTEMPT, 0, LONG).await, part(0, "half", true));
+        while !logs.store.running().is_empty() {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn all_output_can_be_read_when_the_attempt_has_ended() {
+        let logs = logs();
+        let log = logs.begin(ATTEMPT);
+        let text = "0123456789".repeat(50_000);
+        log.write(text.as_bytes()).await;
+        log.close();
+        let read = rest(&logs, 0).await;
+        assert!(read == text, "{} of {} bytes", read.len(), text.len());
+    }
+
+    #[tokio::test]
+    async fn missing_output_is_named() {
+        let logs = logs();
+        let log = logs.begin(ATTEMPT);
+        log.write(b"a").await;
+        assert_eq!(logs.read(ATTEMPT, 0, LONG).await.bytes, "a");
+        log.skip(7);
+        log.write_now(b"b");
+        log.close();
+        let text = rest(&logs, 1).await;
+        assert!(text.contains("7 bytes of output are missing") && text.ends_with("]\nb"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn an_unknown_attempt_has_ended_without_output() {
+        let logs = logs();
+        assert_eq!(logs.read(ATTEMPT, 3, LONG).await, part(3, "", true));
+        let none = TaskLogs::start(None, Limits { attempt: 0, node: 1 }, Fatal::default()).unwrap();
+        none.begin(ATTEMPT).write(b"a").await;
+        assert_eq!(none.read(ATTEMPT, 0, LONG).await, part(0, "", true));
+    }
+}

@@ -1,0 +1,430 @@
+//! The stored output of the attempts of a node, within its limits.
+//!
+//! The output of an attempt is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a
+//! limit is exceeded, or the disk is short of space, the oldest piece is removed as a whole.
+//!
+//! # Invariants
+//!
+//! * A position counts all bytes that the attempt has written, also those that were removed or could not be stored.
+//! * An attempt without output takes no room.
+//! * No output is written into the space that is reserved for the log ([`Shortage`]).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use actors::store::spare::Shortage;
+use api::parse;
+use bytes::Bytes;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use protocol::Attempt;
+
+/// The limits for stored output, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The limit for one attempt. Zero means that nothing is stored.
+    pub attempt: u64,
+    /// The limit for all attempts of the node together.
+    pub node: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { attempt: 64 << 20, node: 1 << 30 }
+    }
+}
+
+impl Limits {
+    /// Returns the limits for output that is kept in memory.
+    pub(super) fn in_memory(self) -> Self {
+        Self { attempt: self.attempt.min(4 << 20), node: self.node.min(64 << 20) }
+    }
+
+    /// Returns true if output is stored at all.
+    pub(super) fn allow_any(self) -> bool {
+        self.attempt > 0 && self.node > 0
+    }
+
+    /// Returns the length from which on a piece gets no more data. So a limit costs at most an eighth of the output.
+    fn piece(self) -> u64 {
+        (self.attempt.min(self.node) / 8).max(1)
+    }
+}
+
+/// The output of all attempts.
+pub(super) struct Table {
+    /// `None` if the output is kept in memory.
+    folder: Option<PathBuf>,
+    limits: Limits,
+    pieces: BTreeMap<Attempt, VecDeque<Piece>>,
+    /// The attempt of each piece, oldest piece first.
+    ages: BTreeMap<u64, Attempt>,
+    next_age: u64,
+    total: u64,
+    /// The file that was written last.
+    open: Option<(Attempt, File)>,
+    /// Number of bytes in that file that may wait in memory.
+    unflushed: u64,
+    /// True if the operator was told that the disk is short of space.
+    has_warned: bool,
+}
+
+/// A part of the output of an attempt.
+struct Piece {
+    start: u64,
+    len: u64,
+    age: u64,
+    /// The content, if it is kept in memory.
+    bytes: Vec<u8>,
+}
+
+/// Output that was read.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Found {
+    /// The position of the first byte.
+    pub(super) offset: u64,
+    pub(super) bytes: Bytes,
+    /// True if there is no more after these bytes.
+    pub(super) is_end: bool,
+}
+
+impl Table {
+    /// Reads the list of the files that an earlier process of this node has left.
+    pub(super) fn open(folder: Option<PathBuf>, limits: Limits) -> Self {
+        let limits = if folder.is_some() { limits } else { limits.in_memory() };
+        let mut found: Vec<_> = folder.as_deref().map(files).unwrap_or_default();
+        found.sort();
+        let (pieces, ages) = Default::default();
+        let mut table =
+            Self { folder, limits, pieces, ages, next_age: 0, total: 0, open: None, unflushed: 0, has_warned: false };
+        for (_, attempt, start, len) in found {
+            table.push(attempt, start, len);
+        }
+        for pieces in table.pieces.values_mut() {
+            pieces.make_contiguous().sort_by_key(|piece| piece.start);
+        }
+        table
+    }
+
+    /// Stores output that begins at position `at`.
+    pub(super) fn append(&mut self, attempt: Attempt, at: u64, bytes: &[u8]) -> io::Result<()> {
+        self.make_room(bytes.len() as u64)?;
+        let fits = |last: &Piece| last.len < self.limits.piece() && last.start + last.len == at;
+        if !self.pieces.get(&attempt).and_then(VecDeque::back).is_some_and(fits) {
+            self.begin(attempt, at)?;
+        }
+        let start = self.pieces.get(&attempt).and_then(VecDeque::back).map_or(at, |last| last.start);
+        let written = match &self.folder {
+            Some(folder) => write(&mut self.open, &mut self.unflushed, &path(folder, attempt, start), attempt, bytes),
+            None => Ok(()),
+        };
+        let Some(last) = self.pieces.get_mut(&attempt).and_then(VecDeque::back_mut) else { return Ok(()) };
+        if written.is_err() {
+            // A part of the bytes may be in the file. The caller leaves a gap, so the next output begins a new piece.
+            self.open = None;
+            if last.len == 0 {
+                // Otherwise every output that finds a full disk would leave a file.
+                let age = last.age;
+                self.remove(age);
+            }
+            return written;
+        }
+        if self.folder.is_none() {
+            last.bytes.extend_from_slice(bytes);
+        }
+        last.len += bytes.len() as u64;
+        self.total += bytes.len() as u64;
+        self.shrink(attempt);
+        Ok(())
+    }
+
+    /// Removes the oldest pieces until the disk has room for the log and for `adding` more bytes. Returns an error if
+    /// it has none even without any output.
+    pub(super) fn make_room(&mut self, adding: u64) -> io::Result<()> {
+        let Some(data) = self.folder.as_deref().and_then(Path::parent) else { return Ok(()) };
+        let shortage = Shortage::of(data, adding).for_output(data);
+        if shortage.exists() && !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!("the disk of {} is short of space, so this node keeps less output of tasks", data.display());
+        }
+        self.give_up(shortage)
+    }
+
+    fn give_up(&mut self, mut shortage: Shortage) -> io::Result<()> {
+        while shortage.exists() {
+            let &age = self.ages.keys().next().ok_or(io::ErrorKind::StorageFull)?;
+            if let Some(path) = self.forget(age) {
+                shortage.remove(&path);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns output from this position on, or from the next one that is stored. At most `max` bytes.
+    pub(super) fn read(&self, attempt: Attempt, offset: u64, max: usize) -> Found {
+        let mut next = offset;
+        let pieces = self.pieces.get(&attempt).into_iter().flatten();
+        let mut pieces = pieces.skip_while(|piece| piece.start + piece.len <= offset).peekable();
+        while let Some(piece) = pieces.next() {
+            let (begin, end) = (next.max(piece.start), piece.start + piece.len);
+            let len = (end - begin).min(max as u64);
+            if let Some(bytes) = self.content(attempt, piece, begin - piece.start, len) {
+                return Found { offset: begin, bytes, is_end: begin + len == end && pieces.peek().is_none() };
+            }
+            // A cleaner may have removed the file.
+            next = end;
+        }
+        Found { offset: next, bytes: Bytes::new(), is_end: true }
+    }
+
+    /// Returns `len` bytes of a piece, or `None` if they cannot be read.
+    fn content(&self, attempt: Attempt, piece: &Piece, begin: u64, len: u64) -> Option<Bytes> {
+        let Some(folder) = &self.folder else {
+            let begin = usize::try_from(begin).ok()?;
+            return Some(piece.bytes.get(begin..begin + usize::try_from(len).ok()?)?.to_vec().into());
+        };
+        let mut file = File::open(path(folder, attempt, piece.start)).ok()?;
+        file.seek(SeekFrom::Start(begin)).ok()?;
+        let mut bytes = Vec::new();
+        file.take(len).read_to_end(&mut bytes).ok()?;
+        (bytes.len() as u64 == len).then(|| bytes.into())
+    }
+
+    /// Begins a new piece.
+    fn begin(&mut self, attempt: Attempt, start: u64) -> io::Result<()> {
+        if let Some(folder) = &self.folder {
+            // The data folder itself must exist. If it was removed, the node stops.
+            match fs::create_dir(folder) {
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+                _ => {}
+            }
+            let path = path(folder, attempt, start);
+            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+            (self.open, self.unflushed) = (Some((attempt, file)), 0);
+        }
+        self.push(attempt, start, 0);
+        Ok(())
+    }
+
+    fn push(&mut self, attempt: Attempt, start: u64, len: u64) {
+        let age = self.next_age;
+        self.next_age += 1;
+        self.total += len;
+        self.ages.insert(age, attempt);
+        self.pieces.entry(attempt).or_default().push_back(Piece { start, len, age, bytes: Vec::new() });
+    }
+
+    /// Returns the number of stored bytes of an attempt.
+    fn size(&self, attempt: Attempt) -> u64 {
+        self.pieces.get(&attempt).into_iter().flatten().map(|piece| piece.len).sum()
+    }
+
+    /// Removes the oldest pieces until the limits are kept. `attempt` has just written.
+    fn shrink(&mut self, attempt: Attempt) {
+        while self.size(attempt) > self.limits.attempt
+            && let Some(age) = self.pieces.get(&attempt).and_then(VecDeque::front).map(|oldest| oldest.age)
+        {
+            self.remove(age);
+        }
+        while (self.total > self.limits.node || self.ages.len() > PIECES_MAX)
+            && let Some(&age) = self.ages.keys().next()
+        {
+            self.remove(age);
+        }
+    }
+
+    fn remove(&mut self, age: u64) {
+        if let Some(path) = self.forget(age) {
+            // A file that cannot be removed is found again after a restart.
+            let _ = fs::remove_file(path);
+        }
+    }
+
+    /// Takes a piece out of the table. Returns its file, if it has one.
+    fn forget(&mut self, age: u64) -> Option<PathBuf> {
+        let attempt = self.ages.remove(&age)?;
+        let pieces = self.pieces.get_mut(&attempt)?;
+        let piece = pieces.remove(pieces.iter().position(|piece| piece.age == age)?)?;
+        self.total -= piece.len;
+        if pieces.is_empty() {
+            self.pieces.remove(&attempt);
+            // An open file would keep its space.
+            self.open.take_if(|(owner, _)| *owner == attempt);
+        }
+        Some(path(self.folder.as_ref()?, attempt, piece.start))
+    }
+}
+
+/// Appends to the last piece of an attempt, whose file is at `path`.
+fn write(
+    open: &mut Option<(Attempt, File)>,
+    unflushed: &mut u64,
+    path: &Path,
+    attempt: Attempt,
+    bytes: &[u8],
+) -> io::Result<()> {
+    let file = match open {
+        Some((owner, file)) if *owner == attempt => file,
+        _ => {
+            let file = OpenOptions::new().append(true).open(path)?;
+            *unflushed = 0;
+            &mut open.insert((attempt, file)).1
+        }
+    };
+    file.write_all(bytes)?;
+    *unflushed += bytes.len() as u64;
+    if *unflushed >= FLUSH_EVERY {
+        *unflushed = 0;
+        // This begins to write and does not wait. It is only advice, so an error changes nothing.
+        let _ = posix_fadvise(&*file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    }
+    Ok(())
+}
+
+/// Returns the files of a folder, each with its time, attempt, start and length. A missing folder has none.
+fn files(folder: &Path) -> Vec<(Option<std::time::SystemTime>, Attempt, u64, u64)> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let known = entries.filter_map(|entry| {
+        let (attempt, start) = parsed(entry.file_name().to_str()?)?;
+        let about = entry.metadata().ok().filter(fs::Metadata::is_file)?;
+        Some((about.modified().ok(), attempt, start, about.len()))
+    });
+    known.collect()
+}
+
+/// Returns the file of a piece, for example `t42-1-0`.
+fn path(folder: &Path, attempt: Attempt, start: u64) -> PathBuf {
+    folder.join(format!("{}-{}-{start}", attempt.task, attempt.number))
+}
+
+fn parsed(name: &str) -> Option<(Attempt, u64)> {
+    let mut parts = name.split('-');
+    let (task, number, start) = (parts.next()?, parts.next()?, parts.next()?);
+    let attempt = Attempt { task: parse::task(task).ok()?, number: number.parse().ok()? };
+    Some((attempt, start.parse().ok()?)).filter(|_| parts.next().is_none())
+}
+
+/// Maximum number of pieces of a node. It limits the files, because most commands print little.
+const PIECES_MAX: usize = 10_000;
+
+/// Number of bytes after which the system begins to write a file to the disk. If much waited in memory, the next commit of
+/// the log could wait for it.
+const FLUSH_EVERY: u64 = 4 << 20;
+
+#[cfg(test)]
+mod tests {
+    use protocol::TaskId;
+
+    use super::*;
+
+    fn attempt(task: u64) -> Attempt {
+        Attempt { task: TaskId(task), number: 1 }
+    }
+
+    /// Returns all output from this position on, and the position at which it begins.
+    fn all(table: &Table, attempt: Attempt, offset: u64) -> (u64, Vec<u8>) {
+        let (mut begin, mut next, mut text) = (None, offset, Vec::new());
+        loop {
+            let found = table.read(attempt, next, 3);
+            begin.get_or_insert(found.offset);
+            next = found.offset + found.bytes.len() as u64;
+            text.extend_from_slice(&found.bytes);
+            if found.is_end {
+                return (begin.unwrap_or_default(), text);
+            }
+        }
+    }
+
+    #[test]
+    fn output_is_there_from_any_position_also_after_a_restart() {
+        let folder = tempfile::tempdir().unwrap();
+        for place in [None, Some(folder.path().join("logs"))] {
+            let limits = Limits { attempt: 80, node: 800 };
+            let mut table = Table::open(place.clone(), limits);
+            for (at, part) in [(0, "first "), (6, "second "), (13, "third")] {
+                table.append(attempt(1), at, part.as_bytes()).unwrap();
+                table.append(attempt(2), at, part.as_bytes()).unwrap();
+            }
+            assert_eq!(all(&table, attempt(1), 0), (0, b"first second third".to_vec()));
+            assert_eq!(all(&table, attempt(2), 8), (8, b"cond third".to_vec()));
+            assert_eq!(all(&table, attempt(3), 0), (0, Vec::new()));
+            if place.is_some() {
+                let table = Table::open(place, limits);
+                assert_eq!(all(&table, attempt(1), 6), (6, b"second third".to_vec()));
+                assert_eq!(table.total, 36);
+            }
+        }
+    }
+
+    #[test]
+    fn the_oldest_output_is_removed_first() {
+        let folder = tempfile::tempdir().unwrap();
+        for place in [None, Some(folder.path().to_owned())] {
+            let mut table = Table::open(place.clone(), Limits { attempt: 80, node: 120 });
+            for at in 0..20 {
+                table.append(attempt(1), at * 10, &[b'a'; 10]).unwrap();
+            }
+            assert_eq!(all(&table, attempt(1), 0), (120, vec![b'a'; 80]), "an attempt keeps its end");
+            for at in 0..8 {
+                table.append(attempt(2), at * 10, &[b'b'; 10]).unwrap();
+            }
+            assert_eq!(all(&table, attempt(1), 0), (160, vec![b'a'; 40]));
+            assert_eq!(all(&table, attempt(2), 0), (0, vec![b'b'; 80]));
+            assert_eq!(table.total, 120);
+            let files = place.map_or(12, |folder| fs::read_dir(folder).unwrap().count());
+            assert_eq!(files, 12);
+        }
+    }
+
+    #[test]
+    fn a_shortage_costs_the_oldest_output_and_at_last_the_new_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
+        (1..=3).for_each(|task| table.append(attempt(task), 0, b"text").unwrap());
+        let mut shortage = Shortage::default();
+        shortage.files = 2;
+        table.give_up(shortage).unwrap();
+        assert_eq!([1, 2, 3].map(|task| all(&table, attempt(task), 0).1.len()), [0, 0, 4]);
+        assert_eq!(table.give_up(shortage).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert!(table.open.is_none() && fs::read_dir(folder.path()).unwrap().count() == 0);
+    }
+
+    #[test]
+    fn a_gap_is_skipped_and_other_files_are_ignored() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["notes", "t1-1", "t1-x-0", "t1-1-0-0"] {
+            fs::write(folder.path().join(name), "text").unwrap();
+        }
+        let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
+        assert_eq!(table.total, 0);
+        table.append(attempt(1), 0, b"begin").unwrap();
+        table.append(attempt(1), 100, b"end").unwrap();
+        let found = table.read(attempt(1), 5, 10);
+        assert_eq!(found, Found { offset: 100, bytes: Bytes::from_static(b"end"), is_end: true });
+    }
+
+    #[test]
+    fn a_full_disk_leaves_no_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
+        for at in [0, 7, 14] {
+            // This device takes no data, like a full disk.
+            std::os::unix::fs::symlink("/dev/full", path(folder.path(), attempt(1), at)).unwrap();
+            let error = table.append(attempt(1), at, b"output ").unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        }
+        assert_eq!((table.ages.len(), fs::read_dir(folder.path()).unwrap().count()), (0, 0));
+        table.append(attempt(1), 21, b"end").unwrap();
+        assert_eq!(all(&table, attempt(1), 0), (21, b"end".to_vec()));
+    }
+
+    #[test]
+    fn removed_files_are_skipped_however_many_there_are() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
+        let count = PIECES_MAX as u64;
+        (0..count).for_each(|start| table.push(attempt(1), start, 1));
+        assert_eq!(table.read(attempt(1), 0, 10), Found { offset: count, bytes: Bytes::new(), is_end: true });
+    }
+}

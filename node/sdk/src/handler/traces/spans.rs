@@ -1,0 +1,157 @@
+//! The spans of submissions and attempts.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use api::trace_context::HEADER;
+use opentelemetry::propagation::TextMapPropagator as _;
+use opentelemetry::trace::{FutureExt as _, SpanKind, Status, TraceContextExt as _, Tracer as _};
+use opentelemetry::{Context, KeyValue, global};
+use opentelemetry_sdk::propagation::TraceContextPropagator;
+use protocol::TaskId;
+use protocol::state::limits::{MAX_LABELS, fitting};
+use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
+use protocol::version::Version;
+use protocol::worker::Run;
+
+use crate::client::Client;
+use crate::error::Error;
+
+/// Lets work be a part of the caller's trace. An invalid `traceparent` is ignored.
+pub fn within<F: Future>(traceparent: Option<&str>, work: F) -> impl Future<Output = F::Output> + use<F> {
+    work.with_context(traceparent.map_or_else(Context::new, parse))
+}
+
+/// The span of one submission.
+pub struct SubmitSpan(Context);
+
+impl SubmitSpan {
+    /// Begins the span, and gives the tasks its label if it is sampled.
+    pub(crate) async fn begin(client: &Client, tasks: &mut [TaskSpec]) -> Self {
+        let kind = tasks.first().map(|task| KeyValue::new("tenure.kind", task.kind.clone()));
+        let attributes = kind.into_iter().chain([number("tenure.tasks", tasks.len() as u64)]);
+        let context = start("submit", SpanKind::Producer, attributes, &Context::current());
+        if let Some(label) = format(&context)
+            && client.require(Version::LARGE_BACKLOG).await.is_ok()
+        {
+            for task in tasks.iter_mut().filter(|task| task.needs.len() < MAX_LABELS) {
+                task.needs.insert(TaskSpec::TRACE.to_owned(), label.clone());
+            }
+            if fitting(tasks, Version::NEWEST) < tasks.len() {
+                tasks.iter_mut().for_each(|task| drop(task.needs.remove(TaskSpec::TRACE)));
+            }
+        }
+        Self(context)
+    }
+
+    pub(crate) fn end(self, result: &Result<Vec<Submitted>, Error>) {
+        let span = self.0.span();
+        match result {
+            Ok(tasks) => span.set_attributes(tasks.first().map(|first| task(first.task))),
+            Err(error) => span.set_status(Status::error(error.to_string())),
+        }
+        span.end();
+    }
+}
+
+/// The span of one attempt. It is empty if the task has no trace.
+#[derive(Default)]
+pub struct AttemptSpan(Option<(TaskId, Context)>);
+
+impl AttemptSpan {
+    /// Reads the label of the task, because a grant does not contain it, and begins the span.
+    pub async fn begin(client: &Client, run: &Run) -> Self {
+        let (grant, client) = (&run.grant, client.clone().timeout(LABEL_PATIENCE));
+        let id = grant.attempt.task;
+        let described = match client.require(Version::LARGE_BACKLOG).await {
+            Ok(()) => client.describe(&[id]).await.ok().and_then(|mut found| found.pop()?),
+            Err(_) => None,
+        };
+        let Some(label) = described.and_then(|mut found| found.spec.needs.remove(TaskSpec::TRACE)) else {
+            return Self(None);
+        };
+        let attributes = [
+            task(id),
+            KeyValue::new("tenure.kind", grant.kind.clone()),
+            number("tenure.attempt", grant.attempt.number.into()),
+            number("tenure.fence", grant.fence.0),
+            number("tenure.epoch", run.epoch.0),
+        ];
+        Self(Some((id, start("attempt", SpanKind::Consumer, attributes, &parse(&label)))))
+    }
+
+    /// Returns the span as a header or variable, for handlers outside of this process.
+    pub fn traceparent(&self) -> Option<String> {
+        format(&self.0.as_ref()?.1)
+    }
+
+    /// Makes this the current span of a handler.
+    pub fn around<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        work.with_context(self.0.as_ref().map_or_else(Context::new, |(_, context)| context.clone()))
+    }
+
+    /// Ends the span. There is no outcome if the attempt has lost its right to run.
+    pub fn end(self, client: &Client, outcome: Option<&Outcome>) {
+        let Some((id, context)) = self.0 else { return };
+        match outcome {
+            Some(Outcome::Done { .. }) => {
+                let result = start("result", SpanKind::Internal, [task(id)], &context);
+                tokio::spawn(until_recorded(client.clone(), id, result));
+            }
+            Some(Outcome::Failed { message, .. }) => context.span().set_status(Status::error(message.clone())),
+            None => context.span().set_status(Status::error("the attempt was stopped")),
+        }
+        context.span().end();
+    }
+}
+
+/// Ends the span of a result when its task has ended.
+async fn until_recorded(client: Client, id: TaskId, context: Context) {
+    let view = client.wait(id, RESULT_PATIENCE).await;
+    if !view.is_ok_and(|view| matches!(view.state, TaskState::Done { .. })) {
+        context.span().set_status(Status::error("the task is not known to be done"));
+    }
+    context.span().end();
+}
+
+/// Starts a span, and returns the context in which it is the current one.
+fn start(
+    name: &'static str,
+    kind: SpanKind,
+    attributes: impl IntoIterator<Item = KeyValue>,
+    parent: &Context,
+) -> Context {
+    let tracer = global::tracer("tenure");
+    parent.with_span(
+        tracer.span_builder(name).with_kind(kind).with_attributes(attributes).start_with_context(&tracer, parent),
+    )
+}
+
+fn parse(traceparent: &str) -> Context {
+    let headers = HashMap::from([(HEADER.to_owned(), traceparent.to_owned())]);
+    TraceContextPropagator::new().extract_with_context(&Context::new(), &headers)
+}
+
+/// Returns the `traceparent` of the current span, unless that span is not recorded.
+fn format(context: &Context) -> Option<String> {
+    if !context.span().is_recording() {
+        return None;
+    }
+    let mut headers = HashMap::new();
+    TraceContextPropagator::new().inject_context(context, &mut headers);
+    headers.remove(HEADER)
+}
+
+fn task(id: TaskId) -> KeyValue {
+    KeyValue::new("tenure.task", id.to_string())
+}
+
+fn number(name: &'static str, value: u64) -> KeyValue {
+    KeyValue::new(name, i64::try_from(value).unwrap_or(i64::MAX))
+}
+
+/// The longest time for which an attempt waits for its label.
+const LABEL_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The longest span of a result. It outlasts a failover.
+const RESULT_PATIENCE: Duration = Duration::from_secs(30);

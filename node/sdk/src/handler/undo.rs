@@ -1,0 +1,82 @@
+//! Undo tasks: an attempt records them before a side effect, and they run if it ends without a result.
+
+use protocol::state::{Answer, Operation, TaskSpec};
+use protocol::version::Version;
+use protocol::{Fence, TaskId};
+use serde::Serialize;
+
+use crate::client::{Client, unexpected};
+use crate::error::Error;
+use crate::handler::task::TaskHandler;
+use crate::handler::task_cx::TaskCx;
+
+impl TaskCx {
+    /// Records a task that undoes a side effect of this attempt. Call this **before** the side effect.
+    ///
+    /// If the attempt fails, is lost or cancelled, its undo tasks run, the last one first. The next attempt begins when
+    /// all of them have ended. If the result of the attempt is recorded, they never run.
+    ///
+    /// An undo task may run although the side effect did not happen, and more than once. So its input should name the
+    /// side effect. The same undo task is recorded only once per attempt, and an attempt can have 64 of them.
+    ///
+    /// ```no_run
+    /// use tenure::prelude::*;
+    ///
+    /// #[task]
+    /// async fn refund(payment: String) -> Result<(), TaskError> {
+    ///     println!("refund {payment}, if it was paid");
+    ///     Ok(())
+    /// }
+    ///
+    /// #[task]
+    /// async fn charge(cx: &TaskCx, customer: String) -> Result<(), TaskError> {
+    ///     let payment = format!("{customer}-{}", cx.attempt());
+    ///     cx.undo::<refund>(payment.clone()).await?;
+    ///     println!("charge {customer} with the reference {payment}");
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotHeld`] if the attempt was taken back, and [`Error::Invalid`] while a node of an earlier release is
+    /// in the cluster; see [`Error`]. After any error, leave out the side effect.
+    pub async fn undo<H>(&self, input: H::Input) -> Result<(), Error>
+    where
+        H: TaskHandler<Input: Serialize>,
+    {
+        let payload = serde_json::to_vec(&input)
+            .map_err(|error| Error::Codec(format!("cannot convert the input to JSON: {error}")))?;
+        self.undo_with(TaskSpec::new(H::NAME, payload)).await
+    }
+
+    /// Records a task that undoes a side effect, like [`TaskCx::undo`]. The [`TaskSpec`] sets its kind, its input in
+    /// bytes, and all options but a once key.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// use tenure::TaskSpec;
+    /// cx.undo_with(TaskSpec { retries: 20, ..TaskSpec::new("refund", "payment 42") }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`TaskCx::undo`].
+    pub async fn undo_with(&self, by: TaskSpec) -> Result<(), Error> {
+        self.client().undo_attempt(self.task(), self.fence(), by).await
+    }
+}
+
+impl Client {
+    /// Adds an undo record to a live attempt.
+    #[doc(hidden)]
+    pub async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        match self.write(Operation::Undo { task, fence, by: Box::new(by) }).await? {
+            Answer::Ok => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! A word of a command in JSON: text, or base64 if it is not UTF-8.
+//!
+//! File names are bytes, and JSON has only text. Words that are text are plain strings, so that nodes of older
+//! releases can read them.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+
+use api::types::{base64, from_base64};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// A program, an argument, a path or a value of the environment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Word(pub OsString);
+
+/// The forms of a word in JSON.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Form {
+    Text(String),
+    Bytes { base64: String },
+}
+
+impl Serialize for Word {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let form = match self.0.to_str() {
+            Some(text) => Form::Text(text.to_owned()),
+            None => Form::Bytes { base64: base64(self.0.as_bytes()) },
+        };
+        form.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Word {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let form = Form::deserialize(deserializer)
+            .map_err(|_| D::Error::custom("a word must be a string, or {\"base64\": \"…\"} if it is not UTF-8"))?;
+        match form {
+            Form::Text(text) => Ok(Self(text.into())),
+            Form::Bytes { base64 } => {
+                from_base64(&base64).map(|bytes| Self(OsString::from_vec(bytes))).map_err(D::Error::custom)
+            }
+        }
+    }
+}
+
+/// The same encoding for a field that holds a path.
+pub(crate) mod path {
+    use std::path::PathBuf;
+
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
+
+    use super::Word;
+
+    pub(crate) fn serialize<S: Serializer>(path: &Option<PathBuf>, to: S) -> Result<S::Ok, S::Error> {
+        path.as_ref().map(|path| Word(path.into())).serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PathBuf>, D::Error> {
+        Ok(Option::<Word>::deserialize(from)?.map(|word| word.0.into()))
+    }
+}

@@ -1,0 +1,348 @@
+//! Watches: changes of keys as a stream.
+//!
+//! Each query begins at the last revision that the stream has received, and any reachable node can answer it. So the
+//! failure of a node or link delays the stream, but no change is skipped.
+//!
+//! A snapshot comes in pages, and each page has its own revision. The changes then begin after the revision of the
+//! first page. Changes that a page already contains are left out.
+
+use std::collections::VecDeque;
+use std::future::IntoFuture;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
+use protocol::Revision;
+use protocol::state::{Changes, KeyChange, KeyEnd, KeyEvent, Value};
+
+use super::listing::{Listing, Page};
+use crate::client::Client;
+use crate::error::Error;
+
+/// Starts a watch when it is awaited.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// # use tenure::Revision;
+/// let watch = client.kv().watch("workers/").from(Revision(120)).await?;
+/// # drop(watch);
+/// # Ok(()) }
+/// ```
+#[must_use = "nothing is watched until this is awaited"]
+pub struct Watching {
+    client: Client,
+    prefix: String,
+    after: Option<Revision>,
+    has_snapshot: bool,
+}
+
+/// A running watch, which reports changes of keys.
+///
+/// ```no_run
+/// use tenure::kv::WatchEvent;
+/// use tenure::prelude::*;
+///
+/// async fn follow(client: Client) -> Result<(), Error> {
+///     let mut watch = client.kv().watch("workers/").with_snapshot().await?;
+///     while let Some(event) = watch.next().await {
+///         match event? {
+///             WatchEvent::Snapshot(page) => page.entries.iter().for_each(|(key, _)| println!("{key} is here")),
+///             WatchEvent::Put { key, .. } => println!("{key} was set"),
+///             WatchEvent::Delete { key, why, .. } => println!("{key} is gone: {why:?}"),
+///             WatchEvent::Resync { .. } => println!("a snapshot follows: forget what you know"),
+///             _ => {} // no change for some time
+///         }
+///     }
+///     Ok(())
+/// }
+/// ```
+///
+/// Created by [`Kv::watch`](crate::keys::kv::Kv::watch). The watch ends when it is dropped.
+#[must_use = "a watch ends when it is dropped"]
+pub struct Watch {
+    events: BoxStream<'static, Result<Told, Error>>,
+}
+
+/// An event for a caller that forwards it.
+pub struct Told {
+    pub event: WatchEvent,
+    /// True if this is the last event of its revision.
+    pub is_last: bool,
+}
+
+/// An event of a watch.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// # use tenure::kv::WatchEvent;
+/// let mut watch = client.kv().watch("workers/").await?;
+/// if let Some(WatchEvent::Delete { key, why, .. }) = watch.next().await.transpose()? {
+///     println!("{key} is gone: {why:?}");
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WatchEvent {
+    /// The current keys, in pages with a revision each. The last page has `more: false`.
+    Snapshot(Page),
+    /// A key was set.
+    Put {
+        /// The key.
+        key: String,
+        /// The new value. Its field `modified` is the revision of the change.
+        value: Value,
+    },
+    /// A key was removed.
+    Delete {
+        /// The key.
+        key: String,
+        /// The reason.
+        why: KeyEnd,
+        /// The revision of the change.
+        revision: Revision,
+    },
+    /// There was no change for some time. All changes up to this revision were reported.
+    Progress {
+        /// The revision.
+        revision: Revision,
+    },
+    /// The changes up to this revision are no longer stored. A watch with a snapshot sends a new one next. Any other
+    /// watch continues from here.
+    Resync {
+        /// The revision.
+        revision: Revision,
+    },
+}
+
+impl WatchEvent {
+    fn revision(&self) -> Revision {
+        match self {
+            Self::Snapshot(page) => page.revision,
+            Self::Put { value, .. } => value.modified,
+            Self::Delete { revision, .. } | Self::Progress { revision } | Self::Resync { revision } => *revision,
+        }
+    }
+}
+
+impl Watching {
+    pub(super) fn new(client: Client, prefix: String) -> Self {
+        Self { client, prefix, after: None, has_snapshot: false }
+    }
+
+    /// Begins with a snapshot of the current keys, followed by all changes since then. Together with
+    /// [`Watching::from`], the snapshot is sent only if the changes since that revision are no longer stored.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let watch = client.kv().watch("workers/").with_snapshot().await?; // begins with the current keys
+    /// # drop(watch);
+    /// # Ok(()) }
+    /// ```
+    pub fn with_snapshot(mut self) -> Self {
+        self.has_snapshot = true;
+        self
+    }
+
+    /// Begins after this revision. If the changes since then are no longer stored, the first event is
+    /// [`WatchEvent::Resync`].
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let written = client.kv().put("workers/w1", "here").await?;
+    /// let watch = client.kv().watch("workers/").from(written).await?; // all changes after that write
+    /// # drop(watch);
+    /// # Ok(()) }
+    /// ```
+    pub fn from(mut self, revision: Revision) -> Self {
+        self.after = Some(revision);
+        self
+    }
+}
+
+impl IntoFuture for Watching {
+    type Output = Result<Watch, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        async move {
+            let reading = (self.has_snapshot && self.after.is_none()).then(Reading::default);
+            let after = match self.after {
+                Some(revision) => revision,
+                None if self.has_snapshot => Revision(0),
+                None => newest(&self.client).await?,
+            };
+            let mut watcher = Watcher { reading, ..Watcher::new(self.client, self.prefix, self.has_snapshot, after) };
+            // The first page is read now. So all changes from here on are reported, even if the caller reads the stream
+            // late.
+            watcher.read().await?;
+            Ok(Watch { events: stream::unfold(watcher, Watcher::next).boxed() })
+        }
+        .boxed()
+    }
+}
+
+impl Watch {
+    /// Returns the next event. Cancellation safe: the next call returns an event that was not returned. The watch ends
+    /// after an error that a retry cannot solve.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let mut watch = client.kv().watch("workers/").await?;
+    /// while let Some(event) = watch.next().await {
+    ///     println!("{:?}", event?);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn next(&mut self) -> Option<Result<WatchEvent, Error>> {
+        self.events.next().await.map(|told| told.map(|told| told.event))
+    }
+
+    #[doc(hidden)]
+    pub fn told(self) -> BoxStream<'static, Result<Told, Error>> {
+        self.events
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<WatchEvent, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.events.poll_next_unpin(context).map(|told| told.map(|told| told.map(|told| told.event)))
+    }
+}
+
+/// The state of a watch.
+struct Watcher {
+    client: Client,
+    prefix: String,
+    has_snapshot: bool,
+    /// All changes up to this revision were reported or are in a page.
+    after: Revision,
+    /// The snapshot that is being read, if there is one.
+    reading: Option<Reading>,
+    /// The last key and the revision of each page. They are kept until the changes have reached the revision of every
+    /// page.
+    pages: Vec<(String, Revision)>,
+    ready: VecDeque<WatchEvent>,
+    has_failed: bool,
+}
+
+/// Progress of a snapshot.
+#[derive(Default)]
+struct Reading {
+    /// The last key that was reported.
+    last: Option<String>,
+}
+
+impl Watcher {
+    fn new(client: Client, prefix: String, has_snapshot: bool, after: Revision) -> Self {
+        let (pages, ready) = (Vec::new(), VecDeque::new());
+        Self { client, prefix, has_snapshot, after, reading: None, pages, ready, has_failed: false }
+    }
+
+    async fn next(mut self) -> Option<(Result<Told, Error>, Self)> {
+        if self.has_failed {
+            return None;
+        }
+        loop {
+            if let Some(event) = self.ready.pop_front() {
+                // An answer contains all changes of a revision.
+                let is_last = self.ready.front().is_none_or(|next| next.revision() != event.revision());
+                return Some((Ok(Told { event, is_last }), self));
+            }
+            let step = if self.reading.is_some() { self.read().await } else { self.ask().await };
+            match step {
+                Ok(()) => {}
+                // The next query continues where the last answer ended, so nothing is lost.
+                Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+                Err(error) => {
+                    self.has_failed = true;
+                    return Some((Err(error), self));
+                }
+            }
+        }
+    }
+
+    /// Reads the next page of the snapshot.
+    async fn read(&mut self) -> Result<(), Error> {
+        let Some(Reading { last }) = &self.reading else { return Ok(()) };
+        let listing = Listing::new(self.client.clone(), self.prefix.clone());
+        let page = listing.after(last.clone().unwrap_or_default()).await?;
+        if last.is_none() {
+            self.after = page.revision;
+        }
+        self.reading = None;
+        if let Some((key, _)) = page.entries.last().filter(|_| page.more) {
+            self.pages.push((key.clone(), page.revision));
+            self.reading = Some(Reading { last: Some(key.clone()) });
+        } else {
+            // The last page covers all keys after its last entry.
+            self.pages.push((END.into(), page.revision));
+        }
+        self.ready.push_back(WatchEvent::Snapshot(page));
+        Ok(())
+    }
+
+    /// Waits for the changes after the last reported revision.
+    async fn ask(&mut self) -> Result<(), Error> {
+        match self.client.changes(&self.prefix, self.after, PATIENCE).await {
+            Ok(Changes { changes, next }) => {
+                self.after = next;
+                let has_told = !changes.is_empty();
+                let news: Vec<KeyChange> = changes.into_iter().filter(|change| !self.is_in_a_page(change)).collect();
+                self.ready.extend(news.into_iter().map(event));
+                if !has_told {
+                    self.ready.push_back(WatchEvent::Progress { revision: next });
+                }
+                if self.pages.iter().all(|(_, revision)| *revision <= next) {
+                    self.pages.clear();
+                }
+                Ok(())
+            }
+            Err(Error::Compacted { oldest }) => {
+                self.ready.push_back(WatchEvent::Resync { revision: oldest });
+                self.after = oldest;
+                self.pages.clear();
+                self.reading = self.has_snapshot.then(Reading::default);
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn is_in_a_page(&self, change: &KeyChange) -> bool {
+        let page = self.pages.iter().find(|(last, _)| last == END || *change.key <= **last);
+        page.is_some_and(|(_, revision)| change.revision <= *revision)
+    }
+}
+
+fn event(change: KeyChange) -> WatchEvent {
+    let key = change.key.to_string();
+    match change.what {
+        KeyEvent::Put(value) => WatchEvent::Put { key, value },
+        KeyEvent::Deleted(why) => WatchEvent::Delete { key, why, revision: change.revision },
+    }
+}
+
+/// Returns the newest acknowledged revision.
+async fn newest(client: &Client) -> Result<Revision, Error> {
+    Ok(Listing::new(client.clone(), String::new()).keys_only().limit(1).await?.revision)
+}
+
+/// Marks the last page, which has no last key. A real key is never empty.
+const END: &str = "";
+
+/// Time limit of one query. It is longer than the time after which a node answers without a change.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Pause before a failed query is repeated.
+const PAUSE: Duration = Duration::from_millis(100);

@@ -1,0 +1,166 @@
+//! Keys as a tree: parents and children, versions, access lists, and transactions with a result for each step.
+//!
+//! The clients of ZooKeeper see the keys in this way. The key `a/b` is a child of `a`, and the empty key is the root.
+//!
+//! ```no_run
+//! use tenure::prelude::*;
+//! use tenure::tree::{AccessList, Life, TreeResult, TreeStep};
+//!
+//! async fn enlist(client: Client, session: &Session) -> Result<(), Error> {
+//!     let create = |key: &str, life, is_numbered| {
+//!         TreeStep::Create { key: key.into(), value: None, access: AccessList::OPEN, life, is_numbered }
+//!     };
+//!     client.tree().apply([create("workers", Life::Container, false)]).await?; // refused if it exists
+//!     let me = create("workers/w-", Life::Session(session.id()), true); // for example workers/w-0000000007
+//!     if let TreeResult::Refused { why, .. } = client.tree().apply([me]).await? {
+//!         println!("not enlisted: {why}");
+//!     }
+//!     println!("{:?}", client.tree().read("workers").await?.children);
+//!     Ok(())
+//! }
+//! ```
+
+pub use protocol::state::{
+    AccessList, AccessRule, Life, PathView, Permissions, Principal, Stat, Stepped, TreeFault, TreeResult, TreeStep,
+};
+use protocol::state::{Answer, Caller, ImportedKey, Operation, Query, ReadPath, TreeBatch, TreeImport, TreeOperation};
+use protocol::version::Version;
+use protocol::{Revision, UnixTime};
+
+use crate::client::{Client, unexpected};
+use crate::error::Error;
+
+/// The keys of the cluster as a tree. Created by [`Client::tree`].
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let root = client.tree().read("").await?;
+/// println!("{} keys and folders are at the top", root.stat.children);
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Tree {
+    client: Client,
+    caller: Caller,
+}
+
+impl Client {
+    /// Returns the keys as a tree. Its calls may do what access lists allow to anyone.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// println!("{:?}", client.tree().read("config").await?.children);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn tree(&self) -> Tree {
+        Tree { client: self.clone(), caller: Caller::ANYONE }
+    }
+}
+
+impl Tree {
+    /// Returns the same tree for calls that pass every access list. They need the role `admin`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// use tenure::tree::{AccessList, TreeStep};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let unlock = TreeStep::SetAccess { key: "secrets".into(), access: AccessList::OPEN, version: None };
+    /// client.tree().admin().apply([unlock]).await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn admin(self) -> Self {
+        Self { caller: Caller::ADMIN, ..self }
+    }
+
+    /// Reads a path with the first page of its children.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let limit = client.tree().read("config/limit").await?;
+    /// println!("{:?} is version {}", limit.value, limit.stat.version);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if the path does not exist, and [`Error::Invalid`] if its access list does not allow the
+    /// read; see [`Error`].
+    pub async fn read(&self, key: impl Into<String>) -> Result<PathView, Error> {
+        self.read_after(key, "").await
+    }
+
+    /// Reads a path with a further page of its children. Each page has a revision of its own.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let mut page = client.tree().read("jobs").await?;
+    /// while let Some(next) = page.next {
+    ///     page = client.tree().read_after("jobs", next).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Tree::read`].
+    pub async fn read_after(&self, key: impl Into<String>, next: impl Into<String>) -> Result<PathView, Error> {
+        self.client.require(Version::TREE).await?;
+        let read = ReadPath { key: key.into(), caller: self.caller.clone(), after: next.into() };
+        match self.client.read(Query::Path(read)).await? {
+            Answer::Path(view) => Ok(*view),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Executes steps in order, all or none. Each step sees the effects of the earlier ones.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// use tenure::tree::{TreeResult, TreeStep};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let check = TreeStep::Check { key: "config".into(), version: Some(3) };
+    /// let set = TreeStep::Set { key: "config/limit".into(), value: Some("11".into()), version: None };
+    /// if let TreeResult::Refused { step, why } = client.tree().apply([check, set]).await? {
+    ///     println!("step {step} was refused: {why}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. A step that is refused is no error, but a [`TreeResult`].
+    pub async fn apply(&self, steps: impl IntoIterator<Item = TreeStep>) -> Result<TreeResult, Error> {
+        let (caller, transactions) = (self.caller.clone(), vec![steps.into_iter().collect()]);
+        match self
+            .write(TreeOperation::Change(TreeBatch { caller, connection: None, date: date(), transactions }))
+            .await?
+        {
+            Answer::TreeChanged(mut done) if done.results.len() == 1 => Ok(done.results.remove(0)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Stores keys of another system; see [`TreeImport`].
+    #[doc(hidden)]
+    pub async fn import(&self, above: Revision, keys: Vec<ImportedKey>) -> Result<Revision, Error> {
+        match self.write(TreeOperation::Import(TreeImport { above, date: date(), keys })).await? {
+            Answer::Written(revision) => Ok(revision),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn write(&self, operation: TreeOperation) -> Result<Answer, Error> {
+        self.client.require(Version::TREE).await?;
+        self.client.write(Operation::Tree(operation)).await
+    }
+}
+
+fn date() -> UnixTime {
+    UnixTime(actors::unix_ms())
+}

@@ -1,0 +1,17 @@
+//! The client library of Tenure: the [`Client`](client::Client) that applications call, and the context that handlers
+//! get. It knows no server.
+//!
+//! This crate is a part of `tenure`, which re-exports the names that are meant for applications. All other names may
+//! change in any release.
+
+pub mod access;
+pub mod client;
+pub mod cluster;
+pub mod coordination;
+pub mod error;
+pub mod handler;
+pub mod keys;
+pub mod os;
+pub mod remote;
+pub mod start;
+pub mod tasks;

@@ -1,0 +1,7 @@
+//! The operating system: processes, threads, files and ports.
+
+pub mod open_files;
+pub mod ports;
+pub mod proc;
+pub mod process_watch;
+pub mod service_thread;

@@ -1,0 +1,108 @@
+//! The limit of open files of this process, and its change by the binary `tenure`.
+//!
+//! Most shells and services give a process a soft limit of 1,024 files and a hard one that is far higher. A node needs
+//! a file for each HTTP connection, so the binary raises its soft limit to the hard one when it starts. The commands
+//! that it runs get the old limit back: some programs go through all numbers up to the limit, and `select` knows only
+//! the first 1,024.
+//!
+//! A library must not change a limit that belongs to the application, so an embedded node works within the one that it
+//! finds.
+//!
+//! # Shares
+//!
+//! HTTP connections may take only a part of the files ([`for_http`]). The rest is for:
+//!
+//! | user | files |
+//! |---|---|
+//! | the node itself: disk, sockets, timers | 36 |
+//! | each other node | 1, or 4 on the same machine |
+//! | each client process on the same machine | 3 |
+//! | each running command | 5 |
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+/// Raises the soft limit of this process to its hard limit. Where the kernel refuses that, the limit stays as it is.
+///
+/// Only the binary calls this. So all files of this process are for Tenure.
+pub fn raise() {
+    IS_OWN.store(true, Ordering::Relaxed);
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
+    // Without a bound, tables that grow with the limit would take all memory.
+    let wanted = hard.min(WANTED_MAX);
+    if soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok() {
+        let _ = BEFORE.set(soft);
+    }
+}
+
+/// The soft limit from before [`raise`], if that has changed it.
+pub fn before() -> Option<u64> {
+    BEFORE.get().copied()
+}
+
+/// Gives this process a soft limit, as far as its hard limit allows.
+pub fn lower(soft: u64) {
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        // A command also works if it may open more files than before.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, soft.min(hard), hard);
+    }
+}
+
+/// Returns the number of files that this process may open.
+pub fn limit() -> u64 {
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(USUAL, |(soft, _)| soft)
+}
+
+/// Returns the number of files that HTTP connections may take.
+pub fn for_http() -> u64 {
+    share(limit(), IS_OWN.load(Ordering::Relaxed))
+}
+
+/// Returns the number of files that connections of ZooKeeper's clients may take: half of those that HTTP leaves.
+pub fn for_zookeeper() -> u64 {
+    limit().saturating_sub(for_http()) / 2
+}
+
+/// Returns the advice for a limit that follows from the number of files.
+pub fn advice() -> String {
+    format!(
+        "this node may open {} files: a higher `ulimit -n`, or `LimitNOFILE=` in its systemd unit, allows more",
+        limit()
+    )
+}
+
+/// Returns the share of HTTP connections in `limit`. The application around an embedded node needs files, too, so such
+/// a node uses only half of them.
+fn share(limit: u64, is_own: bool) -> u64 {
+    let half = limit / 2;
+    if is_own { limit - half.min(KEPT_MIN.max(limit / 4)) } else { half }
+}
+
+static BEFORE: OnceLock<u64> = OnceLock::new();
+
+/// True if [`raise`] was called.
+static IS_OWN: AtomicBool = AtomicBool::new(false);
+
+/// Minimum number of files that are kept from HTTP connections, if that is not more than half. It is enough for 60
+/// commands at once, or for 30 commands and 40 other nodes on the same machine.
+const KEPT_MIN: u64 = 384;
+
+/// An upper bound: a node never opens as many files.
+const WANTED_MAX: u64 = 1 << 20;
+
+/// The usual limit of a process.
+const USUAL: u64 = 1_024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_leave_files_for_links_and_commands() {
+        assert_eq!([0, 256, 1_024, 4_096].map(|limit| share(limit, true)), [0, 128, 640, 3_072]);
+        assert_eq!(share(1_024, false), 512, "the application needs files, too");
+        assert_eq!(share(u64::MAX, true), u64::MAX - u64::MAX / 4, "there may be no limit");
+    }
+}

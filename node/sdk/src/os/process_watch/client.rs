@@ -1,0 +1,217 @@
+//! The side of the watched process. It sends its sessions to every linked node on the same machine. The process may be
+//! a client, or a node with its own clients.
+//!
+//! The address of a link does not show if the node runs on this machine, because a node may listen on any address. So
+//! the process tries to connect to the watch socket of each node. The name of the socket exists only in this
+//! machine's kernel. For a node on another machine, the attempt costs one system call.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+
+use nix::sys::socket::{getsockopt, sockopt};
+use protocol::client::Validity;
+use protocol::{NodeId, SessionId};
+use tokio::sync::watch;
+
+use super::{GREETING, WatchMessage, address, is_trusted};
+
+/// The sessions of this process, and the thread that sends them to nodes. The thread begins with the first session and
+/// ends with the client or node.
+pub struct WatchClient {
+    shared: Arc<Shared>,
+}
+
+/// The current state of the client or node, which the thread reads before every round.
+pub struct Look {
+    /// The linked nodes.
+    pub peers: BTreeSet<NodeId>,
+    /// The session under which this process runs attempts, if it contains a node.
+    pub own: Option<SessionId>,
+}
+
+type Looks = Box<dyn Fn() -> Option<Look> + Send + Sync>;
+
+struct Shared {
+    /// Returns `None` when the client has been dropped.
+    look: Looks,
+    sessions: Mutex<BTreeMap<SessionId, watch::Receiver<Validity>>>,
+    thread: OnceLock<Option<Thread>>,
+}
+
+/// The last failed attempt to connect to a node.
+struct Missed {
+    again: Instant,
+    pause: Duration,
+}
+
+/// The socket to one node.
+struct Connection {
+    stream: UnixStream,
+    told: BTreeSet<SessionId>,
+}
+
+/// A session of this process that one node watches. The node stops watching when this is dropped.
+pub struct Watched {
+    connection: Connection,
+}
+
+/// Asks one node to watch a session.
+///
+/// # Errors
+///
+/// If there is no such node on this machine, or if it does not answer.
+pub fn be_watched(node: NodeId, session: SessionId) -> io::Result<Watched> {
+    let mut connection = Connection::meet(node)?;
+    connection.tell(&BTreeSet::from([session]))?;
+    Ok(Watched { connection })
+}
+
+impl Watched {
+    /// Lets the session end only when the other process has ended, too.
+    ///
+    /// # Errors
+    ///
+    /// If the node has closed the socket.
+    pub fn together_with(&mut self, process: u32) -> io::Result<()> {
+        self.connection.stream.write_all(&WatchMessage::With(process).encode())
+    }
+}
+
+impl WatchClient {
+    pub fn new(look: impl Fn() -> Option<Look> + Send + Sync + 'static) -> Self {
+        let (sessions, thread) = (Mutex::default(), OnceLock::new());
+        Self { shared: Arc::new(Shared { look: Box::new(look), sessions, thread }) }
+    }
+
+    /// Asks all nodes on this machine to watch a session until it ends. If no node watches it, the session ends by its
+    /// time to live.
+    pub fn name(&self, session: SessionId, validity: watch::Receiver<Validity>) {
+        self.shared.sessions().insert(session, validity);
+        self.begin();
+    }
+
+    /// Starts the thread if necessary, and begins a round at once.
+    pub fn begin(&self) {
+        let thread = self.shared.thread.get_or_init(|| {
+            let shared = Arc::downgrade(&self.shared);
+            let begun = std::thread::Builder::new().name("tenure-witness".into()).spawn(move || tend(&shared));
+            begun.ok().map(|thread| thread.thread().clone())
+        });
+        if let Some(thread) = thread {
+            thread.unpark();
+        }
+    }
+}
+
+impl Shared {
+    fn sessions(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, watch::Receiver<Validity>>> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the sessions that have not ended.
+    fn standing(&self) -> BTreeSet<SessionId> {
+        let mut sessions = self.sessions();
+        sessions.retain(|_, validity| matches!(*validity.borrow(), Validity::Until(_)));
+        sessions.keys().copied().collect()
+    }
+}
+
+fn tend(shared: &Weak<Shared>) {
+    let mut connections: BTreeMap<NodeId, Connection> = BTreeMap::new();
+    let mut missed: BTreeMap<NodeId, Missed> = BTreeMap::new();
+    while let Some(shared) = shared.upgrade() {
+        let Some(Look { peers, own }) = (shared.look)() else { return };
+        let mut sessions = shared.standing();
+        sessions.extend(own);
+        connections.retain(|node, connection| peers.contains(node) && connection.is_there());
+        missed.retain(|node, _| peers.contains(node));
+        for node in peers {
+            if missed.get(&node).is_some_and(|missed| missed.again > Instant::now()) {
+                continue;
+            }
+            match tell(&mut connections, node, &sessions) {
+                Ok(()) => drop(missed.remove(&node)),
+                Err(error) => {
+                    tracing::debug!(%node, %error, "the node does not watch this process");
+                    connections.remove(&node);
+                    Missed::once_more(&mut missed, node);
+                }
+            }
+        }
+        drop(shared);
+        std::thread::park_timeout(LOOK);
+    }
+}
+
+fn tell(
+    connections: &mut BTreeMap<NodeId, Connection>,
+    node: NodeId,
+    sessions: &BTreeSet<SessionId>,
+) -> io::Result<()> {
+    match connections.entry(node) {
+        Entry::Occupied(mut connection) => connection.get_mut().tell(sessions),
+        Entry::Vacant(_) if sessions.is_empty() => Ok(()),
+        Entry::Vacant(place) => place.insert(Connection::meet(node)?).tell(sessions),
+    }
+}
+
+impl Missed {
+    /// Plans the next attempt to connect. The first pauses are short, because a linked node may be about to open its
+    /// socket. They become longer, because a node on another machine never will.
+    fn once_more(missed: &mut BTreeMap<NodeId, Self>, node: NodeId) {
+        let pause = missed.get(&node).map_or(LOOK, |last| (last.pause * 2).min(FAR));
+        missed.insert(node, Self { again: Instant::now() + pause, pause });
+    }
+}
+
+impl Connection {
+    fn meet(node: NodeId) -> io::Result<Self> {
+        let mut stream = UnixStream::connect_addr(&address(node)?)?;
+        let owner = getsockopt(&stream, sockopt::PeerCredentials)?;
+        if !is_trusted(owner.uid()) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the node belongs to another user"));
+        }
+        if u32::try_from(owner.pid()) == Ok(std::process::id()) {
+            return Err(io::Error::other("the node runs in this process, and ends with it"));
+        }
+        stream.set_read_timeout(Some(DEADLINE))?;
+        stream.set_write_timeout(Some(DEADLINE))?;
+        let mut greeting = [0; GREETING];
+        stream.read_exact(&mut greeting)?;
+        stream.write_all(&greeting)?;
+        Ok(Self { stream, told: BTreeSet::new() })
+    }
+
+    fn tell(&mut self, sessions: &BTreeSet<SessionId>) -> io::Result<()> {
+        let mine = sessions.difference(&self.told).map(|&session| WatchMessage::Mine(session));
+        let not_mine = self.told.difference(sessions).map(|&session| WatchMessage::NotMine(session));
+        let messages: Vec<u8> = not_mine.chain(mine).flat_map(WatchMessage::encode).collect();
+        if !messages.is_empty() {
+            self.stream.write_all(&messages)?;
+            self.told.clone_from(sessions);
+        }
+        Ok(())
+    }
+
+    /// Returns true if the node has not closed the socket. It sends nothing after the greeting.
+    fn is_there(&mut self) -> bool {
+        let mut byte = [0];
+        let read = self.stream.set_nonblocking(true).and_then(|()| self.stream.read(&mut byte));
+        matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+            && self.stream.set_nonblocking(false).is_ok()
+    }
+}
+
+/// Time limit for an answer of a node, which may be frozen.
+const DEADLINE: Duration = Duration::from_millis(500);
+
+/// Maximum pause between two attempts to connect to a node that is probably on another machine.
+const FAR: Duration = Duration::from_secs(10);
+
+/// Interval between two rounds.
+const LOOK: Duration = Duration::from_millis(500);

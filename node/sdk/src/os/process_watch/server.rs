@@ -1,0 +1,305 @@
+//! The side of the node. It watches the processes that connect to its local socket.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nix::sys::signal::kill;
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use protocol::state::{ClientEnd, Operation};
+use protocol::{NodeId, SessionId};
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+
+use super::{CONNECTIONS_MAX, GREETING, MESSAGE, NAMED_MAX, OTHERS_MAX, WatchMessage, address, is_trusted};
+use crate::client::Client;
+use crate::error::Error;
+use crate::os::proc;
+
+/// The socket on which processes of this machine register their sessions.
+pub struct WatchServer {
+    listener: std::os::unix::net::UnixListener,
+}
+
+/// A process of this machine.
+pub struct Process {
+    id: i32,
+    handle: Handle,
+}
+
+/// The means to distinguish a process from a later one with the same id.
+enum Handle {
+    /// A process descriptor of the kernel.
+    Descriptor(AsyncFd<OwnedFd>),
+    /// The start time of the process, if `/proc` shows it. This is for kernels before 5.3, and for containers that
+    /// forbid `pidfd_open`. The process is then checked periodically.
+    Begun(Option<u64>),
+}
+
+/// The sessions and processes that one process has named.
+#[derive(Default)]
+struct Named {
+    /// Its sessions. They are counted in the metrics.
+    sessions: BTreeSet<SessionId>,
+    /// The other processes that must have ended, too.
+    others: Vec<Process>,
+}
+
+impl WatchServer {
+    /// Listens for the processes of this machine.
+    ///
+    /// # Errors
+    ///
+    /// If the name is in use, or the operating system does not support such sockets.
+    pub fn open(node: NodeId) -> io::Result<Self> {
+        let listener = std::os::unix::net::UnixListener::bind_addr(&address(node)?)?;
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener })
+    }
+
+    /// Watches every process that connects, while this future is polled. Reports their ends to the cluster through
+    /// `client`.
+    pub async fn serve(self, client: Client) {
+        let listener = match UnixListener::from_std(self.listener) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::warn!(%error, "cannot watch client processes on this machine"),
+        };
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        loop {
+            let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+            match listener.accept().await {
+                Ok((stream, _)) => {
+                    let client = client.clone();
+                    tokio::spawn(async move {
+                        if let Err(error) = watch(stream, &client).await {
+                            tracing::debug!(%error, "a process is not watched");
+                        }
+                        drop(place);
+                    });
+                }
+                // Probably too many files are open. There may be fewer later.
+                Err(error) => {
+                    tracing::debug!(%error, "cannot accept the connection of a process");
+                    tokio::time::sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+/// Watches one process until it has ended or has closed its socket. If it has ended, ends its sessions.
+async fn watch(mut stream: UnixStream, client: &Client) -> io::Result<()> {
+    let process = Process::behind(&stream)?;
+    tokio::time::timeout(DEADLINE, greet(&mut stream)).await??;
+    let mut named = Named::default();
+    {
+        let mut left = pin!(listen(&mut stream, &mut named));
+        tokio::select! {
+            biased;
+            // The last messages of the process may still be in the socket.
+            () = process.ended() => drop(tokio::time::timeout(DEADLINE, left).await),
+            // The kernel closes the sockets of a process before it reports the end. So the report may still come.
+            _ = &mut left => if tokio::time::timeout(LINGER, process.ended()).await.is_err() {
+                return Ok(());
+            },
+        }
+    }
+    for other in &named.others {
+        other.ended().await;
+    }
+    testify(process.id, &named.sessions, client).await;
+    Ok(())
+}
+
+/// Sends a random number and waits until the process has returned it. The process can do that only after its handle was
+/// taken.
+async fn greet(stream: &mut UnixStream) -> io::Result<()> {
+    let greeting: [u8; GREETING] = rand::random();
+    stream.write_all(&greeting).await?;
+    let mut echo = [0; GREETING];
+    stream.read_exact(&mut echo).await?;
+    if echo == greeting { Ok(()) } else { Err(io::Error::other("the process did not return the greeting")) }
+}
+
+/// Reads messages until the process closes the socket or sends an invalid one.
+async fn listen(stream: &mut UnixStream, named: &mut Named) -> io::Result<()> {
+    loop {
+        let mut message = [0; MESSAGE];
+        stream.read_exact(&mut message).await?;
+        match WatchMessage::decode(message) {
+            Some(WatchMessage::Mine(session)) => named.insert(session),
+            Some(WatchMessage::With(other)) => named.add(other)?,
+            Some(WatchMessage::NotMine(session)) => named.remove(session),
+            None => return Err(io::Error::other("invalid message")),
+        }
+    }
+}
+
+/// Ends the sessions of a process in the cluster.
+async fn testify(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) {
+    if sessions.is_empty() {
+        return;
+    }
+    tracing::info!(process, sessions = sessions.len(), "a client process has ended");
+    let client = &client.clone().timeout(PATIENCE);
+    let sessions: Vec<SessionId> = sessions.iter().copied().collect();
+    for some in sessions.chunks(AT_ONCE) {
+        let ends = some.iter().map(|&session| async move {
+            match client.write(Operation::EndSession { session, cause: ClientEnd::Proven }).await {
+                Ok(_) => metrics::counter!("tenure_sessions_proven_dead_total").increment(1),
+                Err(Error::NoSession(_)) => {}
+                Err(error) => tracing::warn!(%session, %error, "the session was not ended; it will expire"),
+            }
+        });
+        join_all(ends).await;
+    }
+}
+
+impl Process {
+    fn behind(stream: &UnixStream) -> io::Result<Self> {
+        let credentials = stream.peer_cred()?;
+        if !is_trusted(credentials.uid()) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the process belongs to another user"));
+        }
+        // A process in another pid namespace has no id here.
+        let id =
+            credentials.pid().filter(|&id| id > 0).ok_or_else(|| io::Error::other("the process has no id here"))?;
+        Self::numbered(id)
+    }
+
+    /// Returns the process that has this id at the moment. Must be called within a Tokio runtime.
+    pub(crate) fn numbered(id: i32) -> io::Result<Self> {
+        let pid = Pid::from_raw(id).ok_or_else(|| io::Error::other("invalid process id"))?;
+        let handle = match pidfd_open(pid, PidfdFlags::empty()) {
+            Err(Errno::NOSYS | Errno::PERM | Errno::INVAL) => return Self::looked_at(id),
+            handle => handle?,
+        };
+        #[expect(
+            deprecated,
+            reason = "its successor is unsafe; the handle is owned by what waits for it and never lent"
+        )]
+        let handle = AsyncFd::with_interest(handle, Interest::READABLE)?;
+        Ok(Self { id, handle: Handle::Descriptor(handle) })
+    }
+
+    /// Like [`Process::numbered`], but without a process descriptor.
+    fn looked_at(id: i32) -> io::Result<Self> {
+        let process = Self { id, handle: Handle::Begun(proc::Process::numbered(id).map(|process| process.begun)) };
+        if process.is_gone() { Err(Errno::SRCH.into()) } else { Ok(process) }
+    }
+
+    /// Returns true if the id belongs to no process, or to another one.
+    fn is_gone(&self) -> bool {
+        let number = nix::unistd::Pid::from_raw(self.id);
+        match (&self.handle, proc::Process::numbered(self.id)) {
+            (Handle::Begun(Some(begun)), Some(found)) => found.begun != *begun,
+            _ => kill(number, None) == Err(nix::errno::Errno::ESRCH),
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        let number = nix::unistd::Pid::from_raw(self.id);
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | WaitPidFlag::WNOHANG;
+        match waitid(Id::Pid(number), flags) {
+            Ok(WaitStatus::StillAlive) => false,
+            Ok(_) => true,
+            // The process is no child of this process.
+            Err(_) => self.is_gone() || proc::Process::numbered(self.id).is_some_and(|process| process.has_ended()),
+        }
+    }
+
+    /// Waits until the process has ended. Cancellation safe.
+    pub(crate) async fn ended(&self) {
+        match &self.handle {
+            // An error means that the runtime is stopping. It does not prove that the process has ended.
+            Handle::Descriptor(handle) => {
+                if handle.readable().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+            }
+            Handle::Begun(_) => {
+                while !self.has_ended() {
+                    tokio::time::sleep(LOOK).await;
+                }
+            }
+        }
+    }
+}
+
+impl Named {
+    fn insert(&mut self, session: SessionId) {
+        if self.sessions.len() < NAMED_MAX && self.sessions.insert(session) {
+            metrics::gauge!("tenure_sessions_witnessed").increment(1.0);
+        }
+    }
+
+    /// Adds a process that must have ended, too. The process that names it is still alive, so its id is valid. If it is
+    /// not, both have ended.
+    fn add(&mut self, other: u32) -> io::Result<()> {
+        if self.others.len() >= OTHERS_MAX {
+            return Err(io::Error::other("the process names too many others"));
+        }
+        let id = i32::try_from(other).map_err(|_| io::Error::other("invalid process id"))?;
+        match Process::numbered(id) {
+            Ok(process) => self.others.push(process),
+            Err(error) if error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, session: SessionId) {
+        if self.sessions.remove(&session) {
+            metrics::gauge!("tenure_sessions_witnessed").decrement(1.0);
+        }
+    }
+}
+
+impl Drop for Named {
+    fn drop(&mut self) {
+        metrics::gauge!("tenure_sessions_witnessed").decrement(self.sessions.len() as f64);
+    }
+}
+
+/// Interval between two checks of a process without a descriptor.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// Time limit for the greeting, and for the last messages.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Time after the socket was closed in which the end of the process still counts for its sessions. If its end has
+/// closed the socket, the report follows at once.
+const LINGER: Duration = Duration::from_secs(10);
+
+/// Time limit for a request to end a session.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Number of sessions that are ended at the same time.
+const AT_ONCE: usize = 64;
+
+/// Pause after a connection could not be accepted.
+const PAUSE: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn without_a_descriptor_the_end_of_a_process_is_seen_too() {
+        let mut child = std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
+        let process = Process::looked_at(i32::try_from(child.id()).unwrap()).unwrap();
+        assert!(!process.has_ended());
+        drop(child.stdin.take());
+        process.ended().await;
+        assert!(child.wait().unwrap().success(), "its exit code is still there for its parent");
+        assert!(process.has_ended() && Process::looked_at(process.id).is_err());
+    }
+}

@@ -1,0 +1,204 @@
+//! Client connections from processes that are not nodes.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::{KeptSession, Remote, RemoteSettings};
+use api::address::WRITE_ADDRESS;
+use api::diagnostic::{Code, Diagnostic};
+use api::secret_files;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::client::{CallError, Work};
+use protocol::state::{Answer, OpenSession};
+use protocol::{Profile, SessionId};
+use security::Keyring;
+
+use crate::client::{self, Backend, Client};
+use crate::error::{Error, StartError};
+use crate::os::process_watch::{Look, WatchClient};
+use crate::start;
+
+/// Settings for a client outside the cluster's nodes. See [`Client::connect_with`].
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # use tenure::ClientSettings;
+/// let settings = ClientSettings {
+///     cluster: "orders".into(),
+///     nodes: vec!["10.0.0.7:7001".into(), "10.0.0.8:7001".into()],
+///     profile: Profile::WAN,
+///     insecure: true, // allows other machines; traffic is not encrypted
+/// };
+/// let client = Client::connect_with(settings).await?;
+/// # drop(client);
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct ClientSettings {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The addresses at which nodes listen for links. One reachable node is enough. With several, the client survives
+    /// the loss of a node.
+    pub nodes: Vec<String>,
+    /// The timers of the cluster.
+    pub profile: Profile,
+    /// Allows addresses outside this machine although traffic is not encrypted.
+    pub insecure: bool,
+}
+
+impl Client {
+    /// Connects a process that is not a node to a cluster. `nodes` are the `listen` addresses of nodes, not their HTTP
+    /// addresses.
+    ///
+    /// The function returns before a connection exists. The first call waits for one, within its timeout.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = Client::connect("orders", ["127.0.0.1:7001", "127.0.0.1:7002"]).await?;
+    /// client.kv().put("greeting", "hello").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if an address is invalid or the operating system refuses a resource.
+    pub async fn connect<A: Into<String>>(
+        cluster: impl Into<String>,
+        nodes: impl IntoIterator<Item = A>,
+    ) -> Result<Self, StartError> {
+        let nodes = nodes.into_iter().map(Into::into).collect();
+        Self::connect_with(ClientSettings { cluster: cluster.into(), nodes, profile: Profile::LAN, insecure: false })
+            .await
+    }
+
+    /// Connects with other timers, or to nodes on other machines.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use tenure::ClientSettings;
+    /// let nodes = vec!["127.0.0.1:7001".into()];
+    /// let settings = ClientSettings { cluster: "orders".into(), nodes, profile: Profile::DEV, insecure: false };
+    /// let client = Client::connect_with(settings).await?;
+    /// # drop(client);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::connect`].
+    pub async fn connect_with(settings: ClientSettings) -> Result<Self, StartError> {
+        Self::open(settings, None).await
+    }
+
+    /// Connects to nodes that have a secret. `file` is a copy of their file ([`Builder::secret_file`]). The client reads
+    /// it again when it has changed, so it goes on when the secret is replaced.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use tenure::ClientSettings;
+    /// let nodes = vec!["10.0.0.7:7001".into()];
+    /// let settings = ClientSettings { cluster: "orders".into(), nodes, profile: Profile::LAN, insecure: false };
+    /// let client = Client::connect_with_secret(settings, "orders.secret").await?;
+    /// # drop(client);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::connect`]. Also if the file cannot be used.
+    ///
+    /// [`Builder::secret_file`]: tenure::node::builder::Builder::secret_file
+    pub async fn connect_with_secret(settings: ClientSettings, file: impl Into<PathBuf>) -> Result<Self, StartError> {
+        let keyring = secret_files::of_client(&settings.cluster, &file.into()).map_err(StartError::new)?;
+        Self::open(settings, Some(keyring)).await
+    }
+
+    /// Connects a client. The future is boxed here, because each program would otherwise compile this code once more.
+    fn open(settings: ClientSettings, keyring: Option<Arc<Keyring>>) -> BoxFuture<'static, Result<Self, StartError>> {
+        Self::begin(settings, keyring).boxed()
+    }
+
+    async fn begin(settings: ClientSettings, keyring: Option<Arc<Keyring>>) -> Result<Self, StartError> {
+        let ClientSettings { cluster, nodes, profile, insecure } = settings;
+        let nodes = api::parse::addresses(nodes);
+        let nodes = tokio::task::spawn_blocking(move || resolve(&nodes))
+            .await
+            .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "looking up names failed")))
+            .map_err(StartError::new)?;
+        let settings = RemoteSettings { cluster, nodes, profile, keyring, insecure };
+        let remote = Arc::new(Remote::connect(settings).await.map_err(start::node_runtime)?);
+        let linked = Arc::downgrade(&remote);
+        let watch_client = WatchClient::new(move || {
+            let peers = linked.upgrade()?.peers().into_iter().map(|(node, _)| node).collect();
+            Some(Look { peers, own: None })
+        });
+        Ok(Self::new(Arc::new(Outside { remote, watch_client }), profile))
+    }
+}
+
+/// Backend that passes calls to the client state machine of this process. It lives as long as the last clone of the
+/// client.
+struct Outside {
+    remote: Arc<Remote>,
+    watch_client: WatchClient,
+}
+
+impl Backend for Outside {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        async move { self.explain(self.remote.client().call(work, timeout).await) }.boxed()
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        async move {
+            let kept = client::kept(self.explain(self.remote.client().keep(opening, timeout).await)?)?;
+            self.watch_client.name(kept.id, kept.validity.clone());
+            Ok(kept)
+        }
+        .boxed()
+    }
+
+    fn end(&self, session: SessionId) {
+        self.remote.client().end(session);
+    }
+
+    fn host(&self) -> Option<protocol::state::Host> {
+        None
+    }
+
+    fn calls(&self) -> usize {
+        self.remote.client().calls()
+    }
+}
+
+impl Outside {
+    fn explain<T>(&self, result: Result<T, CallError>) -> Result<T, Error> {
+        match (result.map_err(Error::from), self.remote.refusal()) {
+            // No node has ever accepted this client, so the client could wait forever. The refusal is the better error.
+            (Err(Error::NoQuorum { maybe_applied: false, .. }), Some(why)) => Err(Error::NotLetIn(why)),
+            (result, _) => result,
+        }
+    }
+}
+
+fn resolve(nodes: &[String]) -> Result<Vec<SocketAddr>, Diagnostic> {
+    let mut found = Vec::new();
+    for node in nodes {
+        let unusable = |why: String| {
+            Diagnostic::new(Code::Config, format!("the address `{node}` cannot be used: {why}")).hint(WRITE_ADDRESS)
+        };
+        api::address::check(node).map_err(unusable)?;
+        found.extend(node.to_socket_addrs().map_err(|error| unusable(error.to_string()))?);
+    }
+    if found.is_empty() {
+        return Err(Diagnostic::new(Code::Config, "a client needs the address of at least one node"));
+    }
+    Ok(found)
+}

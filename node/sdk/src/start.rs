@@ -1,0 +1,94 @@
+//! Converts the errors of a node's start into a [`Diagnostic`].
+
+use std::io;
+
+use actors::links::cluster;
+use actors::store::StoreError;
+use api::diagnostic::{Code, Diagnostic};
+
+use crate::error::StartError;
+
+/// The operating system refused a thread or a timer that the actors need.
+fn system(error: &io::Error) -> StartError {
+    let why = format!("cannot create a thread or a timer: {error}");
+    StartError::new(Diagnostic::new(Code::Internal, why).hint("check the limits of this process with `ulimit -a`"))
+}
+
+/// The actors did not start.
+pub fn node_runtime(error: actors::StartError) -> StartError {
+    StartError::new(match error {
+        actors::StartError::Profile(why) => Diagnostic::new(Code::Config, format!("inconsistent profile: {why}")),
+        actors::StartError::Store(error) => store(&error),
+        actors::StartError::Links(error) => links(&error),
+        actors::StartError::Copy { at, .. } => Diagnostic::new(Code::DataFolder, error.to_string())
+            .cause("two processes with the same identity could lose acknowledged writes")
+            .hint(format!(
+                "to move the node, stop the process at {at} first; to add a node, use an empty folder and --join {at}"
+            )),
+        actors::StartError::OtherWorker { .. } => {
+            Diagnostic::new(Code::DataFolder, error.to_string()).hint("use an empty data folder and another join token")
+        }
+        actors::StartError::System(error) => return system(&error),
+    })
+}
+
+fn store(error: &StoreError) -> Diagnostic {
+    let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
+    match error {
+        StoreError::Io { cause, .. } if cause.kind() == io::ErrorKind::PermissionDenied => {
+            diagnostic.hint("check the owner and the mode of the folder, then start again with the same folder")
+        }
+        StoreError::Io { .. } => diagnostic.hint(
+            "check that the path is right and the disk is mounted, then start again with the same folder: it may \
+             hold data",
+        ),
+        StoreError::Full { .. } => {
+            diagnostic.hint("free some disk space and start again; no acknowledged write is lost")
+        }
+        StoreError::InUse { .. } => {
+            diagnostic.hint("check if this node runs already; for another node, set another folder with --data")
+        }
+        StoreError::Corrupt { .. } => diagnostic.cause("this node knows no other voter that holds the data").hint(
+            "nothing was changed. If other nodes hold the data, start this one with --join and their addresses. If \
+             not, restore a backup of the whole folder, or recover the readable part with `tenure node recover`",
+        ),
+        StoreError::Format { found, known, .. } => other_version(diagnostic, found < known),
+        StoreError::Engine { found, known, .. } => other_version(diagnostic, found < known),
+        _ => diagnostic,
+    }
+}
+
+/// The data folder was written by another version of this program.
+fn other_version(diagnostic: Diagnostic, is_earlier: bool) -> Diagnostic {
+    let (cause, hint) = if is_earlier {
+        ("an earlier version of this program wrote it", "use that version")
+    } else {
+        ("a later version of this program wrote it; nothing was changed", "use that version or a later one")
+    };
+    diagnostic.cause(cause).hint(hint)
+}
+
+fn links(error: &cluster::StartError) -> Diagnostic {
+    match error {
+        cluster::StartError::Listen { addr, source } if source.kind() == io::ErrorKind::AddrInUse => {
+            Diagnostic::new(Code::PortInUse, format!("cannot listen at {addr}: the address is in use"))
+                .hint("check if the node runs already, or choose another address with --listen")
+        }
+        cluster::StartError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrNotAvailable => {
+            Diagnostic::new(Code::Config, error.to_string()).hint(
+                "set --listen to an address of this machine: `ip address` lists them; if other nodes reach it at another \
+                 one, name that with --advertise",
+            )
+        }
+        cluster::StartError::NotLoopback(_) => not_loopback(&error.to_string()),
+        _ => Diagnostic::new(Code::Config, error.to_string()),
+    }
+}
+
+/// An address can be reached from outside this machine, and the node has no secret.
+pub fn not_loopback(why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Config, why).hint(
+        "run `tenure secret new > NAME.secret`, copy the file to every machine, and use it on each with \
+         `tenure node --secret NAME.secret …`; or add --insecure if you trust the network",
+    )
+}

@@ -1,0 +1,257 @@
+//! Attached tasks: they are cancelled when the client that waits for their results has gone.
+//!
+//! `tenure map` and `tenure submit --wait` print the results of their tasks. Without the client, nobody needs these
+//! results. So the client opens a session and puts its id into the once keys of its tasks. The node that runs an
+//! attempt watches this session, and cancels the task when the session has ended. A session ends when its client is
+//! killed, disconnected for too long, or lost with its machine.
+//!
+//! The once key carries the session because every node already stores it. A node of an older release runs such a task
+//! to its end.
+//!
+//! The record of a cancelled task has no field for output. The output that its command printed before is stored in a
+//! key for an hour, and shown with the task (see `output_key`).
+//!
+//! # Invariants
+//!
+//! * A task is cancelled only if the cluster reports that the session has ended. If there is no answer, the task
+//!   continues.
+//! * An attempt begins only if its session was alive at most `LOOK` ago, or if the cluster does not answer for
+//!   `PATIENCE`. It does not begin if it has lost its right to run in the meantime.
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::pin::pin;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use protocol::access::ATTACHED;
+use protocol::state::{HistoryEvent, HistoryLine, Operation, TaskState, TaskView};
+use protocol::{SessionId, TaskId};
+use tokio::sync::{mpsc, watch};
+
+use crate::client::Client;
+use crate::error::Error;
+
+/// Returns a prefix for the once keys of tasks that are attached to this session (`s42`). Every call returns another
+/// prefix.
+#[must_use]
+pub fn prefix(session: &str) -> String {
+    format!("{ATTACHED}{session}-{:032x}", rand::random::<u128>())
+}
+
+/// The state of a session, as the cluster reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Life {
+    Unknown,
+    Lives,
+    Ended,
+}
+
+/// Watches sessions for the attempts of a node. See the module.
+pub struct Attachments {
+    sessions: Mutex<HashMap<SessionId, watch::Receiver<Life>>>,
+    orders: mpsc::UnboundedSender<Order>,
+}
+
+/// A request of an attempt to the cluster. An attempt sends at most two.
+enum Order {
+    Follow(SessionId, watch::Sender<Life>),
+    Cancel(TaskId),
+    Keep(TaskId, Bytes),
+}
+
+/// The receiving end of [`Attachments`]. It needs a client to serve the requests.
+pub struct Orders(mpsc::UnboundedReceiver<Order>);
+
+impl Attachments {
+    pub fn new() -> (Self, Orders) {
+        let (orders, received) = mpsc::unbounded_channel();
+        (Self { sessions: Mutex::default(), orders }, Orders(received))
+    }
+
+    /// Runs the work of an attempt while the session is alive. If the session ends, this cancels the task, and thereby
+    /// the attempt. `cancelled` resolves when the attempt has lost its right to run.
+    pub async fn run<T>(
+        &self,
+        (session, task): (SessionId, TaskId),
+        cancelled: impl Future<Output = ()>,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut life = self.follow(session);
+        let mut cancelled = pin!(cancelled);
+        tokio::select! {
+            biased;
+            () = &mut cancelled => return None,
+            // If the cluster does not answer, the attempt begins, and is cancelled later if necessary.
+            _ = tokio::time::timeout(PATIENCE, life.wait_for(|life| *life != Life::Unknown)) => {}
+        }
+        if *life.borrow() == Life::Ended {
+            let _ = self.orders.send(Order::Cancel(task));
+            cancelled.await;
+            return None;
+        }
+        let ended = async {
+            if life.wait_for(|life| *life == Life::Ended).await.is_ok() {
+                let _ = self.orders.send(Order::Cancel(task));
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            done = work => Some(done),
+            () = ended => unreachable!("it never returns"),
+        }
+    }
+
+    /// Stores the output that a task had produced when it was cancelled.
+    pub fn keep(&self, task: TaskId, output: Bytes) {
+        if !output.is_empty() {
+            let _ = self.orders.send(Order::Keep(task, output));
+        }
+    }
+
+    fn follow(&self, session: SessionId) -> watch::Receiver<Life> {
+        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        // Remove the sessions that are no longer watched.
+        sessions.retain(|_, life| life.has_changed().is_ok());
+        let life = sessions.entry(session).or_insert_with(|| {
+            let (said, life) = watch::channel(Life::Unknown);
+            let _ = self.orders.send(Order::Follow(session, said));
+            life
+        });
+        life.clone()
+    }
+}
+
+impl Orders {
+    /// Executes the requests until the node has ended.
+    pub async fn serve(mut self, client: Client) {
+        while let Some(order) = self.0.recv().await {
+            let client = client.clone();
+            match order {
+                Order::Follow(session, said) => drop(tokio::spawn(follow(client, session, said))),
+                Order::Cancel(task) => drop(tokio::spawn(cancel(client, task))),
+                Order::Keep(task, output) => drop(tokio::spawn(keep(client, task, output))),
+            }
+        }
+    }
+}
+
+/// Checks a session periodically while an attempt watches it, and for some time afterwards.
+async fn follow(client: Client, session: SessionId, said: watch::Sender<Life>) {
+    let before = SessionId(session.0.saturating_sub(1));
+    let mut unused = 0;
+    while unused < UNUSED_MAX {
+        if *said.borrow() != Life::Ended
+            && let Ok(found) = client.sessions(before, 1).await
+        {
+            let lives = found.first().is_some_and(|view| view.id == session);
+            said.send_replace(if lives { Life::Lives } else { Life::Ended });
+        }
+        // The table holds one receiver.
+        unused = if said.receiver_count() > 1 { 0 } else { unused + 1 };
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Cancels a task. Retries without a time limit, because its worker may continue until then.
+async fn cancel(client: Client, task: TaskId) {
+    loop {
+        match client.write(Operation::Cancel { task, reason: REASON.into() }).await {
+            Err(error) if Error::is_retryable(&error) => tokio::time::sleep(LOOK).await,
+            // The task is cancelled, or has ended by itself.
+            _ => return,
+        }
+    }
+}
+
+/// Stores the output of a cancelled task. If the task was only taken back from this node, it runs again on another one
+/// and has its own output.
+async fn keep(client: Client, task: TaskId, output: Bytes) {
+    let is_cancelled = client.wait(task, Duration::ZERO).await.is_ok_and(|view| was_stopped(&view));
+    if is_cancelled && let Err(error) = client.kv().put(output_key(task), output).ttl(KEPT).await {
+        tracing::debug!(%task, %error, "the output of a cancelled task is not kept");
+    }
+}
+
+/// Returns true if a task was cancelled while it ran.
+fn was_stopped(task: &TaskView) -> bool {
+    let is_end = |line: &HistoryLine| line.what == HistoryEvent::Cancelled && line.attempt > 0;
+    matches!(task.state, TaskState::Cancelled { .. }) && task.history.iter().any(is_end)
+}
+
+/// Returns the output that a cancelled task had produced. If `saw_the_end` is true, the task has just ended and its
+/// node may still be storing the output. Then the function waits up to [`OUTPUT_PATIENCE`].
+pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> Option<Bytes> {
+    if task.kind != crate::handler::exec::KIND || !was_stopped(task) {
+        return None;
+    }
+    let begin = Instant::now();
+    loop {
+        match client.kv().get(output_key(task.id)).await {
+            Ok(Some(found)) => return Some(found.value),
+            Ok(None) if saw_the_end && begin.elapsed() < OUTPUT_PATIENCE => tokio::time::sleep(OUTPUT_LOOK).await,
+            _ => return None,
+        }
+    }
+}
+
+/// Returns the key that holds the output of a cancelled task.
+fn output_key(task: TaskId) -> String {
+    format!("tenure/output/{task}")
+}
+
+/// The reason that is recorded for the cancellation.
+pub const REASON: &str = "the client that waited for it has gone";
+
+/// Interval between two checks of a session.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Number of checks without a watching attempt after which the checks end.
+const UNUSED_MAX: u32 = 10;
+
+/// Time for which the output of a cancelled task is stored.
+const KEPT: Duration = Duration::from_secs(3600);
+
+/// Time limit for the output of a task that has just been cancelled.
+const OUTPUT_PATIENCE: Duration = Duration::from_millis(2_500);
+
+/// Interval between two reads of that output.
+const OUTPUT_LOOK: Duration = Duration::from_millis(50);
+
+/// Time for which an attempt waits for the first answer about its session.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use protocol::access::attached_to;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_attempt_whose_right_ends_before_its_session_is_heard_of_never_begins() {
+        let (attachments, Orders(mut orders)) = Attachments::new();
+        let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
+        let cancelled = async { drop(cancelled.await) };
+        let work = async { unreachable!("another attempt may be at work") };
+        let attempt = attachments.run::<()>((SessionId(1), TaskId(2)), cancelled, work);
+        let end = async {
+            let Some(Order::Follow(_, said)) = orders.recv().await else { panic!("it asks first") };
+            cancel.send(()).expect("it waits");
+            said.send_replace(Life::Lives);
+        };
+        assert_eq!(tokio::join!(attempt, end).0, None);
+    }
+
+    #[test]
+    fn only_keys_that_were_made_here_name_a_session() {
+        let prefix = prefix("s42");
+        assert_eq!(attached_to(&prefix), Some(SessionId(42)));
+        assert_eq!(attached_to(&format!("{prefix}-7")), Some(SessionId(42)));
+        for key in
+            ["", "nightly", "while-s42", "while-s42-", "while-s42-raining", "s42-0123456789abcdef0123456789abcdef"]
+        {
+            assert_eq!(attached_to(key), None, "{key}");
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Dead tasks, which failed for good or were lost: search, replay, and removal of their records.
+//!
+//! # Invariants
+//!
+//! * A dead task is replayed once, however often a client asks for it, because the once key of the replay names it.
+//! * A replayed task is no longer listed. It is not listed again when its replay is removed, because both go together.
+
+use std::time::{Duration, Instant};
+
+use protocol::TaskId;
+use protocol::state::{
+    Answer, Description, Operation, Query, Submitted, TaskFilter, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskView,
+    replay_key, replayed_task,
+};
+use protocol::version::Version;
+
+use crate::client::{Client, unexpected};
+use crate::error::Error;
+use crate::tasks::search;
+use crate::tasks::search::Found;
+
+/// The conditions for [`Client::dead_tasks`]. All of them must hold. Without any, all tasks that failed are meant.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// use tenure::DeadTasks;
+///
+/// let reports = DeadTasks { kind: Some("report".into()), ..DeadTasks::default() };
+/// println!("{} reports have failed", client.dead_tasks(&reports, 1_000).await?.len());
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeadTasks {
+    /// Only tasks of this kind.
+    pub kind: Option<String>,
+    /// Only tasks that were submitted within this time.
+    pub since: Option<Duration>,
+    /// Only tasks that were submitted after this one.
+    pub after: Option<TaskId>,
+    /// Only tasks that were submitted before this one.
+    pub before: Option<TaskId>,
+    /// Also tasks that were lost. They may have run, and were not allowed to run twice.
+    pub lost: bool,
+}
+
+impl Client {
+    /// Lists tasks that failed for good and were not replayed, oldest first, at most `limit`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::DeadTasks;
+    ///
+    /// for task in client.dead_tasks(&DeadTasks::default(), 100).await? {
+    ///     println!("{}: {:?}", task.id, task.state);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    pub async fn dead_tasks(&self, wanted: &DeadTasks, limit: u32) -> Result<Vec<TaskView>, Error> {
+        Ok(find(self, wanted, limit, Duration::MAX).await?.tasks)
+    }
+
+    /// Submits dead tasks again, and returns the new tasks in the same order. They have the same description and the
+    /// same limits, but another once key. Each dead task is replayed once: later calls return the same new task.
+    ///
+    /// A task that was lost may have run, and is replayed nevertheless. If the call fails midway, call it again.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let replay = client.replay_tasks(&[TaskId(42)]).await?[0];
+    /// println!("{}", String::from_utf8_lossy(&client.task(replay.task).result().await?));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if one of the tasks is not dead or has no record; then none is replayed. The same while a
+    /// node of an earlier release is in the cluster; see [`Error`].
+    pub async fn replay_tasks(&self, tasks: &[TaskId]) -> Result<Vec<Submitted>, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        for (&task, known) in tasks.iter().zip(self.describe(tasks).await?) {
+            dead(task, known)?;
+        }
+        let mut replays = Vec::with_capacity(tasks.len());
+        while replays.len() < tasks.len() {
+            let rest = &tasks[replays.len()..];
+            let page = self.describe_part(rest, true).await?;
+            let tasks = rest.iter().zip(page).map(|(&task, known)| dead(task, known).map(again));
+            replays.extend(self.submit_planned(tasks.collect::<Result<Vec<_>, _>>()?).await?);
+        }
+        Ok(replays)
+    }
+
+    /// Removes the records of dead tasks at once, and returns their number. Tasks in other states stay. If one of them
+    /// is a replay, the task that it replays is removed, too.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::DeadTasks;
+    ///
+    /// let dead = client.dead_tasks(&DeadTasks::default(), 1_000).await?;
+    /// let dead: Vec<TaskId> = dead.iter().map(|task| task.id).collect();
+    /// println!("{} records are removed", client.drop_tasks(&dead).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    pub async fn drop_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        let (mut all, mut followed) = (tasks.to_vec(), 0);
+        while followed < all.len() {
+            let known = self.describe(&all[followed..]).await?;
+            followed = all.len();
+            all.extend(known.iter().flatten().filter_map(origin));
+        }
+        let mut count = 0;
+        for part in all.chunks(PAGE) {
+            match self.write(Operation::ForgetTasks(part.to_vec())).await? {
+                Answer::Count(removed) => count += removed,
+                other => return Err(unexpected(&other)),
+            }
+        }
+        Ok(count)
+    }
+
+    /// Returns the descriptions of tasks without their inputs, in the same order. The caller has checked the version of
+    /// the cluster.
+    #[doc(hidden)]
+    pub async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error> {
+        let mut found = Vec::with_capacity(tasks.len());
+        while found.len() < tasks.len() {
+            found.extend(self.describe_part(&tasks[found.len()..], false).await?);
+        }
+        Ok(found)
+    }
+
+    /// Returns the descriptions of the first tasks, at least one, as many as fit into one answer.
+    async fn describe_part(&self, tasks: &[TaskId], with_input: bool) -> Result<Vec<Option<Description>>, Error> {
+        let tasks = tasks[..tasks.len().min(PAGE)].to_vec();
+        match self.read(Query::Describe { tasks, with_input }).await? {
+            Answer::Descriptions(found) if !found.is_empty() => Ok(found),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+/// Returns the first dead tasks that meet the conditions, at most `limit`. Stops early when `patience` has expired.
+pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, patience: Duration) -> Result<Found, Error> {
+    client.require(Version::LARGE_BACKLOG).await?;
+    let begin = Instant::now();
+    let stages = if wanted.lost { vec![TaskStage::Failed, TaskStage::Lost] } else { vec![TaskStage::Failed] };
+    let since = search::begin_of(client, wanted.since).await?;
+    let filter = TaskFilter { stages, kind: wanted.kind.clone(), since };
+    let is_early = |task: TaskId| wanted.before.is_none_or(|before| task < before);
+    let mut found = Found { next: wanted.after, ..Found::default() };
+    loop {
+        let range = TaskRange::After(found.next.unwrap_or_default());
+        let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
+        let mut page = search::find(client, filter.clone(), range, left, patience).await?;
+        page.tasks.retain(|task| is_early(task.id));
+        found.tasks.extend(unreplayed(client, page.tasks).await?);
+        found.next = page.next.filter(|next| is_early(*next));
+        if found.next.is_none() || found.tasks.len() >= limit as usize || begin.elapsed() >= patience {
+            return Ok(found);
+        }
+    }
+}
+
+/// Returns those of these tasks that were not replayed.
+pub async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskView>, Error> {
+    let ids: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
+    let known = client.describe(&ids).await?;
+    let is_left = |known: Option<Description>| known.is_some_and(|known| known.replay.is_none());
+    Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| is_left(known).then_some(task)).collect())
+}
+
+/// Returns the description of a task if the task is dead.
+fn dead(task: TaskId, known: Option<Description>) -> Result<Description, Error> {
+    match known {
+        Some(known) if known.stage.is_dead() => Ok(known),
+        Some(_) => Err(Error::Invalid(format!("{task} has neither failed nor been lost, so it cannot be replayed"))),
+        None => Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired"))),
+    }
+}
+
+/// Returns the description and the limits for the replay of a dead task.
+fn again(dead: Description) -> (TaskSpec, TaskPlan) {
+    let spec = TaskSpec { once_key: Some(replay_key(&dead.spec.kind, dead.task)), ..dead.spec };
+    (spec, TaskPlan { limits: dead.limits, ..TaskPlan::default() })
+}
+
+/// Returns the dead task that another dead task replays. Any client can choose such a once key, so only earlier tasks
+/// count.
+fn origin(task: &Description) -> Option<TaskId> {
+    let origin = replayed_task(&task.spec.kind, task.spec.once_key.as_deref())?;
+    (task.stage.is_dead() && origin < task.task).then_some(origin)
+}
+
+/// Number of tasks in one request to the cluster.
+const PAGE: usize = 1_000;

@@ -1,0 +1,400 @@
+//! Explanations of tasks: why a task waits, and why it ran more than once.
+//!
+//! [`Facts`] are read from the cluster. Everything else here follows from them without a cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::types::{Budget, Explanation, Reason, ReasonCode, short};
+use jiff::SignedDuration;
+use protocol::state::{
+    Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView, PauseView,
+    PlanView, Rate, ReleaseCause, TaskState, TaskView,
+};
+use protocol::version::Version;
+use protocol::{ClusterTime, NodeId, TaskId};
+
+use crate::client::Client;
+use crate::error::Error;
+
+impl Client {
+    /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
+    /// the explanation says so and rests on the data of one node.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// for reason in client.explain_task(TaskId(42)).await?.reasons {
+    ///     println!("{}", reason.text); // all 8 slots of the nodes that run `resize` are taken
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no such task; see [`Error`].
+    pub async fn explain_task(&self, task: TaskId) -> Result<Explanation, Error> {
+        Ok(Facts::read(self, task).await?.explanation())
+    }
+}
+
+/// All that an explanation rests on.
+#[derive(Clone, Debug)]
+pub struct Facts {
+    pub(crate) task: TaskView,
+    /// `None` while a node of an earlier release is in the cluster.
+    pub(crate) description: Option<Description>,
+    /// The plan of the task, if it has one that is not fulfilled.
+    pub(crate) plan: Option<PlanView>,
+    /// The limits for which it waits, if it waits for nothing else.
+    pub(crate) limits: Option<LimitWait>,
+    /// The kinds of task and the workers for which no attempts start.
+    pub(crate) pauses: PauseView,
+    /// The nodes that have a session.
+    pub(crate) nodes: Vec<NodeView>,
+    pub(crate) now: ClusterTime,
+    /// The names of nodes, for display.
+    pub names: BTreeMap<NodeId, String>,
+    /// The reason why there is no master, if there is none. It may be empty.
+    pub unled: Option<String>,
+}
+
+impl Facts {
+    /// Reads the facts from the cluster, or from one node if there is no master.
+    pub async fn read(client: &Client, task: TaskId) -> Result<Self, Error> {
+        let client = client.clone().timeout(client.patience().min(PATIENCE));
+        let facts = Self::read_from(&client, task).await;
+        match facts {
+            Err(Error::NoQuorum { .. }) => {
+                Ok(Self { unled: Some(String::new()), ..Self::read_from(&client.stale(), task).await? })
+            }
+            facts => facts,
+        }
+    }
+
+    async fn read_from(client: &Client, task: TaskId) -> Result<Self, Error> {
+        let view = client.wait(task, Duration::ZERO).await?;
+        let nodes = client.nodes().await?;
+        let (description, plan, limits, pauses) = match client.require(Version::LARGE_BACKLOG).await {
+            Ok(()) => {
+                let description = client.describe(&[task]).await?.pop().flatten();
+                let (plan, limits) = (client.plan_of(task).await?, client.limit_wait(task).await?);
+                (description, plan, limits, client.pauses().await?)
+            }
+            Err(_) => (None, None, None, PauseView::default()),
+        };
+        let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
+        let now = client.status().await?.time;
+        Ok(Self { task: view, description, plan, limits, pauses, nodes, now, names, unled: None })
+    }
+
+    /// Returns the explanation of the task.
+    pub fn explanation(&self) -> Explanation {
+        let TaskView { id, kind, state, attempts, .. } = &self.task;
+        Explanation {
+            id: id.to_string(),
+            kind: kind.clone(),
+            tenant: self.description.as_ref().and_then(|known| known.spec.tenant()).map(str::to_owned),
+            state: state.into(),
+            attempts: *attempts,
+            reasons: self.reasons(),
+            repeats: self.task.history.iter().filter_map(|line| self.repeat(line)).collect(),
+            budget: self.description.as_ref().map(Budget::from),
+        }
+    }
+
+    /// Returns the reasons for the state of the task.
+    fn reasons(&self) -> Vec<Reason> {
+        let mut reasons = Vec::new();
+        if let Some(why) = self.unled.as_deref().filter(|_| !self.task.state.is_final()) {
+            let why = if why.is_empty() { String::new() } else { format!(": {why}") };
+            reasons.push(reason(ReasonCode::NoMaster, format!("the cluster has no master{why}")));
+        }
+        match &self.task.state {
+            TaskState::Pending { not_before } => self.add_waits(*not_before, &mut reasons),
+            TaskState::Assigned { number, node, since, .. } => {
+                let (node, span) = (self.name(*node), self.now.since(*since));
+                let text = format!("attempt {number} has been running on {node} for {span:.1?}");
+                reasons.push(Reason { attempt: Some(*number), ..reason(ReasonCode::Running, text) });
+            }
+            TaskState::Done { .. } => reasons.push(reason(ReasonCode::Done, "it is done, and its result is recorded")),
+            TaskState::Failed { message, .. } => {
+                let text = format!("it failed for good: {message}{}", self.no_retry());
+                reasons.push(reason(ReasonCode::Failed, text));
+            }
+            TaskState::Cancelled { reason: why, .. } => {
+                reasons.push(reason(ReasonCode::Cancelled, format!("a client cancelled it: {why}")));
+            }
+            TaskState::Lost { .. } => {
+                let text = "its worker was lost, and it must not run twice; it may or may not have run";
+                reasons.push(reason(ReasonCode::Lost, text));
+            }
+        }
+        reasons
+    }
+
+    /// Returns the reason why no retry followed the last failure.
+    fn no_retry(&self) -> String {
+        let last = self.task.history.iter().rfind(|line| matches!(line.what, HistoryEvent::Failed(_)));
+        if last.is_some_and(|line| line.attempt == 0) {
+            // The plan of the task has ended it between two attempts.
+            return String::new();
+        }
+        match &self.description {
+            Some(Description { spec, failures, .. }) if *failures > spec.retries && spec.retries > 0 => {
+                format!("; all {} retries are used", spec.retries)
+            }
+            Some(Description { spec, failures: 1.., .. }) if spec.retries > 0 => {
+                "; the failure is permanent, so no retry follows".to_owned()
+            }
+            _ => String::new(),
+        }
+    }
+
+    /// Adds the reasons why a task waits.
+    fn add_waits(&self, not_before: ClusterTime, reasons: &mut Vec<Reason>) {
+        let kind = &self.task.kind;
+        let is_paused = self.pauses.kinds.get(kind) == Some(&KindPause::Paused);
+        if is_paused {
+            reasons.push(reason(ReasonCode::Paused, format!("kind {} is paused", kind.escape_debug())));
+        }
+        let planned = [self.planned(), self.limited()].concat();
+        let may_start = not_before <= self.now && planned.is_empty() && !is_paused;
+        // A task whose last attempt is being undone has no time yet. Its plan names the undo task.
+        if not_before > self.now && not_before != ClusterTime::NEVER {
+            let span = not_before.since(self.now);
+            let last = self.task.history.iter().rev().find_map(|line| failure(line, ""));
+            let why = last.map(|last| format!(", because {last}")).unwrap_or_default();
+            reasons.push(reason(ReasonCode::Later, format!("its next attempt starts in {span:.1?}{why}")));
+        }
+        reasons.extend(planned);
+        let place = self.place();
+        // A free slot matters only when the task may start.
+        if may_start || [ReasonCode::NoHandler, ReasonCode::NoLabel].contains(&place.code) {
+            reasons.push(place);
+        }
+    }
+
+    /// Returns the reasons why the plan of the task holds it back.
+    fn planned(&self) -> Vec<Reason> {
+        let Some(PlanView { start, after, any_end, .. }) = &self.plan else { return Vec::new() };
+        let start = start.filter(|start| *start > self.now).map(|start| {
+            let seconds = start.since(self.now).as_millis().div_ceil(1000);
+            let span = SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX));
+            reason(ReasonCode::StartTime, format!("it starts in {span:#} at the earliest"))
+        });
+        let after = (!after.is_empty()).then(|| {
+            let mut tasks: Vec<String> = after.iter().take(NAMED_MAX).map(TaskId::to_string).collect();
+            if after.len() > NAMED_MAX {
+                tasks.push(format!("{} more", after.len() - NAMED_MAX));
+            }
+            let what = if *any_end { "end" } else { "result" };
+            reason(ReasonCode::After, format!("it waits for the {what} of {}", tasks.join(", ")))
+        });
+        start.into_iter().chain(after).collect()
+    }
+
+    /// Returns the reasons why the limits of the task hold it back.
+    fn limited(&self) -> Vec<Reason> {
+        let Some(LimitWait { limits, one_per, running }) = &self.limits else { return Vec::new() };
+        let key = one_per.as_ref().zip(*running).map(|(key, running)| {
+            let key = key.escape_debug();
+            reason(ReasonCode::Limit, format!("{running} runs for `{key}`, and only one task at a time does"))
+        });
+        let mut reasons: Vec<Reason> = key.into_iter().collect();
+        for LimitView { name, limit, taken, started, renewed, .. } in limits {
+            let (name, Some(Limit { at_once, rate })) = (name.escape_debug(), limit) else { continue };
+            if let Some(at_once) = at_once.filter(|at_once| *taken >= u64::from(*at_once)) {
+                reasons.push(reason(ReasonCode::Limit, format!("limit `{name}`: {taken} of {at_once} run")));
+            }
+            if let Some(Rate { starts, per }) = rate.filter(|rate| *started >= u64::from(rate.starts)) {
+                let mut text = format!("limit `{name}`: {started} of {starts} starts in {per:?} are used");
+                if let Some(time) = renewed {
+                    text.push_str(&format!("; more follow in {:.1?}", time.since(self.now)));
+                }
+                reasons.push(reason(ReasonCode::Limit, text));
+            }
+        }
+        if reasons.is_empty() {
+            let names: Vec<String> = limits.iter().map(|limit| format!("`{}`", limit.name.escape_debug())).collect();
+            let text = format!("other tasks come first in the line for {}", names.join(", "));
+            reasons.push(reason(ReasonCode::Limit, text));
+        }
+        reasons
+    }
+
+    /// Returns the reason why no node has the task.
+    fn place(&self) -> Reason {
+        let kind = &self.task.kind;
+        let runners = format!("that runs `{}`", kind.escape_debug());
+        let able: Vec<&NodeView> = self.nodes.iter().filter(|node| node.offer.kinds.contains(kind)).collect();
+        if able.is_empty() {
+            return reason(ReasonCode::NoHandler, format!("there is no live node {runners}"));
+        }
+        let needs = self.description.as_ref().map(|known| Need::of(&known.spec).labels).unwrap_or_default();
+        let fitting = |needs: &BTreeMap<String, String>| {
+            let need = Need::new(kind.clone(), needs.clone(), false);
+            able.iter().copied().filter(|node| need.is_met_by(&node.offer)).collect::<Vec<&NodeView>>()
+        };
+        let fit = fitting(&needs);
+        if fit.is_empty() {
+            let label = |(name, value): (&String, &String)| format!("{name}={value}");
+            let is_missing = |(name, value): &(&String, &String)| {
+                fitting(&BTreeMap::from([((*name).clone(), (*value).clone())])).is_empty()
+            };
+            let missing: Vec<String> = needs.iter().filter(is_missing).map(label).collect();
+            let text = match &missing[..] {
+                [] => {
+                    let all: Vec<String> = needs.iter().map(label).collect();
+                    format!("no live node {runners} has all of the labels {}", all.join(", "))
+                }
+                [label] => format!("no live node {runners} has the label {label}"),
+                labels => format!("no live node {runners} has any of the labels {}", labels.join(", ")),
+            };
+            return reason(ReasonCode::NoLabel, text);
+        }
+        let (drained, fit): (Vec<&NodeView>, Vec<&NodeView>) =
+            fit.into_iter().partition(|node| self.pauses.workers.contains(&node.node));
+        if fit.is_empty() {
+            let names: Vec<String> = drained.iter().map(|node| self.name(node.node)).collect();
+            let text = format!("all nodes that could run it are drained: {}", names.join(", "));
+            return reason(ReasonCode::Drained, text);
+        }
+        let free: Vec<&NodeView> = fit.iter().copied().filter(|node| node.assigned < node.offer.slots).collect();
+        if free.is_empty() {
+            return reason(ReasonCode::NoSlot, self.no_slot(&fit, !needs.is_empty()));
+        }
+        let names: Vec<String> = free.iter().map(|node| self.name(node.node)).collect();
+        let names = names.join(", ");
+        if free.iter().all(|node| self.is_avoided(node)) {
+            let text = format!(
+                "free slots are only on {names}, where this task or others of its kind went wrong; it waits for \
+                 another node for some time"
+            );
+            return reason(ReasonCode::Avoided, text);
+        }
+        if self.description.as_ref().is_some_and(|known| known.deaths > 0) {
+            let text = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
+            return reason(ReasonCode::Isolated, text);
+        }
+        reason(ReasonCode::Soon, format!("there are free slots on {names}, so its next attempt starts soon"))
+    }
+
+    /// Says that all slots of the nodes that could run the task are taken.
+    fn no_slot(&self, fit: &[&NodeView], has_needs: bool) -> String {
+        let slots: u64 = fit.iter().map(|node| u64::from(node.offer.slots)).sum();
+        let labels = if has_needs { " and have its labels" } else { "" };
+        let runners = format!("the nodes that run `{}`{labels}", self.task.kind.escape_debug());
+        match slots {
+            0 => format!("{runners} have no slots"),
+            1 => format!("the only slot of {runners} is taken"),
+            slots => format!("all {slots} slots of {runners} are taken"),
+        }
+    }
+
+    /// Returns true if the master prefers other nodes for this task.
+    fn is_avoided(&self, node: &NodeView) -> bool {
+        let is_bad = |line: &HistoryLine| match &line.what {
+            HistoryEvent::Failed(_) => true,
+            HistoryEvent::Released(cause) => *cause != ReleaseCause::HandedBack,
+            _ => false,
+        };
+        let history = &self.task.history;
+        history.iter().any(|line| is_bad(line) && self.worker(line.attempt) == Some(node.node))
+            || Failing::of(&node.offer).is_some_and(|failing| failing.kind == self.task.kind)
+    }
+
+    /// Returns the reason why an attempt ended without a result, and what followed.
+    fn repeat(&self, line: &HistoryLine) -> Option<Reason> {
+        let number = line.attempt;
+        if number == 0 {
+            // The task ended between two attempts.
+            return None;
+        }
+        let node = self.worker(number).map_or_else(|| "its node".to_owned(), |node| self.name(node));
+        let (code, mut text) = match &line.what {
+            HistoryEvent::Failed(_) => (ReasonCode::Failed, failure(line, &format!(" on {node}"))?),
+            HistoryEvent::Released(ReleaseCause::TimedOut) => {
+                (ReasonCode::TimedOut, failure(line, &format!(" on {node}"))?)
+            }
+            HistoryEvent::Released(ReleaseCause::Evidence) => {
+                let text = format!("{node} died during attempt {number}: it refused connections");
+                (ReasonCode::Evidence, text)
+            }
+            HistoryEvent::Released(ReleaseCause::SessionEnded) => {
+                let span = self.ttl(number).map(|ttl| format!(" for {ttl:.1?}")).unwrap_or_default();
+                let text = format!("{node} did not renew its session{span}, or restarted, during attempt {number}");
+                (ReasonCode::SessionEnded, text)
+            }
+            HistoryEvent::Released(ReleaseCause::NotHeld) => {
+                (ReasonCode::NotHeld, format!("{node} lost attempt {number}, through no fault of the task"))
+            }
+            HistoryEvent::Released(ReleaseCause::HandedBack) => {
+                (ReasonCode::HandedBack, format!("{node} handed attempt {number} back before it began"))
+            }
+            HistoryEvent::Assigned(_)
+            | HistoryEvent::Done
+            | HistoryEvent::LateResultRefused(_)
+            | HistoryEvent::Cancelled => return None,
+        };
+        let history = &self.task.history;
+        let next = history.iter().find_map(|line| match line.what {
+            HistoryEvent::Assigned(node) if line.attempt > number => Some((line.attempt, node)),
+            _ => None,
+        });
+        if let Some((next, node)) = next {
+            text.push_str(&format!("; attempt {next} went to {}", self.name(node)));
+        }
+        let is_late =
+            |line: &HistoryLine| line.attempt == number && matches!(line.what, HistoryEvent::LateResultRefused(_));
+        if history.iter().any(is_late) {
+            text.push_str(&format!("; the late result of attempt {number} was refused"));
+        }
+        Some(Reason { attempt: Some(number), ..reason(code, text) })
+    }
+
+    /// Returns the node that got this attempt, if the history still has it.
+    fn worker(&self, attempt: u32) -> Option<NodeId> {
+        self.task.history.iter().find_map(|line| match line.what {
+            HistoryEvent::Assigned(node) if line.attempt == attempt => Some(node),
+            _ => None,
+        })
+    }
+
+    /// Returns the time to live of the session of the node that had this attempt. If the node has no session, that of
+    /// another node is taken, because the nodes of a cluster normally have the same timers.
+    fn ttl(&self, attempt: u32) -> Option<Duration> {
+        let worker = self.worker(attempt);
+        let session = self.nodes.iter().find(|node| Some(node.node) == worker).or(self.nodes.first());
+        session.map(|node| node.ttl)
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        self.names.get(&node).filter(|name| !name.is_empty()).cloned().unwrap_or_else(|| short(node))
+    }
+}
+
+/// Describes the failure of an attempt, if this event is one. `place` is empty or says where the attempt ran.
+fn failure(line: &HistoryLine, place: &str) -> Option<String> {
+    let number = line.attempt;
+    match &line.what {
+        HistoryEvent::Failed(message) => Some(format!("attempt {number} failed{place}: {message}")),
+        HistoryEvent::Released(ReleaseCause::TimedOut) => {
+            Some(format!("attempt {number} exceeded its time limit{place}"))
+        }
+        _ => None,
+    }
+}
+
+fn reason(code: ReasonCode, text: impl Into<String>) -> Reason {
+    Reason { code, text: text.into(), attempt: None }
+}
+
+/// The greatest number of tasks that a reason names.
+const NAMED_MAX: usize = 5;
+
+/// Time limit for each fact. It is long enough for an election.
+pub const PATIENCE: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests;

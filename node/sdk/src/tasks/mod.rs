@@ -1,0 +1,10 @@
+//! Tasks: their submission, their rules and their workers.
+
+pub mod attached;
+pub mod dead_tasks;
+pub mod explanation;
+pub mod limits;
+pub mod pauses;
+pub mod schedules;
+pub mod search;
+pub mod submit;

@@ -1,0 +1,184 @@
+//! Schedules in the library: tasks that the cluster submits again and again.
+
+use std::time::SystemTime;
+
+use api::cron;
+use api::cron::Cron;
+use jiff::tz::TimeZone;
+use protocol::state::{Answer, Operation, Query, Schedule, ScheduleOperation, ScheduleView, Timing};
+use protocol::version::Version;
+use protocol::{TaskId, UnixTime};
+
+use crate::client::{Client, unexpected};
+use crate::error::Error;
+
+impl Client {
+    /// Adds a schedule, or replaces the one with this name. Each date of it submits the task once, also across changes of
+    /// the master. A paused schedule stays paused.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
+    ///
+    /// let timing = Timing::Cron { expression: "0 2 * * *".into(), zone: "Europe/Berlin".into() };
+    /// let task = TaskSpec::new("report", "yesterday");
+    /// let limits = TaskLimits::default();
+    /// let schedule = Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits };
+    /// client.set_schedule("nightly", schedule).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the expression, the time zone or the interval is invalid, or while a node of an earlier
+    /// release is in the cluster; see [`Error`].
+    pub async fn set_schedule(&self, name: impl Into<String>, schedule: Schedule) -> Result<(), Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        let next = first_tick(&schedule.timing)?;
+        self.order(ScheduleOperation::Set { name: name.into(), schedule: Box::new(schedule), next }).await.map(drop)
+    }
+
+    /// Lists schedules in the order of their names, at most `limit`. If `after` is given, the list begins after this name.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// for schedule in client.schedules(None, 100).await? {
+    ///     println!("{}: {} dates were skipped", schedule.name, schedule.skipped);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleView>, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        schedules(self.read(Query::Schedules { after, limit }).await?)
+    }
+
+    /// Returns the schedule with this name.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// println!("the last task was {:?}", client.schedule("nightly").await?.last_task);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
+    pub async fn schedule(&self, name: impl Into<String>) -> Result<ScheduleView, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        schedules(self.read(Query::Schedule(name.into())).await?)?.pop().ok_or(Error::NotFound)
+    }
+
+    /// Removes a schedule. Its tasks continue.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.remove_schedule("nightly").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
+    pub async fn remove_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
+        self.order(ScheduleOperation::Remove(name.into())).await.map(drop)
+    }
+
+    /// Lets a schedule submit no tasks until [`resume_schedule`](Self::resume_schedule).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.pause_schedule("nightly").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
+    pub async fn pause_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
+        self.order(ScheduleOperation::Pause(name.into())).await.map(drop)
+    }
+
+    /// Lets a paused schedule continue with its next date. The dates during the pause submit nothing.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.resume_schedule("nightly").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
+    pub async fn resume_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
+        let ScheduleView { name, schedule, .. } = self.schedule(name).await?;
+        let next = first_tick(&schedule.timing)?;
+        self.order(ScheduleOperation::Resume { name, next }).await.map(drop)
+    }
+
+    /// Submits the task of a schedule at once, also if the schedule is paused. Returns the task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let task = client.run_schedule("nightly").await?;
+    /// client.task(task).result().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
+    pub async fn run_schedule(&self, name: impl Into<String>) -> Result<TaskId, Error> {
+        match self.order(ScheduleOperation::Run(name.into())).await? {
+            Answer::Submitted(tasks) if !tasks.is_empty() => Ok(tasks[0].task),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn order(&self, operation: ScheduleOperation) -> Result<Answer, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        self.write(Operation::Schedule(operation)).await
+    }
+}
+
+/// Returns the next dates of a schedule, at most `count`, as milliseconds since 1970.
+pub fn next_ticks(schedule: &ScheduleView, count: usize) -> Vec<UnixTime> {
+    let after = |date: &UnixTime| schedule.schedule.timing.after(*date, cron::next);
+    let first = Some(schedule.next).filter(|next| !schedule.is_paused && next.0 < u64::MAX);
+    std::iter::successors(first, after).take(count).collect()
+}
+
+/// Returns the first date of a new schedule.
+fn first_tick(timing: &Timing) -> Result<UnixTime, Error> {
+    if let Timing::Cron { expression, zone } = timing {
+        expression.parse::<Cron>().map_err(Error::Invalid)?;
+        TimeZone::get(zone).map_err(|_| {
+            Error::Invalid(format!("there is no time zone `{}`; use for example Europe/Berlin", zone.escape_debug()))
+        })?;
+    }
+    let now = unix_time(SystemTime::now());
+    timing.after(now, cron::next).ok_or_else(|| Error::Invalid("the schedule has no date in the future".into()))
+}
+
+fn schedules(answer: Answer) -> Result<Vec<ScheduleView>, Error> {
+    match answer {
+        Answer::Schedules(schedules) => Ok(schedules),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Returns a time as the cluster counts dates. A time before 1970 becomes 1970.
+pub fn unix_time(time: SystemTime) -> UnixTime {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    UnixTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}

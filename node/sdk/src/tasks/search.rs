@@ -1,0 +1,321 @@
+//! Search for tasks by conditions, and the removal of waiting tasks.
+//!
+//! # Invariants
+//!
+//! * A replica searches by itself only if the whole cluster understands [`Query::FindTasks`]. Otherwise, and for
+//!   conditions that only the caller can check, the client reads all tasks page by page.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use protocol::state::limits::MAX_KIND;
+use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskStage, TaskView};
+use protocol::version::Version;
+use protocol::{ClusterTime, TaskId};
+
+use crate::client::{Client, unexpected};
+use crate::error::Error;
+
+/// The conditions of a search page by page.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    /// The start and the direction.
+    pub(crate) range: TaskRange,
+    /// The maximum number of tasks to find.
+    pub(crate) limit: u32,
+    /// Only tasks that were submitted at this time or later.
+    pub(crate) since: Option<ClusterTime>,
+    /// True if probably few tasks match, so that large pages are worthwhile.
+    pub(crate) is_rare: bool,
+}
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// The tasks, in the order of the search.
+    pub tasks: Vec<TaskView>,
+    /// The tenants of those that have one. Empty while a node of an earlier release is in the cluster.
+    pub tenants: BTreeMap<TaskId, String>,
+    /// The last task that was checked, if there may be more tasks after it.
+    pub next: Option<TaskId>,
+}
+
+/// The waiting tasks that [`Client::purge_tasks`] removes. All conditions must hold. Without any, all waiting tasks are
+/// removed.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// use tenure::Purge;
+///
+/// let old = Purge { kind: Some("report".into()), before: Some(TaskId(42)), ..Purge::default() };
+/// println!("{} reports will not be made", client.purge_tasks(old).await?);
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Purge {
+    /// Only tasks of this kind.
+    pub kind: Option<String>,
+    /// Only tasks that were submitted within this time.
+    pub since: Option<Duration>,
+    /// Only tasks that were submitted after this one.
+    pub after: Option<TaskId>,
+    /// Only tasks that were submitted before this one.
+    pub before: Option<TaskId>,
+    /// The reason, which clients that wait for the tasks see.
+    pub reason: String,
+}
+
+/// The result of a removal.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Purged {
+    /// The number of removed tasks.
+    pub count: u64,
+    /// The last task that was checked, if there may be more tasks after it.
+    pub next: Option<TaskId>,
+}
+
+impl Client {
+    /// Searches all stored tasks and returns the newest ones that match the condition, at most `limit`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::TaskState;
+    ///
+    /// let failed = client.find_tasks(100, |task| matches!(task.state, TaskState::Failed { .. })).await?;
+    /// println!("{} tasks have failed", failed.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn find_tasks(&self, limit: u32, is_meant: impl Fn(&TaskView) -> bool) -> Result<Vec<TaskView>, Error> {
+        let wanted = Wanted { range: TaskRange::Before(None), limit, since: None, is_rare: true };
+        Ok(search(self, wanted, Duration::MAX, is_meant).await?.tasks)
+    }
+
+    /// Removes tasks that wait for a worker, and returns their number. Tasks that run continue.
+    ///
+    /// Clients that wait for a removed task see it as cancelled. Its record, and the room that it takes, last for
+    /// another ten seconds. If the call fails midway, some tasks are removed already; call it again to remove the rest.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::Purge;
+    ///
+    /// let reports = Purge { kind: Some("report".into()), reason: "wrong month".into(), ..Purge::default() };
+    /// println!("{} reports will not be made", client.purge_tasks(reports).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    pub async fn purge_tasks(&self, mut tasks: Purge) -> Result<u64, Error> {
+        let mut all = 0;
+        loop {
+            let Purged { count, next } = purge(self, &tasks, Duration::MAX).await?;
+            all += count;
+            if next.is_none() {
+                return Ok(all);
+            }
+            tasks.after = next;
+        }
+    }
+}
+
+/// Returns the first tasks of a range that meet the conditions, at most `limit`. Stops early when `patience` has
+/// expired.
+pub async fn find(
+    client: &Client,
+    filter: TaskFilter,
+    range: TaskRange,
+    limit: u32,
+    patience: Duration,
+) -> Result<Found, Error> {
+    if filter.kind.as_ref().is_some_and(|kind| kind.len() > MAX_KIND) {
+        // The cluster accepts no task of such a kind.
+        return Ok(Found::default());
+    }
+    // A cluster with tokens has this version, even if this process cannot see that.
+    if has_prefix(client) || client.has_reached(Version::LARGE_BACKLOG).await {
+        return find_in_replica(client, filter, range, limit, patience).await;
+    }
+    // Without a condition, every task matches, so pages of the requested size are enough.
+    let wanted = Wanted { range, limit, since: filter.since, is_rare: filter != TaskFilter::default() };
+    let is_meant = |task: &TaskView| {
+        (filter.stages.is_empty() || filter.stages.contains(&task.state.stage()))
+            && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
+    };
+    search(client, wanted, patience, is_meant).await
+}
+
+/// Lets a replica check the tasks. One answer covers many thousands of them.
+async fn find_in_replica(
+    client: &Client,
+    filter: TaskFilter,
+    mut range: TaskRange,
+    limit: u32,
+    patience: Duration,
+) -> Result<Found, Error> {
+    let begin = Instant::now();
+    let mut found = Found::default();
+    loop {
+        let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
+        let query = Query::FindTasks { filter: filter.clone(), range, limit: left };
+        let (tasks, tenants, next) = match client.read(query).await? {
+            Answer::Found { tasks, tenants, next } => (tasks, tenants, next),
+            other => return Err(unexpected(&other)),
+        };
+        found.tasks.extend(tasks);
+        found.tenants.extend(tenants);
+        found.next = next;
+        let is_over = found.tasks.len() >= limit as usize || begin.elapsed() >= patience;
+        let Some(last) = next.filter(|_| !is_over) else { return Ok(found) };
+        range = beyond(range, last);
+    }
+}
+
+/// Checks one task after the other until `limit` tasks are found, there are no more tasks, or `patience` has expired.
+pub(crate) async fn search(
+    client: &Client,
+    wanted: Wanted,
+    patience: Duration,
+    is_meant: impl Fn(&TaskView) -> bool,
+) -> Result<Found, Error> {
+    let Wanted { mut range, limit, since, is_rare } = wanted;
+    let begin = Instant::now();
+    let mut found = Found::default();
+    loop {
+        let asked = if is_rare { PAGE } else { limit };
+        let page = match range {
+            TaskRange::After(after) => client.tasks(after, asked).await?,
+            TaskRange::Before(before) => client.newest_tasks(before, asked).await?,
+        };
+        // A page may be shorter than requested if results are large. Only an empty page is the end.
+        let Some(last) = page.last().map(|task| task.id) else {
+            found.next = None;
+            return Ok(found);
+        };
+        for task in page {
+            found.next = Some(task.id);
+            let is_recent = since.is_none_or(|since| task.submitted >= since);
+            if !is_recent && matches!(range, TaskRange::Before(_)) {
+                // All remaining tasks are older.
+                found.next = None;
+                return Ok(found);
+            }
+            if is_recent && is_meant(&task) {
+                found.tasks.push(task);
+            }
+            if found.tasks.len() >= limit as usize {
+                return Ok(found);
+            }
+        }
+        range = beyond(range, last);
+        if begin.elapsed() >= patience {
+            return Ok(found);
+        }
+    }
+}
+
+/// Removes waiting tasks. Stops early when `patience` has expired. Tasks that are submitted after the call may stay.
+pub async fn purge(client: &Client, purge: &Purge, patience: Duration) -> Result<Purged, Error> {
+    client.require(Version::LARGE_BACKLOG).await?;
+    let begin = Instant::now();
+    let since = begin_of(client, purge.since).await?;
+    let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
+    if has_prefix(client) {
+        return purge_found(client, purge, filter, patience.saturating_sub(begin.elapsed())).await;
+    }
+    // Without an end, clients that go on submitting could keep this busy for ever.
+    let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
+    let before = purge.before.map_or(newest.next(), |before| before.min(newest.next()));
+    let after = purge.after.unwrap_or_default();
+    let range = state::Purge { filter, after, before: Some(before), reason: purge.reason.clone() };
+    purge_range(client, range, patience.saturating_sub(begin.elapsed())).await
+}
+
+/// Removes the waiting tasks of a client with a prefix. A command removes one kind or all, so this searches for the
+/// client's tasks, and removes those of each page kind by kind.
+async fn purge_found(client: &Client, purge: &Purge, filter: TaskFilter, patience: Duration) -> Result<Purged, Error> {
+    let (begin, filter) = (Instant::now(), TaskFilter { stages: vec![TaskStage::Pending], ..filter });
+    let is_early = |task: TaskId| purge.before.is_none_or(|before| task < before);
+    let mut purged = Purged { count: 0, next: purge.after };
+    loop {
+        let range = TaskRange::After(purged.next.unwrap_or_default());
+        let page = find(client, filter.clone(), range, PAGE, Duration::ZERO).await?;
+        for (kind, (first, last)) in spans(page.tasks.iter().filter(|task| is_early(task.id))) {
+            let filter = TaskFilter { kind: Some(kind.to_owned()), ..filter.clone() };
+            let (after, before) = (TaskId(first.0.saturating_sub(1)), Some(last.next()));
+            let range = state::Purge { filter, after, before, reason: purge.reason.clone() };
+            let part = purge_range(client, range, Duration::MAX).await?;
+            purged.count += part.count;
+            if part.next.is_some() {
+                // A write has failed. The caller learns how many tasks are removed, and continues with this page.
+                return Ok(Purged { next: Some(purged.next.unwrap_or_default()), ..purged });
+            }
+        }
+        purged.next = page.next.filter(|next| is_early(*next));
+        if purged.next.is_none() || begin.elapsed() >= patience {
+            return Ok(purged);
+        }
+    }
+}
+
+/// Returns the first and the last task of each kind. The tasks are in the order of their ids.
+fn spans<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str, (TaskId, TaskId)> {
+    let mut spans = BTreeMap::new();
+    for task in tasks {
+        spans.entry(task.kind.as_str()).or_insert((task.id, task.id)).1 = task.id;
+    }
+    spans
+}
+
+/// Repeats a command until it has reached the end of its range. Stops early when `patience` has expired.
+async fn purge_range(client: &Client, mut range: state::Purge, patience: Duration) -> Result<Purged, Error> {
+    let (begin, mut purged) = (Instant::now(), Purged::default());
+    while range.before.is_none_or(|before| before.0 > range.after.0.saturating_add(1)) {
+        match client.write(Operation::Purge(range.clone())).await {
+            Ok(Answer::Purged { count, next }) => {
+                purged.count += count;
+                purged.next = next;
+            }
+            Ok(other) => return Err(unexpected(&other)),
+            // The caller learns how many tasks are removed, and can continue.
+            Err(_) if purged.next.is_some() => return Ok(purged),
+            Err(error) => return Err(error),
+        }
+        match purged.next {
+            Some(next) if begin.elapsed() < patience => range.after = next,
+            _ => return Ok(purged),
+        }
+    }
+    Ok(Purged { next: None, ..purged })
+}
+
+/// Returns the cluster time at which the last `span` began, or `None` without a span.
+pub async fn begin_of(client: &Client, span: Option<Duration>) -> Result<Option<ClusterTime>, Error> {
+    let Some(span) = span else { return Ok(None) };
+    let now = client.status().await?.time.0;
+    Ok(Some(ClusterTime(now.saturating_sub(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))))
+}
+
+/// Returns true if a token limits the client to the names with a prefix.
+fn has_prefix(client: &Client) -> bool {
+    !client.backend().name_prefix().is_empty()
+}
+
+/// Returns the rest of a range after this task was checked.
+fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
+    match range {
+        TaskRange::After(_) => TaskRange::After(last),
+        TaskRange::Before(_) => TaskRange::Before(Some(last)),
+    }
+}
+
+/// The largest page that a node returns.
+const PAGE: u32 = 1_000;

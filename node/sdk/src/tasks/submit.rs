@@ -1,0 +1,657 @@
+//! Submission of a task, and the handle that waits for its result.
+
+use std::collections::BTreeMap;
+use std::future::{Future, IntoFuture};
+use std::pin::Pin;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use protocol::TaskId;
+use protocol::state::limits::{check_tasks, fitting};
+use protocol::state::{Answer, Delivery, Operation, Submitted, TaskPlan, TaskSpec, TaskState, TaskView, When};
+use protocol::version::Version;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::{Client, unexpected};
+use crate::error::{Error, TaskEnd};
+use crate::handler::task;
+use crate::handler::task::TaskHandler;
+use crate::handler::traces::SubmitSpan;
+use crate::tasks::schedules::unix_time;
+
+/// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and
+/// [`Client::submit_raw`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let handle = client
+///     .submit_raw("exec", r#"{"command":["true"]}"#)
+///     .key("nightly-2026-11-28")           // a second submission with this key returns the same task
+///     .retries(5)
+///     .backoff(Duration::from_millis(200)) // doubles with every further retry
+///     .await?;
+/// println!("{} is recorded", handle.id());
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a task is recorded when this is awaited"]
+pub struct Submit<T> {
+    client: Client,
+    spec: Result<TaskSpec, Error>,
+    plan: Option<TaskPlan>,
+    decode: Decode<T>,
+}
+
+/// A handle to a recorded task.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let handle = client.task(TaskId(42));
+/// println!("{:?}", handle.view().await?.state); // the current state
+/// match handle.result().await {                 // waits for the end, also across a change of the master
+///     Ok(bytes) => println!("{} bytes", bytes.len()),
+///     Err(Error::Task(end)) => println!("the task {end}"),
+///     Err(error) => return Err(error),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Handle<T> {
+    client: Client,
+    task: TaskId,
+    is_fresh: bool,
+    decode: Decode<T>,
+}
+
+type Decode<T> = fn(Bytes) -> Result<T, Error>;
+
+impl Client {
+    /// Prepares a task for a handler. Await the result to record the task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # #[task] async fn greet(name: String) -> Result<String, TaskError> { Ok(format!("hello, {name}")) }
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit::<greet>("Ada".to_owned()).key("greet-ada").await?;
+    /// assert_eq!(handle.result().await?, "hello, Ada");
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn submit<H>(&self, input: H::Input) -> Submit<H::Output>
+    where
+        H: TaskHandler<Input: serde::Serialize, Output: serde::de::DeserializeOwned>,
+    {
+        Submit::typed::<H>(self.clone(), &input)
+    }
+
+    /// Prepares a task whose input and output are bytes. Await the result to record the task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("tenure.echo", "hello").await?;
+    /// assert_eq!(handle.result().await?, "hello");
+    /// # Ok(()) }
+    /// ```
+    pub fn submit_raw(&self, kind: impl Into<String>, payload: impl Into<Bytes>) -> Submit<Bytes> {
+        Submit::raw(self.clone(), TaskSpec::new(kind, payload))
+    }
+
+    /// Records any number of tasks, in order.
+    ///
+    /// Up to 8,192 tasks with 1 MiB in total are recorded all or none. A longer list is checked as a whole, and then
+    /// recorded in several parts, one after the other. If that fails midway, [`Error::Partly`] lists the recorded
+    /// tasks. If each [`TaskSpec`] has a key, the same list can be submitted again, and no task is recorded twice.
+    ///
+    /// As long as a node of release 0.1.0 is in the cluster, a list near the limit may also be recorded in parts.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use tenure::TaskSpec;
+    /// let frames = (0..48).map(|frame| TaskSpec::new("tenure.render", frame.to_string())).collect();
+    /// for submitted in client.submit_all(frames).await? {
+    ///     println!("{} is recorded", submitted.task);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn submit_all(&self, mut tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
+        let is_one_part = |version| fitting(&tasks, version) == tasks.len();
+        if is_one_part(Version::FIRST) {
+            return self.submit_part(tasks).await;
+        }
+        if is_one_part(Version::NEWEST) {
+            match self.submit_part(tasks.clone()).await {
+                // The cluster has its first version, in which a submission is smaller.
+                Err(Error::TooLarge { .. }) => {}
+                result => return result,
+            }
+        }
+        check_tasks(&tasks)?;
+        let mut recorded = Vec::with_capacity(tasks.len());
+        while !tasks.is_empty() {
+            let rest = tasks.split_off(fitting(&tasks, Version::FIRST).min(PART));
+            match self.submit_part(std::mem::replace(&mut tasks, rest)).await {
+                Ok(submitted) => recorded.extend(submitted),
+                Err(why) if recorded.is_empty() => return Err(why),
+                Err(why) => return Err(Error::Partly { recorded, why: Box::new(why) }),
+            }
+        }
+        Ok(recorded)
+    }
+
+    /// Records tasks that fit into one log entry, all or none.
+    pub(crate) async fn submit_part(&self, tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
+        self.submit_planned_part(tasks, BTreeMap::new()).await
+    }
+
+    /// Records tasks that wait for a time or for other tasks, or have a deadline. All are recorded or none, up to 8,192
+    /// tasks with 1 MiB in total.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// use std::time::Duration;
+    /// use tenure::{TaskPlan, TaskSpec, When};
+    ///
+    /// let in_an_hour = TaskPlan { start: Some(When::In(Duration::from_secs(3600))), ..TaskPlan::default() };
+    /// let tasks = vec![
+    ///     (TaskSpec::new("report", "today"), TaskPlan::default()),
+    ///     (TaskSpec::new("report", "later"), in_an_hour),
+    /// ];
+    /// println!("{} tasks are recorded", client.submit_planned(tasks).await?.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if a task waits for one that does not exist, or while a node of an earlier release is in the
+    /// cluster; see [`Error`].
+    pub async fn submit_planned(&self, tasks: Vec<(TaskSpec, TaskPlan)>) -> Result<Vec<Submitted>, Error> {
+        let (tasks, plans): (Vec<_>, Vec<_>) = tasks.into_iter().unzip();
+        let plans = (0..).zip(plans).filter(|(_, plan)| *plan != TaskPlan::default()).collect();
+        self.submit_planned_part(tasks, plans).await
+    }
+
+    /// Does the same for tasks whose plans are listed by their places.
+    #[doc(hidden)]
+    pub async fn submit_planned_part(
+        &self,
+        mut tasks: Vec<TaskSpec>,
+        plans: BTreeMap<u32, TaskPlan>,
+    ) -> Result<Vec<Submitted>, Error> {
+        if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
+            self.require(Version::LARGE_BACKLOG).await?;
+        }
+        let span = SubmitSpan::begin(self, &mut tasks).await;
+        let operation =
+            if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } };
+        let result = self.write(operation).await.and_then(|answer| match answer {
+            Answer::Submitted(submitted) => Ok(submitted),
+            other => Err(unexpected(&other)),
+        });
+        span.end(&result);
+        result
+    }
+
+    /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.task(TaskId(42)); // from a process that did not submit it
+    /// println!("{} bytes", handle.result().await?.len());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn task(&self, task: TaskId) -> Handle<Bytes> {
+        Handle::raw(self.clone(), task)
+    }
+}
+
+impl<T> Submit<T> {
+    fn typed<H>(client: Client, input: &H::Input) -> Self
+    where
+        H: TaskHandler<Input: Serialize, Output = T>,
+        T: DeserializeOwned,
+    {
+        let spec = serde_json::to_vec(input)
+            .map(|payload| TaskSpec::new(H::NAME, payload))
+            .map_err(|error| Error::Codec(format!("cannot convert the input to JSON: {error}")));
+        Self { client, spec, plan: None, decode: from_json }
+    }
+
+    /// Sets a key that makes repeated submissions safe. A second submission with the same key returns the task of the
+    /// first one, even if the input differs. This holds until the record of the task is deleted: an hour after the
+    /// task's end, or the time set with [`keep`](Self::keep).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let first = client.submit_raw("report", "42").key("report-42").await?;
+    /// let again = client.submit_raw("report", "42").key("report-42").await?;
+    /// assert_eq!(first.id(), again.id());
+    /// # Ok(()) }
+    /// ```
+    pub fn key(self, key: impl Into<String>) -> Self {
+        self.with(|spec| spec.once_key = Some(key.into()))
+    }
+
+    /// Sets the number of retries after failed attempts. The default is three. An attempt does not count as failed if
+    /// its worker handed it back or died.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("report", "42").retries(10).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn retries(self, retries: u32) -> Self {
+        self.with(|spec| spec.retries = retries)
+    }
+
+    /// Sets the delay before the first retry. The default is one second. The delay doubles with every further retry.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let handle = client.submit_raw("report", "42").backoff(Duration::from_secs(1)).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn backoff(self, backoff: Duration) -> Self {
+        self.with(|spec| spec.backoff = backoff)
+    }
+
+    /// Sets the time limit of one attempt. By default, there is no limit.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let handle = client.submit_raw("report", "42").attempt_timeout(Duration::from_secs(60)).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn attempt_timeout(self, timeout: Duration) -> Self {
+        self.with(|spec| spec.timeout = timeout)
+    }
+
+    /// Sets the priority. Tasks with a higher priority start first. The default is zero.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("report", "42").priority(10).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn priority(self, priority: i32) -> Self {
+        self.with(|spec| spec.priority = priority)
+    }
+
+    /// Runs the task at most once, without retries. It ends as *lost* if its worker vanishes.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use tenure::TaskEnd;
+    /// let handle = client.submit_raw("pay", "42").at_most_once().await?;
+    /// if handle.result().await == Err(Error::Task(TaskEnd::Lost)) {
+    ///     println!("it may have been paid, and is not paid again");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn at_most_once(self) -> Self {
+        self.with(|spec| {
+            spec.delivery = Delivery::AtMostOnce;
+            spec.retries = 0;
+        })
+    }
+
+    /// Runs the task only on nodes with this label.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("report", "42").needs("gpu", "yes").await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn needs(self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.with(|spec| drop(spec.needs.insert(key.into(), value.into())))
+    }
+
+    /// Sets the tenant. Ready tasks of equal priority are taken in turns between tenants. So a tenant with very many
+    /// tasks does not hold up the others.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("report", "42").tenant("acme").await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
+    pub fn tenant(self, tenant: impl Into<String>) -> Self {
+        self.with(|spec| spec.set_tenant(tenant))
+    }
+
+    /// Sets the time for which the record is kept after the task ended, and with it the output and the key. The default
+    /// is an hour, the minimum ten seconds, the maximum 30 days.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let handle = client.submit_raw("report", "42").key("report-42").keep(Duration::from_secs(24 * 3600)).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn keep(self, keep: Duration) -> Self {
+        self.with(|spec| spec.keep = keep)
+    }
+
+    /// Lets the task start after this time at the earliest. The clock of the cluster counts it, which stands still without a
+    /// master.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let reminder = client.submit_raw("remind", "42").start_in(Duration::from_secs(3600)).await?;
+    /// # drop(reminder);
+    /// # Ok(()) }
+    /// ```
+    pub fn start_in(self, span: Duration) -> Self {
+        self.planned(|plan| plan.start = Some(When::In(span)))
+    }
+
+    /// Lets the task start on this date at the earliest, by the wall clock of the master.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::{Duration, SystemTime};
+    /// let tomorrow = SystemTime::now() + Duration::from_secs(24 * 3600);
+    /// let reminder = client.submit_raw("remind", "42").start_at(tomorrow).await?;
+    /// # drop(reminder);
+    /// # Ok(()) }
+    /// ```
+    pub fn start_at(self, date: SystemTime) -> Self {
+        self.planned(|plan| plan.start = Some(When::At(unix_time(date))))
+    }
+
+    /// Lets the task fail if it has not ended after this time. A worker that still runs it is told to stop, and a later
+    /// result does not count.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let handle = client.submit_raw("report", "42").deadline_in(Duration::from_secs(600)).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn deadline_in(self, span: Duration) -> Self {
+        self.planned(|plan| plan.deadline = Some(When::In(span)))
+    }
+
+    /// Lets the task fail if it has not ended by this date, like [`deadline_in`](Self::deadline_in).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::{Duration, SystemTime};
+    /// let soon = SystemTime::now() + Duration::from_secs(600);
+    /// let handle = client.submit_raw("report", "42").deadline_at(soon).await?;
+    /// # drop(handle);
+    /// # Ok(()) }
+    /// ```
+    pub fn deadline_at(self, date: SystemTime) -> Self {
+        self.planned(|plan| plan.deadline = Some(When::At(unix_time(date))))
+    }
+
+    /// Lets the task start when all of these tasks are done, at most 1,000. It fails if one of them ends without a result.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let parts = [client.submit_raw("part", "1").await?.id(), client.submit_raw("part", "2").await?.id()];
+    /// let whole = client.submit_raw("whole", "").after(parts).await?;
+    /// # drop(whole);
+    /// # Ok(()) }
+    /// ```
+    pub fn after(self, tasks: impl IntoIterator<Item = TaskId>) -> Self {
+        self.planned(|plan| plan.after.extend(tasks))
+    }
+
+    /// Lets the task start when all tasks that it waits for have ended, however they end.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let work = client.submit_raw("work", "42").await?;
+    /// let cleanup = client.submit_raw("cleanup", "42").after([work.id()]).any_end().await?;
+    /// # drop(cleanup);
+    /// # Ok(()) }
+    /// ```
+    pub fn any_end(self) -> Self {
+        self.planned(|plan| plan.any_end = true)
+    }
+
+    /// Lets the task run only under the limit with this name, which [`Client::set_limit`] sets. While it waits for
+    /// that, it takes no slot of a worker. Call this again for further limits; a task can name 16. A name without a
+    /// limit has no effect until the limit is set.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let copy = client.submit_raw("copy", "42").limit("ceph").await?;
+    /// # drop(copy);
+    /// # Ok(()) }
+    /// ```
+    pub fn limit(self, name: impl Into<String>) -> Self {
+        self.planned(|plan| {
+            plan.limits.names.insert(name.into());
+        })
+    }
+
+    /// Lets only one task at a time run for this key.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let invoice = client.submit_raw("invoice", "42").one_per("customer-17").await?;
+    /// # drop(invoice);
+    /// # Ok(()) }
+    /// ```
+    pub fn one_per(self, key: impl Into<String>) -> Self {
+        self.planned(|plan| plan.limits.one_per = Some(key.into()))
+    }
+
+    fn planned(mut self, change: impl FnOnce(&mut TaskPlan)) -> Self {
+        change(self.plan.get_or_insert_default());
+        self
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut TaskSpec)) -> Self {
+        if let Ok(spec) = &mut self.spec {
+            change(spec);
+        }
+        self
+    }
+}
+
+impl Submit<Bytes> {
+    fn raw(client: Client, spec: TaskSpec) -> Self {
+        Self { client, spec: Ok(spec), plan: None, decode: Ok }
+    }
+}
+
+impl<T: 'static> IntoFuture for Submit<T> {
+    type Output = Result<Handle<T>, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let Self { client, spec, plan, decode } = self;
+            let plans = plan.map(|plan| (0, plan)).into_iter().collect();
+            let submitted = client.submit_planned_part(vec![spec?], plans).await?;
+            let first = submitted.first().ok_or_else(|| Error::Codec("the cluster recorded no task".into()))?;
+            Ok(Handle { client, task: first.task, is_fresh: first.fresh, decode })
+        })
+    }
+}
+
+impl Handle<Bytes> {
+    fn raw(client: Client, task: TaskId) -> Self {
+        Self { client, task, is_fresh: false, decode: Ok }
+    }
+}
+
+impl<T> Handle<T> {
+    /// Returns the task's id.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("report", "42").await?;
+    /// println!("tenure task get {}", handle.id());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn id(&self) -> TaskId {
+        self.task
+    }
+
+    /// Returns true if this submission created the task, and false if its key belonged to an existing one.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let handle = client.submit_raw("report", "42").key("report-42").await?;
+    /// if !handle.is_fresh() {
+    ///     println!("somebody had asked for it");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn is_fresh(&self) -> bool {
+        self.is_fresh
+    }
+
+    /// Waits until the task has ended, without a time limit and across changes of the master. Cancellation safe:
+    /// dropping the future does not affect the task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let report = client.submit_raw("report", "42").await?.result().await?;
+    /// println!("{} bytes", report.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Task`] if the task ended without a result; see [`Error`]. A missing quorum does not end the wait.
+    pub async fn result(&self) -> Result<T, Error> {
+        loop {
+            match self.client.wait(self.task, SLICE).await {
+                Ok(task) if task.state.is_final() => return self.outcome(task.state),
+                Ok(_) => {}
+                Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns the task as soon as it has ended, or its current state after `patience`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # use std::time::Duration;
+    /// let task = client.task(TaskId(42)).wait(Duration::from_secs(5)).await?;
+    /// println!("after five seconds at most: {:?}", task.state);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn wait(&self, patience: Duration) -> Result<TaskView, Error> {
+        self.client.wait(self.task, patience).await
+    }
+
+    /// Returns the current state of the task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let task = client.task(TaskId(42)).view().await?;
+    /// println!("now: {:?}, after {} attempts", task.state, task.attempts);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn view(&self) -> Result<TaskView, Error> {
+        self.wait(Duration::ZERO).await
+    }
+
+    /// Cancels the task if it has not ended.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.task(TaskId(42)).cancel("the user closed the page").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Ended`] if the task has ended already; see [`Error`].
+    pub async fn cancel(&self, reason: impl Into<String>) -> Result<(), Error> {
+        self.client.write(Operation::Cancel { task: self.task, reason: reason.into() }).await.map(drop)
+    }
+
+    fn outcome(&self, state: TaskState) -> Result<T, Error> {
+        match state {
+            TaskState::Done { output, .. } => (self.decode)(output),
+            TaskState::Failed { message, .. } => Err(Error::Task(TaskEnd::Failed(message))),
+            TaskState::Cancelled { reason, .. } => Err(Error::Task(TaskEnd::Cancelled(reason))),
+            TaskState::Lost { .. } => Err(Error::Task(TaskEnd::Lost)),
+            TaskState::Pending { .. } | TaskState::Assigned { .. } => {
+                Err(Error::Codec("the task has not ended".into()))
+            }
+        }
+    }
+}
+
+fn from_json<T: DeserializeOwned>(output: Bytes) -> Result<T, Error> {
+    task::decode(&output).map_err(|error| Error::Codec(format!("cannot decode the output: {error}")))
+}
+
+/// Time limit of one query. The next query continues the wait.
+const SLICE: Duration = Duration::from_secs(20);
+
+/// Pause between two queries while the cluster cannot answer.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Number of tasks in one part of a list that is too long for one log entry. Small parts leave the master time for
+/// other clients.
+const PART: usize = 512;

@@ -1,0 +1,97 @@
+//! The file `cluster` in the data folder, which holds the cluster's name.
+//!
+//! The log identifies its cluster by a number, but users know the name. If a node is started with the data folder of
+//! another cluster by mistake, its peers refuse it, and it would wait forever. Therefore the name is compared before
+//! anything starts.
+//!
+//! # Invariants
+//!
+//! * The name is written only when the node is in a cluster. A failed start with a wrong name leaves no file.
+//! * The name is durable before the node reports that it is in a cluster.
+//! * An empty or torn file contains no name. It is written again after the node has heard a master, which proves the
+//!   name.
+
+use std::path::{Path, PathBuf};
+
+use actors::store::Note;
+use api::diagnostic::{Code, Diagnostic};
+
+/// The path of the file.
+#[derive(Clone, Debug)]
+pub struct NameFile(PathBuf);
+
+impl NameFile {
+    /// Returns the path in this folder. The folder need not exist yet.
+    pub fn new(folder: &Path) -> Self {
+        Self(folder.join("cluster"))
+    }
+
+    /// Refuses a folder that belongs to a cluster of another name.
+    pub fn check(&self, cluster: &str) -> Result<(), Diagnostic> {
+        let Some(found) = self.read().filter(|found| found != cluster) else { return Ok(()) };
+        let folder = self.0.parent().unwrap_or(&self.0).display();
+        Err(Diagnostic::new(
+            Code::WrongCluster,
+            format!(
+                "the data folder {folder} belongs to the cluster named `{}`, not `{cluster}`",
+                found.escape_debug()
+            ),
+        )
+        .hint(format!(
+            "to use this folder, set --cluster to {}; for another cluster, choose another folder with --data",
+            found.escape_debug()
+        )))
+    }
+
+    /// Returns the file with its content, ready to be written.
+    pub fn note(&self, cluster: &str) -> Note {
+        Note { path: self.0.clone(), text: format!("{cluster}\n") }
+    }
+
+    /// Writes the name if the file is missing or contains no name.
+    pub fn restore(&self, cluster: &str) {
+        if self.read().is_none()
+            && let Err(error) = self.note(cluster).write()
+        {
+            // The file is needed only for the comparison at the next start.
+            tracing::warn!(%error, "cannot write the cluster's name into the data folder");
+        }
+    }
+
+    /// Returns the name, if the file is complete. If it cannot be read, the store reports the problem of the folder.
+    pub fn read(&self) -> Option<String> {
+        let text = std::fs::read_to_string(&self.0).ok()?;
+        let name = text.strip_suffix('\n')?;
+        (!name.is_empty() && !name.contains('\0')).then(|| name.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_belongs_to_one_cluster() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = NameFile::new(folder.path());
+        assert_eq!(file.check("photos"), Ok(()), "nobody's yet");
+        file.note("photos").write().unwrap();
+        file.restore("music");
+        assert_eq!(file.check("photos"), Ok(()));
+        let error = file.check("music").unwrap_err();
+        assert_eq!(error.code, Code::WrongCluster);
+        assert!(error.message.contains("`photos`, not `music`"), "{}", error.message);
+    }
+
+    #[test]
+    fn a_torn_name_is_nobodys_and_is_written_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = NameFile::new(folder.path());
+        for torn in ["", "\0\0\0\0\0\0\0", "pho", "\n"] {
+            std::fs::write(folder.path().join("cluster"), torn).unwrap();
+            assert_eq!(file.check("photos"), Ok(()), "{torn:?}");
+            file.restore("photos");
+            assert_eq!(std::fs::read_to_string(folder.path().join("cluster")).unwrap(), "photos\n");
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! Connects membership with the rest of the node. Membership events become updates for the actors and rows for users.
+//! The replica's state is sent to the other members as tags.
+//!
+//! # Invariants
+//!
+//! * Gossip never grants or ends a right. An update can only cause an earlier check.
+//! * A member of another cluster is shown to users, but this node does not link to it or count on it.
+//! * A node reports that it is in a cluster only after its genesis is durable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use actors::{JoinAddresses, Mastership, MemberUpdate, MembershipFeed};
+use membership::{Config, Event, EventStream, Membership, Timing, View};
+use protocol::effects::Part;
+use protocol::{ClusterId, NodeId, Profile};
+use sdk::error::StartError;
+use security::{Keyring, Keys, audit};
+use tokio::sync::watch;
+
+use crate::cluster::member_file::Known;
+use crate::cluster::member_tags::{CLUSTER, FORGETFUL, HTTP, NAME, PART, foreign_cluster, part, part_word, row, rows};
+use crate::cluster::members::Sightings;
+use crate::cluster::node_access::{Identity, Member};
+use crate::cluster::secrets;
+use crate::node::start_errors;
+
+/// The settings of a node that membership needs.
+pub(crate) struct Settings<'a> {
+    pub(crate) profile: Profile,
+    /// The address to listen at.
+    pub(crate) listen: SocketAddr,
+    /// The addresses of the join list.
+    pub(crate) join: &'a JoinAddresses,
+    /// Members that were stored before the restart.
+    pub(crate) known: &'a [Known],
+    pub(crate) keyring: Option<&'a Arc<Keyring>>,
+    pub(crate) is_insecure: bool,
+}
+
+/// Starts membership at the same address as the links, but with UDP.
+pub(crate) fn start(
+    identity: &Identity,
+    settings: &Settings<'_>,
+    tags: BTreeMap<String, String>,
+) -> Result<(Membership, EventStream), StartError> {
+    let config = Config {
+        node: identity.node,
+        incarnation: identity.incarnation,
+        cluster: identity.cluster.clone(),
+        bind: settings.listen,
+        advertise: Some(identity.link),
+        link: identity.link,
+        seeds: seeds(settings.join, settings.known),
+        timing: timing(settings.profile),
+        tags,
+        keyring: settings.keyring.cloned(),
+        insecure: settings.is_insecure,
+    };
+    Membership::start(config).map_err(start_errors::membership)
+}
+
+/// Passes new addresses of the join list to membership, as long as the node runs.
+pub(crate) async fn follow_names(mut join: watch::Receiver<JoinAddresses>, known: Vec<Known>, membership: Membership) {
+    while join.changed().await.is_ok() {
+        let seeds = seeds(&join.borrow_and_update(), &known);
+        membership.set_seeds(seeds);
+    }
+}
+
+/// Returns the tags that this node sends to the other members. `ids` has the public names of its secrets.
+pub(crate) fn tags(
+    identity: &Identity,
+    cluster: ClusterId,
+    part: Part,
+    ids: Option<String>,
+) -> BTreeMap<String, String> {
+    let mut tags = BTreeMap::from([(NAME.to_owned(), identity.name.clone())]);
+    if let Some(http) = identity.http {
+        tags.insert(HTTP.to_owned(), http.to_string());
+    }
+    if cluster != ClusterId::NONE {
+        tags.insert(CLUSTER.to_owned(), cluster.to_string());
+    }
+    if let Some(word) = part_word(part) {
+        tags.insert(PART.to_owned(), word.to_owned());
+    }
+    if identity.is_forgetful {
+        tags.insert(FORGETFUL.to_owned(), String::new());
+    }
+    if let Some(ids) = ids {
+        tags.insert(secrets::TAG.to_owned(), ids);
+    }
+    tags
+}
+
+/// Passes membership events to the actors and to the log.
+pub(crate) async fn pass_on(
+    mut events: EventStream,
+    membership: Membership,
+    membership_feed: MembershipFeed,
+    mut mastership: watch::Receiver<Mastership>,
+    sightings: Arc<Sightings>,
+) {
+    let mut reporter =
+        Reporter { membership_feed, cluster: mastership.borrow_and_update().cluster, foreigners: BTreeSet::new() };
+    loop {
+        tokio::select! {
+            event = events.next() => {
+                let Some(event) = event else { return };
+                log(&event);
+                sightings.note(&event);
+                reporter.tell(event);
+            }
+            // Members can be recognised as foreign only when this node is in a cluster itself.
+            Ok(()) = mastership.changed() => {
+                let cluster = mastership.borrow_and_update().cluster;
+                if std::mem::replace(&mut reporter.cluster, cluster) != cluster {
+                    membership.members().active().for_each(|member| reporter.here(member));
+                }
+            }
+        }
+    }
+}
+
+/// Converts membership events into updates for the actors.
+struct Reporter {
+    membership_feed: MembershipFeed,
+    /// The cluster of this node.
+    cluster: ClusterId,
+    /// Members of other clusters that were logged already.
+    foreigners: BTreeSet<NodeId>,
+}
+
+impl Reporter {
+    fn tell(&mut self, event: Event) {
+        match event {
+            Event::Snapshot(view) => view.active().for_each(|member| self.here(member)),
+            Event::Joined(member)
+            | Event::Rejoined(member)
+            | Event::Restarted { new: member, .. }
+            | Event::TagsChanged(member) => self.here(&member),
+            Event::Suspected(node) => self.membership_feed.tell(MemberUpdate::Suspected(node)),
+            Event::Failed(member) => {
+                self.membership_feed.tell(MemberUpdate::Down { node: member.node, incarnation: member.incarnation });
+            }
+            Event::Left(member) => self.membership_feed.tell(MemberUpdate::Left(member.node)),
+            Event::DuplicateNode(_) => self.membership_feed.tell(MemberUpdate::Doubled),
+            Event::Forgotten(node) => drop(self.foreigners.remove(&node)),
+            Event::Refuted(_) | Event::Master { .. } | Event::Isolated | Event::Connected | Event::SelfDeclaredDown => {
+            }
+        }
+    }
+
+    fn here(&mut self, member: &membership::Member) {
+        if let Some(theirs) = foreign_cluster(member, self.cluster) {
+            if self.foreigners.insert(member.node) {
+                let (name, ours) = (row(member).name, self.cluster);
+                tracing::warn!(
+                    node = %member.node,
+                    addr = %member.link,
+                    "{name} is ignored: it belongs to another cluster of this name, {theirs}, and not to this one, \
+                     {ours}; {IF_RECOVERED}"
+                );
+            }
+            return self.membership_feed.tell(MemberUpdate::Foreign(member.node));
+        }
+        let is_forgetful = member.tags.contains_key(FORGETFUL);
+        let name = hash(&row(member).name);
+        self.membership_feed.tell(MemberUpdate::Here {
+            node: member.node,
+            link: member.link,
+            part: part(member),
+            is_forgetful,
+            name,
+        });
+        // Tags may arrive later than the member itself. A member with a cluster id is in a cluster.
+        if member.tags.contains_key(CLUSTER) {
+            self.membership_feed.tell(MemberUpdate::ClusterExists);
+        }
+    }
+}
+
+/// Remedy for a node whose cluster was recovered without it. Both clusters log this, and it applies to one of them.
+pub(crate) const IF_RECOVERED: &str = "if that cluster was made from the data of this one \
+    (`tenure node recover`, `tenure backup restore`), let the nodes of this one join it with new data folders";
+
+/// Returns the members of other clusters with the same name, each with the id of its cluster.
+pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, String> {
+    let theirs = |member: &membership::Member| Some((member.node, foreign_cluster(member, ours)?.to_owned()));
+    view.members.values().filter_map(theirs).collect()
+}
+
+/// Sends the cluster, the role and the secrets of this node to the other members, and announces the master if it is this
+/// node.
+pub(crate) async fn show(
+    identity: Identity,
+    mut mastership: watch::Receiver<Mastership>,
+    mut keys: Option<watch::Receiver<Arc<Keys>>>,
+    membership: Membership,
+) {
+    let mut shown = tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
+    loop {
+        let now = *mastership.borrow_and_update();
+        let tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
+        if tags != shown {
+            shown.clone_from(&tags);
+            if let Err(error) = membership.set_tags(tags) {
+                tracing::warn!(%error, "cannot tell the other members the cluster of this node");
+            }
+        }
+        if now.is_master(identity.node) {
+            membership.announce_master(now.epoch, identity.node);
+        }
+        tokio::select! {
+            changed = mastership.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = secrets::changed(keys.as_mut()) => {}
+        }
+    }
+}
+
+/// Returns the visible members, this node first.
+pub(crate) fn members(membership: &Membership) -> Vec<Member> {
+    rows(&membership.members())
+}
+
+/// Returns the members that store nothing on disk, according to their tags.
+pub(crate) fn forgetful(membership: &Membership) -> BTreeSet<NodeId> {
+    let view = membership.members();
+    let all = std::iter::once(&view.me).chain(view.members.values());
+    all.filter(|member| member.tags.contains_key(FORGETFUL)).map(|member| member.node).collect()
+}
+
+/// Returns a hash of the name, which is the same within one process.
+fn hash(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn log(event: &Event) {
+    let name = |member: &membership::Member| row(member).name;
+    record(event);
+    match event {
+        Event::Failed(member) => tracing::warn!(node = %member.node, "{} does not answer any more", name(member)),
+        Event::Left(member) => tracing::info!(node = %member.node, "{} left", name(member)),
+        Event::Restarted { new, .. } => tracing::info!(node = %new.node, "{} has restarted", name(new)),
+        Event::Rejoined(member) => tracing::info!(node = %member.node, "{} answers again", name(member)),
+        Event::Isolated => tracing::warn!("no other member answers"),
+        other => tracing::debug!(?other, "membership"),
+    }
+}
+
+/// Records the members that come and go.
+fn record(event: &Event) {
+    let facts = |member: &membership::Member| (member.node.to_string(), row(member).name);
+    let event = match event {
+        Event::Joined(member) | Event::Rejoined(member) | Event::Restarted { new: member, .. } => {
+            let ((node, name), address) = (facts(member), member.link.to_string());
+            audit::Event::NodeJoined { node, name, address }
+        }
+        Event::Left(member) => {
+            let (node, name) = facts(member);
+            audit::Event::NodeLeft { node, name }
+        }
+        Event::Failed(member) => {
+            let (node, name) = facts(member);
+            audit::Event::NodeLost { node, name }
+        }
+        _ => return,
+    };
+    audit::record(&event);
+}
+
+/// Returns the addresses at which this node looks for others. Those of the join list come first, because membership
+/// uses only a limited number.
+fn seeds(join: &JoinAddresses, known: &[Known]) -> Vec<SocketAddr> {
+    let mut seen = BTreeSet::new();
+    let all = join.addresses.iter().copied().chain(known.iter().map(|known| known.gossip));
+    all.filter(|addr| seen.insert(*addr)).collect()
+}
+
+fn timing(profile: Profile) -> Timing {
+    if profile == Profile::DEV {
+        Timing::DEV
+    } else if profile == Profile::WAN {
+        Timing::WAN
+    } else {
+        Timing::LAN
+    }
+}

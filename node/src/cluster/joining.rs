@@ -1,0 +1,507 @@
+//! The credentials of a worker that joins with a token and has no secret: it buys them once, stores them in the data
+//! folder, and renews them by itself.
+//!
+//! # Invariants
+//!
+//! * The key pair is durable before the worker uses its token. If the answer is lost, or the worker crashes, it repeats
+//!   the request with the same key, and gets the same credentials.
+//! * A token that the worker has used is never sent again after its credentials are stored. So its file may stay in the
+//!   settings of the node.
+//! * Only the owner can read the file.
+//! * A data folder belongs either to a node with the secret or to a worker. So no node that may have voted loses its
+//!   rights, and no worker gets some.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use actors::links::cluster::{CredentialsError, ask_for_credentials};
+use api::address;
+use api::diagnostic::{Code, Diagnostic};
+use membership::Membership;
+use protocol::effects::Part;
+use security::{Grant, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc};
+
+use crate::cluster::{member_tags, secrets};
+
+/// The credentials of a worker.
+pub(crate) struct Credentials {
+    pair: KeyPair,
+    grant: Grant,
+    /// The [`mark`] of the token that the worker has used.
+    used: Option<String>,
+    /// The file with the credentials. An ephemeral worker has none.
+    file: Option<PathBuf>,
+    /// The display name of the worker.
+    name: String,
+    /// The addresses of members that the join token names. Empty if the credentials come from the file.
+    pub(crate) addresses: Vec<String>,
+}
+
+/// The content of the file with the credentials.
+struct Stored {
+    pair: KeyPair,
+    /// `None` before a member has admitted the worker.
+    grant: Option<Grant>,
+    /// The [`mark`] of the token that the worker has used.
+    used: Option<String>,
+}
+
+/// Returns true if the data folder belongs to a worker.
+#[doc(hidden)]
+pub fn is_worker(folder: &Path) -> bool {
+    path(folder).exists()
+}
+
+/// Returns the credentials of a worker: those in the data folder, or new ones for a join token. `None` if this node is
+/// no worker.
+pub(crate) async fn open(
+    cluster: &str,
+    folder: Option<&Path>,
+    token_file: Option<PathBuf>,
+    name: &str,
+) -> Result<Option<Credentials>, Diagnostic> {
+    let file = folder.map(path);
+    let (pair, grant, used) = match file.as_deref().map(read).transpose()?.flatten() {
+        Some(Stored { pair, grant, used }) => (Some(pair), grant, used),
+        None => (None, None, None),
+    };
+    let name = name.to_owned();
+    let token = match token_file {
+        Some(token_file) => token(token_file).await.map(Some),
+        None => Ok(None),
+    };
+    let mut earlier = None;
+    if let (Some(pair), Some(grant)) = (pair.clone(), grant) {
+        // Another token replaces credentials that cannot be renewed: they are too old, or the worker was removed.
+        let is_other = |token: &Option<JoinToken>| token.as_ref().is_some_and(|token| used != Some(mark(token)));
+        let is_needed = token.as_ref().is_ok_and(is_other);
+        let (file, name) = (file.clone(), name.clone());
+        let credentials = Credentials { pair, grant, used, file, name, addresses: Vec::new() };
+        if !is_needed {
+            return Ok(Some(credentials));
+        }
+        earlier = Some(credentials);
+    }
+    let Some(token) = token? else {
+        return if pair.is_none() { Ok(None) } else { Err(incomplete(file.as_deref())) };
+    };
+    if let Some(folder) = folder.filter(|folder| pair.is_none() && actors::store::has_log(folder)) {
+        return Err(other_folder(folder));
+    }
+    let pair = match pair {
+        Some(pair) => pair,
+        None => {
+            let pair = KeyPair::generate();
+            store(file.as_deref(), &pair, None, None)?;
+            pair
+        }
+    };
+    let grant = match (buy(cluster, &pair, &token, &name).await, earlier) {
+        (Ok(grant), _) => grant,
+        (Err(error), Some(earlier)) if earlier.grant.knows(&token) => {
+            tracing::warn!("the join token was not used, and the earlier certificate stays in use: {}", error.message);
+            return Ok(Some(earlier));
+        }
+        (Err(error), _) => return Err(error),
+    };
+    let used = Some(mark(&token));
+    store(file.as_deref(), &pair, Some(&grant), used.as_deref())?;
+    tracing::info!("the cluster has admitted this node as a worker; it needs no token any more");
+    let addresses = token.addresses().to_vec();
+    Ok(Some(Credentials { pair, grant, used, file, name, addresses }))
+}
+
+/// Returns the error that [`open`] would return before it asks a member. A token on standard input or in a pipe is not
+/// read.
+pub(crate) fn rehearse(folder: Option<&Path>, token_file: Option<&Path>) -> Result<(), Diagnostic> {
+    let file = folder.map(path);
+    let stored = file.as_deref().map(read).transpose()?.flatten();
+    if stored.as_ref().is_some_and(|stored| stored.grant.is_some()) {
+        return Ok(());
+    }
+    let Some(token_file) = token_file else {
+        return if stored.is_none() { Ok(()) } else { Err(incomplete(file.as_deref())) };
+    };
+    let is_pipe = token_file.metadata().is_ok_and(|file| !file.is_file() && !file.is_dir());
+    if token_file != Path::new(STDIN) && !is_pipe {
+        read_token(token_file)?;
+    }
+    let other = folder.filter(|folder| stored.is_none() && actors::store::has_log(folder));
+    other.map_or(Ok(()), |folder| Err(other_folder(folder)))
+}
+
+impl Credentials {
+    /// Returns the keys for links and gossip.
+    pub(crate) fn keyring(&self, cluster: &str) -> Result<Arc<Keyring>, Diagnostic> {
+        Keyring::of_worker(cluster, self.pair.clone(), &self.grant).map_err(|_| incomplete(self.file.as_deref()))
+    }
+
+    /// Returns true if the credentials should be renewed: because of their age, because members have other secrets, or
+    /// because this worker hears no member. Then they may have replaced the secret while it was away, and drop its
+    /// gossip.
+    fn are_due(&self, keyring: &Keyring, heard: &Heard) -> bool {
+        let own = keyring.keys().ids().join(",");
+        let is_other = heard.said.iter().any(|ids| *ids != own) || heard.silent >= SILENT_LOOKS;
+        self.grant.is_due(unix_time()) || is_other && heard.answered.as_ref() != Some(&heard.said)
+    }
+
+    async fn renew(&mut self, keyring: &Keyring, members: &[SocketAddr]) -> Result<(), String> {
+        let newcomer = Newcomer::with_grant(keyring.cluster(), &self.pair, &self.grant);
+        let newcomer = newcomer.map_err(|error| error.to_string())?;
+        let mut last = "no member that holds the log is known".to_owned();
+        for &member in members {
+            match ask_for_credentials(&newcomer, member, &self.name, None).await {
+                Ok(grant) => {
+                    keyring.renew(&grant).map_err(|error| error.to_string())?;
+                    self.grant = grant;
+                    let stored = store(self.file.as_deref(), &self.pair, Some(&self.grant), self.used.as_deref());
+                    return stored.map_err(|why| why.message);
+                }
+                Err(CredentialsError::Refused(why)) => return Err(why),
+                Err(CredentialsError::NoAnswer(why)) => last = why,
+            }
+        }
+        Err(last)
+    }
+}
+
+/// The secrets of the members, as a worker hears of them by gossip.
+#[derive(Default)]
+struct Heard {
+    /// The values of the tag [`secrets::TAG`] of the members that hold the log.
+    said: BTreeSet<String>,
+    /// The same values when the worker got its credentials, or had no reason to renew them.
+    answered: Option<BTreeSet<String>>,
+    /// The number of looks since the last one at which there was a member.
+    silent: u32,
+}
+
+impl Heard {
+    fn look(&mut self, said: BTreeSet<String>) {
+        self.silent = if said.is_empty() { self.silent.saturating_add(1) } else { 0 };
+        self.said = said;
+    }
+
+    fn answer(&mut self) {
+        self.answered = Some(self.said.clone());
+    }
+}
+
+/// Renews the credentials as long as the node runs. `known` has addresses of nodes for a worker that hears no member.
+pub(crate) async fn keep(
+    mut credentials: Credentials,
+    keyring: Arc<Keyring>,
+    membership: Membership,
+    known: Vec<SocketAddr>,
+) {
+    let mut heard = Heard::default();
+    let mut told = String::new();
+    loop {
+        let view = membership.members();
+        let holders = || view.active().filter(|member| member_tags::part(member) != Part::Outside);
+        heard.look(holders().filter_map(|member| member.tags.get(secrets::TAG).cloned()).collect());
+        if credentials.are_due(&keyring, &heard) {
+            let mut members: Vec<SocketAddr> = holders().map(|member| member.link).collect();
+            if members.is_empty() {
+                members.extend(known.iter().take(KNOWN_MAX));
+            }
+            match credentials.renew(&keyring, &members).await {
+                Ok(()) => {
+                    tracing::info!("the certificate of this worker was renewed");
+                    told.clear();
+                    heard.answer();
+                }
+                Err(why) if why != told => {
+                    tracing::warn!("the certificate of this worker was not renewed: {why}");
+                    told = why;
+                }
+                Err(_) => {}
+            }
+        } else if heard.silent == 0 {
+            heard.answer();
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Asks the members that the token names for credentials, until one answers.
+async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Result<Grant, Diagnostic> {
+    let newcomer = Newcomer::with_token(cluster, pair, token)
+        .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare the request to join: {error}")))?;
+    let begin = Instant::now();
+    let mut last = "the join token names no member".to_owned();
+    while begin.elapsed() < PATIENCE {
+        for address in token.addresses() {
+            let found = match tokio::net::lookup_host(address).await {
+                Ok(mut found) => found.next(),
+                Err(error) => {
+                    last = format!("{address}: {error}");
+                    None
+                }
+            };
+            let Some(found) = found else { continue };
+            match ask_for_credentials(&newcomer, found, name, Some(token.secret())).await {
+                Ok(grant) => return Ok(grant),
+                Err(CredentialsError::Refused(why)) => {
+                    return Err(Diagnostic::new(Code::Config, format!("the cluster refuses this worker: {why}"))
+                        .hint("run `tenure join-token new` on a member for another token"));
+                }
+                Err(CredentialsError::NoAnswer(why)) => last = why,
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    let error = Diagnostic::new(Code::Unreachable, format!("no member has admitted this worker within {PATIENCE:?}"));
+    if newcomer.doubts_clocks() {
+        let now = utc(unix_time());
+        return Err(error
+            .cause(format!("the certificate of a member is not valid by the clock of this machine, which shows {now}"))
+            .hint("set the clock: it may differ from those of the members by an hour at most; the token is not used"));
+    }
+    Err(error
+        .cause(last)
+        .hint("check that this machine reaches the addresses at the end of the join token; the token is still valid"))
+}
+
+/// Reads the join token in a file.
+async fn token(path: PathBuf) -> Result<JoinToken, Diagnostic> {
+    // The file may be a terminal, which blocks.
+    let read = tokio::task::spawn_blocking(move || read_token(&path)).await;
+    read.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?
+}
+
+fn read_token(path: &Path) -> Result<JoinToken, Diagnostic> {
+    let line = line(path);
+    let wrong = |why: String| {
+        Diagnostic::new(Code::Config, format!("no join token in {}: {why}", path.display()))
+            .hint("write the line that `tenure join-token new` prints into the file")
+    };
+    // A token instead of a path must not be repeated in an error.
+    if line.is_err() && is_secret_text(path) {
+        return Err(Diagnostic::new(Code::Config, "a join token on the command line is visible to other users")
+            .hint("write it into a file, and name the file"));
+    }
+    let line = line.map_err(|error| wrong(error.to_string()))?;
+    let token = line.parse::<JoinToken>().map_err(|error| wrong(error.to_string()))?;
+    if token.addresses().is_empty() {
+        return Err(wrong("it names no member".to_owned()));
+    }
+    if let Some((at, why)) = token.addresses().iter().find_map(|at| Some((at, address::check(at).err()?))) {
+        return Err(wrong(format!("the address `{}` cannot be used: {why}", at.escape_debug())));
+    }
+    Ok(token)
+}
+
+/// Returns the first line with content.
+fn line(path: &Path) -> io::Result<String> {
+    // Standard input may be a socket, as under `ssh`, or the terminal of another user. Then its path cannot be opened.
+    let source: Box<dyn io::Read> =
+        if path == Path::new(STDIN) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    for line in BufReader::new(source.take(TOKEN_MAX)).lines() {
+        let line = line?.trim_start_matches('\u{feff}').trim().to_owned();
+        if !line.is_empty() && !line.starts_with('#') {
+            return Ok(line);
+        }
+    }
+    Err(io::Error::new(ErrorKind::UnexpectedEof, "it is empty"))
+}
+
+/// Returns the path of the credentials in a data folder.
+fn path(folder: &Path) -> PathBuf {
+    folder.join("worker")
+}
+
+/// Returns a text that tells a join token from others, and with which no worker can join.
+fn mark(token: &JoinToken) -> String {
+    token_hash(&token.secret()).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Reads the credentials; `None` if there is no file.
+fn read(path: &Path) -> Result<Option<Stored>, Diagnostic> {
+    let unusable = |why: String| {
+        Diagnostic::new(Code::DataFolder, format!("cannot use {}: {why}", path.display()))
+            .hint("to join again, use an empty data folder and another join token")
+    };
+    let mut text = String::new();
+    match File::open(path).and_then(|file| file.take(FILE_MAX).read_to_string(&mut text)) {
+        Ok(_) => {
+            let (pair, grant) = KeyPair::parse(&text).map_err(|error| unusable(error.to_string()))?;
+            let used = text.lines().find_map(|line| line.strip_prefix(USED)).map(str::to_owned);
+            Ok(Some(Stored { pair, grant, used }))
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(unusable(error.to_string())),
+    }
+}
+
+/// Stores a key pair with its credentials, unless the worker is ephemeral.
+fn store(file: Option<&Path>, pair: &KeyPair, grant: Option<&Grant>, used: Option<&str>) -> Result<(), Diagnostic> {
+    let Some(file) = file else { return Ok(()) };
+    let mut text = pair.to_text(grant);
+    if let Some(used) = used {
+        text.push_str(&format!("{USED}{used}\n"));
+    }
+    write(file, &text)
+}
+
+/// Writes a text durably into a file that only its owner can read.
+fn write(path: &Path, text: &str) -> Result<(), Diagnostic> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let replace = || -> io::Result<()> {
+        if !folder.exists() {
+            private_folder(folder)?;
+        }
+        // Only the owner can read a temporary file.
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(folder)?.sync_all()
+    };
+    replace().map_err(|error| Diagnostic::new(Code::DataFolder, format!("cannot write {}: {error}", path.display())))
+}
+
+fn private_folder(folder: &Path) -> io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
+}
+
+/// Returns the error for credentials that a worker has not got completely.
+fn incomplete(file: Option<&Path>) -> Diagnostic {
+    let place = file.map_or_else(String::new, |file| format!(" in {}", file.display()));
+    Diagnostic::new(Code::DataFolder, format!("the credentials of this worker{place} are not complete"))
+        .hint("start it again with --join-token")
+}
+
+/// Returns the error for a data folder that belongs to a node with the secret.
+fn other_folder(folder: &Path) -> Diagnostic {
+    Diagnostic::new(Code::DataFolder, format!("the data folder {} belongs to a node without a token", folder.display()))
+        .hint("a worker needs a data folder of its own: choose another one with --data")
+}
+
+/// The path of standard input.
+pub const STDIN: &str = "/dev/stdin";
+
+/// The beginning of the line with the mark of the used token. [`KeyPair::parse`] ignores this line.
+const USED: &str = "used ";
+
+/// Interval between two checks if the credentials must be renewed.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// Number of checks without any member after which other secrets may be the reason.
+const SILENT_LOOKS: u32 = 3;
+
+/// Maximum number of known addresses that a worker asks if it hears no member.
+const KNOWN_MAX: usize = 16;
+
+/// Time in which a member must admit a new worker.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Pause before the members are asked again.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Maximum size of a file with a join token, in bytes.
+const TOKEN_MAX: u64 = 16 * 1024;
+
+/// Maximum size of a file with credentials, in bytes.
+const FILE_MAX: u64 = 64 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use security::Name;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::fixtures::keyring;
+
+    async fn open(folder: &Path, token: Option<&Path>) -> Result<Option<Credentials>, Diagnostic> {
+        super::open("photos", Some(folder), token.map(Path::to_owned), "w").await
+    }
+
+    #[tokio::test]
+    async fn a_key_is_private_and_needs_credentials() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("new/data");
+        assert!(open(&data, None).await.unwrap().is_none());
+        let pair = KeyPair::generate();
+        write(&path(&data), &pair.to_text(None)).unwrap();
+        assert_eq!(std::fs::metadata(path(&data)).unwrap().mode() & 0o777, 0o600);
+        assert!(is_worker(&data));
+        let again = read(&path(&data)).unwrap().unwrap();
+        assert!(again.pair.node() == pair.node() && again.grant.is_none() && again.used.is_none());
+        let error = open(&data, None).await.err().unwrap();
+        assert_eq!(error.hint.as_deref(), Some("start it again with --join-token"));
+    }
+
+    /// Returns credentials that follow from the secret of this keyring.
+    fn grant(keyring: &Keyring) -> Grant {
+        keyring.grant([1; 32], &Name::new("photos", 1, "worker"), unix_time()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_used_token_is_not_sent_again_and_another_one_is() {
+        let folder = tempfile::tempdir().unwrap();
+        let (data, file) = (folder.path().join("data"), folder.path().join("worker.token"));
+        let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let token = |keyring: &Keyring| keyring.join_token(vec![member.local_addr().unwrap().to_string()]).unwrap();
+        // The secret was replaced since the worker has joined, so it does not know the authority of its token any more.
+        let (before, after) = (keyring("photos"), keyring("photos"));
+        let (first, second) = (token(&before), token(&after));
+        store(Some(&path(&data)), &KeyPair::generate(), Some(&grant(&after)), Some(&mark(&first))).unwrap();
+        std::fs::write(&file, first.to_text().as_str()).unwrap();
+        assert!(open(&data, Some(&file)).await.unwrap().is_some());
+        std::fs::write(&file, second.to_text().as_str()).unwrap();
+        tokio::select! {
+            _ = open(&data, Some(&file)) => panic!("the worker has asked no member"),
+            asked = member.accept() => drop(asked.unwrap()),
+        }
+    }
+
+    #[test]
+    fn a_worker_asks_for_other_secrets_when_members_have_some_or_are_silent() {
+        let photos = keyring("photos");
+        let (pair, grant, name) = (KeyPair::generate(), grant(&photos), String::new());
+        let credentials = Credentials { pair, grant, used: None, file: None, name, addresses: Vec::new() };
+        let mut heard = Heard::default();
+        let mut is_due = |said: &[&str], is_answered: bool| {
+            heard.look(said.iter().map(|ids| (*ids).to_owned()).collect());
+            let is_due = credentials.are_due(&photos, &heard);
+            if is_answered {
+                heard.answer();
+            }
+            is_due
+        };
+        let own = photos.keys().ids().join(",");
+        let own = own.as_str();
+        assert_eq!([(); 4].map(|()| is_due(&[], false)), [false, false, true, true], "no member is heard");
+        assert!(is_due(&[], true) && !is_due(&[], false), "it asks until there is an answer");
+        assert!(!is_due(&[own], true) && is_due(&[own, "new"], true) && !is_due(&[own, "new"], false));
+        assert_eq!([(); 3].map(|()| is_due(&[], false)), [false, false, true], "it was cut off again");
+    }
+
+    #[tokio::test]
+    async fn a_token_that_cannot_be_used_is_not_shown() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        let file = folder.path().join("worker.token");
+        let missing = open(&data, Some(&file)).await.err().unwrap();
+        assert!(missing.message.contains("worker.token"), "{}", missing.message);
+        for content in ["", "# a comment\n\n", "tenure-join-c2VjcmV0@a:1", "tenure-secret-c2VjcmV0"] {
+            std::fs::write(&file, content).unwrap();
+            let error = open(&data, Some(&file)).await.err().unwrap();
+            assert!(!format!("{error:?}").contains("c2VjcmV0"), "{error:?}");
+        }
+        for token in ["tenure-join-c2VjcmV0@a:1", "/etc/tenure/tenure-join-c2VjcmV0@a:1"] {
+            let error = open(&data, Some(Path::new(token))).await.err().unwrap();
+            assert!(!format!("{error:?}").contains("c2VjcmV0"), "{error:?}");
+        }
+        assert!(!is_worker(&data), "nothing was written");
+    }
+}

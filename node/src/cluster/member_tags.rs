@@ -1,0 +1,61 @@
+//! The tags that members send by gossip: their names, and the functions that read them. `gossip` writes them.
+
+use api::types::short;
+use membership::{MemberState, View};
+use protocol::ClusterId;
+use protocol::effects::Part;
+
+use crate::cluster::node_access::{Member, Presence};
+
+/// Returns the members of a view, this node first.
+pub(crate) fn rows(view: &View) -> Vec<Member> {
+    std::iter::once(&view.me).chain(view.members.values()).map(row).collect()
+}
+
+/// Converts a member for display.
+pub(crate) fn row(member: &membership::Member) -> Member {
+    Member {
+        node: member.node,
+        incarnation: member.incarnation,
+        name: member.tags.get(NAME).cloned().unwrap_or_else(|| short(member.node)),
+        presence: match member.state {
+            MemberState::Alive => Presence::Alive,
+            MemberState::Suspect => Presence::Suspect,
+            MemberState::Unreachable => Presence::Unreachable,
+            MemberState::Left => Presence::Left,
+        },
+        link: member.link,
+        http: member.tags.get(HTTP).cloned(),
+        part: part(member),
+        rtt: member.rtt,
+    }
+}
+
+/// Returns the cluster of a member if it is another one than `ours`. Two clusters with the same name can receive each
+/// other's gossip.
+pub(crate) fn foreign_cluster(member: &membership::Member, ours: ClusterId) -> Option<&str> {
+    let theirs = member.tags.get(CLUSTER)?;
+    (ours != ClusterId::NONE && *theirs != ours.to_string()).then_some(theirs)
+}
+
+/// Returns the role that a member reports.
+pub(crate) fn part(member: &membership::Member) -> Part {
+    let said = member.tags.get(PART).map(String::as_str);
+    [Part::Learner, Part::Voter].into_iter().find(|part| said == part_word(*part)).unwrap_or_default()
+}
+
+/// Returns the tag value for a role; `None` for a member without the log.
+pub(crate) fn part_word(part: Part) -> Option<&'static str> {
+    match part {
+        Part::Outside => None,
+        Part::Learner => Some("learner"),
+        Part::Voter => Some("voter"),
+    }
+}
+
+pub(crate) const NAME: &str = "name";
+pub(crate) const HTTP: &str = "http";
+pub(crate) const CLUSTER: &str = "cluster";
+pub(crate) const PART: &str = "part";
+/// The value is empty. The tag alone has the meaning.
+pub(crate) const FORGETFUL: &str = "forgetful";

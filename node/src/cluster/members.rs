@@ -1,0 +1,287 @@
+//! The members that a node sees by gossip, as a snapshot and as a stream of changes.
+//!
+//! # Invariants
+//!
+//! * A stream begins with a snapshot and then reports every change. A reader that is too slow gets a new snapshot
+//!   instead of the events that were dropped.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
+use futures_util::{Stream, StreamExt as _};
+use membership::{Event, MemberState, Membership, View};
+use protocol::NodeId;
+use tokio::sync::broadcast;
+use tokio::sync::broadcast::error::RecvError;
+
+use crate::cluster::member_tags;
+use crate::cluster::node_access::Member;
+
+/// The members that a node sees by gossip, itself included.
+///
+/// ```no_run
+/// use tenure::MemberEvent;
+/// use tenure::prelude::*;
+///
+/// async fn follow(node: &Node) {
+///     let mut members = node.members();
+///     println!("{} nodes now", members.snapshot().len());
+///     while let Some(event) = members.next().await {
+///         match event {
+///             MemberEvent::Snapshot(all) => println!("{} nodes", all.len()),
+///             MemberEvent::Up(member) => println!("{} is alive", member.name),
+///             MemberEvent::Suspect(member) => println!("{} missed a probe", member.name),
+///             MemberEvent::Down(member) => println!("{} does not answer any more", member.name),
+///             MemberEvent::Left(member) => println!("{} left the cluster", member.name),
+///             _ => {} // the member's data changed, or it is no longer listed
+///         }
+///     }
+/// }
+/// ```
+///
+/// Created by [`Node::members`](crate::Node::members). [`snapshot`](Members::snapshot) returns the current list, and
+/// the stream reports changes. The list is a hint and may be out of date. No lock or other right depends on it.
+///
+/// [`Client::members`](crate::Client::members) reports the nodes that have a session, also outside a node.
+pub struct Members {
+    membership: Membership,
+    events: Pin<Box<dyn Stream<Item = MemberEvent> + Send>>,
+}
+
+/// A change of a member.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example(node: Node) -> Result<(), Error> {
+/// # use tenure::MemberEvent;
+/// let mut members = node.members();
+/// if let Some(MemberEvent::Snapshot(all)) = members.next().await {
+///     println!("{} nodes", all.len());
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum MemberEvent {
+    /// The current list of all members. It is the first event, and follows again when the reader was too slow for
+    /// single changes.
+    Snapshot(Vec<Member>),
+    /// The member is alive: it is new, has restarted, answers again, or has refuted a suspicion.
+    Up(Member),
+    /// The member missed a probe.
+    Suspect(Member),
+    /// The member does not answer. It may be dead, disconnected, or only slow.
+    Down(Member),
+    /// The member left the cluster with a leave message.
+    Left(Member),
+    /// The member changed its name, its HTTP address or its role in the log.
+    Changed(Member),
+    /// The member was down or had left for so long that it is not listed any more.
+    Forgotten(NodeId),
+}
+
+/// Distributes the membership events of a node to all its [`Members`] streams.
+pub(crate) struct Sightings {
+    view: Mutex<View>,
+    events: broadcast::Sender<MemberEvent>,
+}
+
+impl Members {
+    /// Returns the members that the node sees, itself first.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// for member in node.members().snapshot() {
+    ///     println!("{} at {}", member.name, member.link);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<Member> {
+        member_tags::rows(&self.membership.members())
+    }
+
+    /// Returns the next event, or `None` when the node has stopped. Cancellation safe: the next call returns an event
+    /// that was not returned.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(node: Node) -> Result<(), Error> {
+    /// let mut members = node.members();
+    /// while let Some(event) = members.next().await {
+    ///     println!("{event:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn next(&mut self) -> Option<MemberEvent> {
+        self.events.next().await
+    }
+}
+
+impl Stream for Members {
+    type Item = MemberEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<MemberEvent>> {
+        self.events.poll_next_unpin(context)
+    }
+}
+
+impl std::fmt::Debug for Members {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Members").field("members", &self.snapshot().len()).finish_non_exhaustive()
+    }
+}
+
+impl Sightings {
+    /// Begins with the current member list.
+    pub(crate) fn new(membership: &Membership) -> Self {
+        Self { view: Mutex::new(View::clone(&membership.members())), events: broadcast::Sender::new(EVENTS) }
+    }
+
+    /// Applies an event and sends it to all streams.
+    pub(crate) fn note(&self, event: &Event) {
+        let mut view = self.lock();
+        event.apply(&mut view);
+        if let Some(event) = told(event, &view) {
+            // There may be no stream.
+            let _ = self.events.send(event);
+        }
+    }
+
+    /// Returns a new stream, which begins with a snapshot.
+    pub(crate) fn members(self: &Arc<Self>, membership: &Membership) -> Members {
+        let state = Listening { sightings: Arc::downgrade(self), ready: VecDeque::new(), events: None };
+        let events = futures_util::stream::unfold(state, Listening::next);
+        Members { membership: membership.clone(), events: Box::pin(events) }
+    }
+
+    /// Returns a snapshot, and a receiver for all later events.
+    fn listen(&self) -> (MemberEvent, broadcast::Receiver<MemberEvent>) {
+        let view = self.lock();
+        (MemberEvent::Snapshot(member_tags::rows(&view)), self.events.subscribe())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, View> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The state of a stream. It holds the [`Sightings`] weakly, so that the stream ends with the node.
+struct Listening {
+    sightings: std::sync::Weak<Sightings>,
+    ready: VecDeque<MemberEvent>,
+    events: Option<broadcast::Receiver<MemberEvent>>,
+}
+
+impl Listening {
+    async fn next(mut self) -> Option<(MemberEvent, Self)> {
+        loop {
+            if let Some(event) = self.ready.pop_front() {
+                return Some((event, self));
+            }
+            let told = match &mut self.events {
+                Some(events) => events.recv().await,
+                None => Err(RecvError::Lagged(0)),
+            };
+            match told {
+                Ok(event) => return Some((event, self)),
+                Err(RecvError::Closed) => return None,
+                Err(RecvError::Lagged(_)) => {
+                    let (snapshot, events) = self.sightings.upgrade()?.listen();
+                    self.events = Some(events);
+                    self.ready.push_back(snapshot);
+                }
+            }
+        }
+    }
+}
+
+/// Converts a membership event for the application. `view` already contains the change.
+fn told(event: &Event, view: &View) -> Option<MemberEvent> {
+    let listed = |node: &NodeId| view.members.get(node).map(member_tags::row);
+    Some(match event {
+        Event::Snapshot(view) => MemberEvent::Snapshot(member_tags::rows(view)),
+        Event::Joined(member) | Event::Rejoined(member) | Event::Restarted { new: member, .. } => {
+            MemberEvent::Up(member_tags::row(member))
+        }
+        Event::Refuted(node) => MemberEvent::Up(listed(node)?),
+        Event::Suspected(node) => MemberEvent::Suspect(listed(node)?),
+        Event::Failed(member) => MemberEvent::Down(member_tags::row(member)),
+        Event::Left(member) => MemberEvent::Left(member_tags::row(member)),
+        // A change of tags is ignored if the member is down.
+        Event::TagsChanged(member) if member.state == MemberState::Alive || member.state == MemberState::Suspect => {
+            MemberEvent::Changed(member_tags::row(member))
+        }
+        Event::Forgotten(node) => MemberEvent::Forgotten(*node),
+        Event::TagsChanged(_)
+        | Event::Master { .. }
+        | Event::Isolated
+        | Event::Connected
+        | Event::DuplicateNode(_)
+        | Event::SelfDeclaredDown => return None,
+    })
+}
+
+/// Number of events that a reader may be behind before it gets a new snapshot.
+const EVENTS: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use membership::Config;
+    use protocol::Incarnation;
+
+    use super::*;
+
+    fn membership() -> Membership {
+        let link = SocketAddr::from(([127, 0, 0, 1], 9));
+        Membership::start(Config::loopback(NodeId(1), Incarnation(1), "test", link)).unwrap().0
+    }
+
+    fn other(membership: &Membership, state: MemberState) -> membership::Member {
+        membership::Member { node: NodeId(2), state, ..membership.members().me.clone() }
+    }
+
+    #[tokio::test]
+    async fn a_stream_begins_with_a_snapshot_and_tells_every_change_until_the_node_stops() {
+        let membership = membership();
+        let sightings = Arc::new(Sightings::new(&membership));
+        let mut members = sightings.members(&membership);
+        let Some(MemberEvent::Snapshot(all)) = members.next().await else { panic!("no snapshot") };
+        assert_eq!(all.iter().map(|member| member.node).collect::<Vec<_>>(), [NodeId(1)]);
+        let alive = other(&membership, MemberState::Alive);
+        sightings.note(&Event::Joined(alive.clone()));
+        sightings.note(&Event::Suspected(NodeId(2)));
+        sightings.note(&Event::Refuted(NodeId(2)));
+        sightings.note(&Event::Failed(other(&membership, MemberState::Unreachable)));
+        sightings.note(&Event::Forgotten(NodeId(2)));
+        assert!(matches!(members.next().await, Some(MemberEvent::Up(member)) if member.node == NodeId(2)));
+        assert!(matches!(members.next().await, Some(MemberEvent::Suspect(_))));
+        assert!(matches!(members.next().await, Some(MemberEvent::Up(_))));
+        assert!(matches!(members.next().await, Some(MemberEvent::Down(_))));
+        assert_eq!(members.next().await, Some(MemberEvent::Forgotten(NodeId(2))));
+        drop(sightings);
+        assert_eq!(members.next().await, None);
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_is_too_slow_gets_a_snapshot_and_goes_on() {
+        let membership = membership();
+        let sightings = Arc::new(Sightings::new(&membership));
+        let mut members = sightings.members(&membership);
+        assert!(matches!(members.next().await, Some(MemberEvent::Snapshot(_))));
+        sightings.note(&Event::Joined(other(&membership, MemberState::Alive)));
+        for _ in 0..EVENTS {
+            sightings.note(&Event::Suspected(NodeId(2)));
+            sightings.note(&Event::Refuted(NodeId(2)));
+        }
+        let Some(MemberEvent::Snapshot(all)) = members.next().await else { panic!("no snapshot") };
+        assert_eq!(all.len(), 2);
+        sightings.note(&Event::Left(other(&membership, MemberState::Left)));
+        assert!(matches!(members.next().await, Some(MemberEvent::Left(_))));
+    }
+}

@@ -1,0 +1,14 @@
+//! The cluster: its nodes, its master and its events.
+
+pub mod folder;
+pub(crate) mod gossip;
+pub(crate) mod join_list;
+pub mod joining;
+pub mod member_file;
+pub(crate) mod member_tags;
+pub(crate) mod members;
+pub mod node_access;
+pub(crate) mod readiness;
+pub(crate) mod readiness_state;
+pub(crate) mod secrets;
+pub(crate) mod waiting;

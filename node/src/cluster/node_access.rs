@@ -1,0 +1,173 @@
+//! Access to a node for its HTTP server and its diagnostics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use actors::links::cluster::Output;
+use api::diagnostic::Diagnostic;
+use api::types::{Secret, short};
+use futures_util::future::BoxFuture;
+use protocol::effects::Part;
+use protocol::replica::{Figures, Status};
+use protocol::{Incarnation, NodeId};
+use sdk::client::Client;
+use sdk::handler::task_logs::TaskLogs;
+use security::JoinToken;
+
+use crate::cluster::readiness_state::Readiness;
+use crate::tasks::http_workers::HttpWorkers;
+
+/// A node, as its HTTP server and its diagnostics see it.
+pub(crate) trait NodeAccess: Send + Sync + 'static {
+    /// Returns the node's identity.
+    fn identity(&self) -> &Identity;
+    /// Returns a client that sends its calls through this node.
+    fn client(&self) -> Client;
+    /// Returns the node's view of the cluster, read atomically, or `None` if its control plane does not answer.
+    fn status(&self) -> BoxFuture<'_, Option<Status>>;
+    /// Returns the numbers of the cluster for the metrics, or `None` if this node does not hold the log or its control
+    /// plane does not answer.
+    fn figures(&self) -> BoxFuture<'_, Option<Figures>>;
+    /// Returns the members that this node sees, itself included.
+    fn members(&self) -> Vec<Member>;
+    /// Returns the members that belong to another cluster of the same name, each with the id of that cluster.
+    fn foreigners(&self) -> BTreeMap<NodeId, String> {
+        BTreeMap::new()
+    }
+    /// Returns the secrets of this node, each with the members that do not know it.
+    fn secrets(&self) -> Vec<Secret> {
+        Vec::new()
+    }
+    /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time.
+    fn doubts_clocks(&self) -> bool {
+        false
+    }
+    /// Returns a new join token that names these addresses, or `None` if this node cannot issue certificates.
+    fn join_token(&self, _addresses: Vec<String>) -> Option<JoinToken> {
+        None
+    }
+    /// Returns the members that store nothing on disk.
+    fn forgetful(&self) -> BTreeSet<NodeId>;
+    /// Returns the readiness state of this node.
+    fn readiness(&self) -> &Readiness;
+    /// Returns the programs outside of the node that run attempts for it.
+    fn http_workers(&self) -> &Arc<HttpWorkers>;
+    /// Returns the output of the attempts that ran on this node.
+    fn task_logs(&self) -> &TaskLogs;
+    /// Returns the exchange of such output with other nodes, if this node has one.
+    fn output(&self) -> Option<&Output> {
+        None
+    }
+    /// Returns true if the node is shutting down.
+    fn is_leaving(&self) -> bool;
+    /// Returns the time since which the node cannot write, and answers from the data that it has. `None` if it can write.
+    fn read_only_since(&self) -> Option<Instant> {
+        None
+    }
+    /// Creates the cluster without these addresses of the join list, if this node is the one that waits to create it.
+    fn found_without(&self, addresses: &[String]) -> Result<(), Diagnostic>;
+}
+
+/// The identity of a running node. It does not change until the node stops.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Identity {
+    /// The node's id.
+    pub(crate) node: NodeId,
+    /// The incarnation of the node.
+    pub(crate) incarnation: Incarnation,
+    /// The cluster's name.
+    pub(crate) cluster: String,
+    /// The node's name, for display.
+    pub(crate) name: String,
+    /// The address at which other nodes reach this node.
+    pub(crate) link: SocketAddr,
+    /// The address of its HTTP server, if it has one.
+    pub(crate) http: Option<SocketAddr>,
+    /// The kinds of task that the node has handlers for.
+    pub(crate) kinds: BTreeSet<String>,
+    /// True if the node stores nothing on disk.
+    pub(crate) is_forgetful: bool,
+}
+
+/// A node as another node sees it by gossip. This is a hint and may be out of date. No lock or other right depends on
+/// it.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// use tenure::Member;
+/// # async fn example(node: Node) {
+/// let slowest = node.members().snapshot().into_iter().max_by_key(|member| member.rtt);
+/// if let Some(Member { name, rtt: Some(rtt), .. }) = slowest {
+///     println!("a probe of {name} takes {rtt:?}");
+/// }
+/// # }
+/// ```
+#[derive(Clone, Debug, PartialEq)]
+pub struct Member {
+    /// The node's id.
+    pub node: NodeId,
+    /// The incarnation of the node. It grows with every restart.
+    pub incarnation: Incarnation,
+    /// The node's name, for display.
+    pub name: String,
+    /// The node's state, according to gossip.
+    pub presence: Presence,
+    /// The address at which other nodes reach it.
+    pub link: SocketAddr,
+    /// The address of its HTTP server, if it has one.
+    pub http: Option<String>,
+    /// The node's role in the log, as the node reports it.
+    pub part: Part,
+    /// The round-trip time of a probe.
+    pub rtt: Option<Duration>,
+}
+
+/// The state of a node, according to gossip.
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// use tenure::Presence;
+/// # async fn example(node: Node) {
+/// let here = node.members().snapshot().into_iter().filter(|member| member.presence == Presence::Alive);
+/// println!("{} nodes answer", here.count());
+/// # }
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// The node answers.
+    Alive,
+    /// The node missed a probe.
+    Suspect,
+    /// The node does not answer.
+    Unreachable,
+    /// The node left the cluster with a leave message.
+    Left,
+}
+
+impl Presence {
+    /// Returns the state as one word.
+    ///
+    /// ```
+    /// # use tenure::Presence;
+    /// assert_eq!(Presence::Unreachable.as_str(), "unreachable");
+    /// ```
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Alive => "alive",
+            Self::Suspect => "suspect",
+            Self::Unreachable => "unreachable",
+            Self::Left => "left",
+        }
+    }
+}
+
+/// Returns the name of a node for display: its own name if it is known, or else the short form of its id.
+#[doc(hidden)]
+#[must_use]
+pub fn name_of(members: &[Member], node: NodeId) -> String {
+    let name = members.iter().find(|member| member.node == node).map(|member| member.name.clone());
+    name.filter(|name| !name.is_empty()).unwrap_or_else(|| short(node))
+}

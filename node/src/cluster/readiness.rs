@@ -1,0 +1,175 @@
+//! Readiness: the conditions under which a node works and the next machine may be replaced.
+//!
+//! The same definition applies to `/readyz`, `tenure status`, the log message after a successful start, and
+//! [`Node::seated`](crate::Node::seated). Operators who replace one machine after the other wait for it. So a node is
+//! ready only when it has its final role and the data. A *seat* is the place of one voter.
+//!
+//! * A voter is ready when it has once held everything that the leader had committed.
+//! * A learner is about to take a seat. It is not ready before it has the seat.
+//! * Any other member is ready when there is no free seat that it could take. The seat of a voter that does not answer
+//!   counts as free, because this member may be the replacement for the voter's machine. This is checked only until the
+//!   member is ready for the first time. A voter that dies later does not change it.
+//!
+//! # Invariants
+//!
+//! * The leader reports the present voters only after it has heard from them again. So a voter that died a moment ago
+//!   is missing.
+//! * A node whose disk does not answer is not ready, even if there is nothing to write.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::effects::{Part, Role};
+use protocol::replica::Status;
+use protocol::state::{Answer, Query, RosterView};
+use protocol::{ClusterId, NodeId};
+
+use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence, name_of};
+use crate::cluster::waiting;
+
+/// One condition of readiness.
+pub(crate) struct Check {
+    pub(crate) name: &'static str,
+    /// The missing condition, if there is one.
+    pub(crate) failure: Option<Diagnostic>,
+}
+
+impl Check {
+    pub(crate) fn new(name: &'static str, failure: Option<Diagnostic>) -> Self {
+        Self { name, failure }
+    }
+
+    fn that(name: &'static str, is_good: bool, why: &str) -> Self {
+        Self::new(name, (!is_good).then(|| Diagnostic::new(Code::NoQuorum, why)))
+    }
+}
+
+/// Checks all conditions. The check of the disk takes at most `patience`. The disk counts as healthy until it has not
+/// answered for [`DISK_MAX`](crate::cluster::readiness_state::DISK_MAX).
+pub(crate) async fn checks(node: &dyn NodeAccess, patience: Duration) -> Vec<Check> {
+    let mut checks = vec![Check::that("staying", !node.is_leaving(), "this node is shutting down")];
+    let status = node.status().await;
+    checks.push(Check::that("control", status.is_some(), "the control plane does not answer"));
+    if let Some(status) = status {
+        let waits = status.waits_for.as_ref().map(|wait| waiting::in_words(wait).message);
+        let is_joined = status.cluster != ClusterId::NONE;
+        checks.push(Check::that("joined", is_joined, waits.as_deref().unwrap_or("not in a cluster yet")));
+        let why = match (status.leader, &waits) {
+            (Some(_), _) => "the master does not answer",
+            (None, Some(why)) if is_joined => why,
+            (None, _) => "no master is known",
+        };
+        let is_led = status.leader.is_some() && status.master_fresh;
+        let why = if node.doubts_clocks() { format!("{why}; {}", waiting::CLOCKS) } else { why.to_owned() };
+        checks.push(Check::that("master", is_led, &why));
+        checks.push(quorum(&status));
+        if is_joined && is_led {
+            checks.push(Check::new("seat", seat(node, &status).await));
+        }
+    }
+    checks.push(Check::new("disk", node.readiness().disk_failure(patience).await));
+    let own = node.identity().node;
+    let sees_itself = node.members().iter().any(|member| member.node == own && member.presence == Presence::Alive);
+    checks.push(Check::that("gossip", sees_itself, "membership has stopped"));
+    checks
+}
+
+/// Checks the quorum. A follower that hears a fresh master knows that the master has a quorum. Only the master knows
+/// whether the disks of the voters keep up, so it counts for itself.
+fn quorum(status: &Status) -> Check {
+    let heard = status.heard.len();
+    let need = status.voters.len() / 2 + 1;
+    let has_quorum = if status.role == Role::Leader { heard >= need } else { status.master_fresh };
+    let why = format!("{heard} of {} voters answer and keep up; need {need}", status.voters.len());
+    Check::that("quorum", has_quorum, &why)
+}
+
+/// Returns the reason why this node does not have its seat and the data, if so. The caller has checked that there is a
+/// working master.
+async fn seat(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
+    let has_been_ready = &node.readiness().has_been_ready;
+    let is_settled = match status.part {
+        Part::Voter | Part::Learner => status.is_seated,
+        Part::Outside => has_been_ready.load(Ordering::Relaxed),
+    };
+    if is_settled {
+        has_been_ready.store(true, Ordering::Relaxed);
+        return None;
+    }
+    let unready = |why: String| Diagnostic::new(Code::NoQuorum, why);
+    if status.part == Part::Voter {
+        return Some(unready("this node is a voter, but does not hold all committed entries yet".into()));
+    }
+    let view = match node.client().timeout(PATIENCE).read(Query::Roster).await {
+        Ok(Answer::Roster(view)) if !view.seats.is_empty() => *view,
+        _ => return Some(unready("the master has not reported the voters yet".into())),
+    };
+    let (members, own) = (node.members(), node.identity());
+    if status.part == Part::Learner {
+        let message = match status.fetching {
+            Some(image) => format!(
+                "this node is becoming a voter: it has received {} of {} chunks of the snapshot",
+                image.staged, image.count
+            ),
+            None if view.seats.iter().any(|seat| seat.node == own.node && seat.is_caught_up) => {
+                "this node is becoming a voter: it holds the data, but has no vote yet".into()
+            }
+            None => "this node is becoming a voter: it is catching up with the log".into(),
+        };
+        let waits = view.waits_for.map(|waits| format!("the cluster waits for {}", named(&waits, &members)));
+        let late = waits.into_iter().fold(unready(message), Diagnostic::cause);
+        return Some(
+            late.hint(format!(
+                "if the cluster waits for more members, start one, or `tenure node promote {}`",
+                own.name
+            )),
+        );
+    }
+    if view.roster.voters.contains(&own.node) || view.roster.learners.contains(&own.node) {
+        return Some(unready("this node has been chosen as a voter, but has not received the log yet".into()));
+    }
+    let vacancy = vacancy(&view, own, &node.forgetful(), &members);
+    if vacancy.is_none() {
+        has_been_ready.store(true, Ordering::Relaxed);
+    }
+    vacancy
+}
+
+/// Returns the reason why a member without a vote is not ready: a seat that it could take is free, or the voter in it
+/// does not answer.
+fn vacancy(view: &RosterView, own: &Identity, forgetful: &BTreeSet<NodeId>, members: &[Member]) -> Option<Diagnostic> {
+    let roster = &view.roster;
+    let here: BTreeSet<NodeId> = view.seats.iter().filter(|seat| seat.is_here).map(|seat| seat.node).collect();
+    let staying: BTreeSet<NodeId> = roster.voters.difference(&roster.excluded).copied().collect();
+    let silent: Vec<NodeId> = staying.difference(&here).copied().collect();
+    let missing = usize::from(roster.target).saturating_sub(staying.len() - silent.len());
+    let is_promised = roster.preferred.contains(&own.node);
+    // If all voters store data on disk, a node that does not can take a seat only if an operator promotes it.
+    let is_fit = !own.is_forgetful || !roster.voters.is_disjoint(forgetful);
+    let may_come = is_fit && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
+    if !is_promised && !may_come {
+        return None;
+    }
+    let unready = Diagnostic::new(Code::NoQuorum, "this node may have to become a voter: not all voters are available");
+    let names: Vec<String> = silent.iter().map(|&node| name_of(members, node)).collect();
+    let unready = names.iter().fold(unready, |unready, name| unready.cause(format!("{name}  does not answer")));
+    Some(match names.first() {
+        Some(name) => unready.hint(format!(
+            "start {name} again; if it is lost for good, replace it now with `tenure node remove {name}`"
+        )),
+        None => unready.hint("a member becomes a voter within seconds; to choose it, run `tenure node promote NAME`"),
+    })
+}
+
+/// Replaces the ids of nodes by their names.
+pub(crate) fn named(text: &str, members: &[Member]) -> String {
+    members.iter().fold(text.to_owned(), |text, member| text.replace(&member.node.to_string(), &member.name))
+}
+
+/// Time limit for the roster query. The master asks the voters first.
+const PATIENCE: Duration = Duration::from_millis(1500);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,117 @@
+//! The state that a node keeps between two checks of its readiness. The conditions are in `readiness`.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use actors::store::StoreHandle;
+use api::diagnostic::{Code, Diagnostic};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+
+/// The readiness state of a running node.
+pub(crate) struct Readiness {
+    pub(crate) has_been_ready: AtomicBool,
+    disk: Disk,
+}
+
+impl Readiness {
+    /// Creates the state for a node with this store.
+    pub(crate) fn new(store: Option<StoreHandle>) -> Self {
+        Self { has_been_ready: AtomicBool::new(false), disk: Disk { store, signs: Mutex::default() } }
+    }
+
+    /// Returns the problem of the disk, if there is one. Takes at most `patience`.
+    pub(crate) async fn disk_failure(&self, patience: Duration) -> Option<Diagnostic> {
+        self.disk.failure(patience).await
+    }
+}
+
+/// Health check of the disk under the store. It runs only on request, and at most once per [`DISK_PERIOD`].
+struct Disk {
+    /// `None` in tests of HTTP alone.
+    store: Option<StoreHandle>,
+    signs: Mutex<Signs>,
+}
+
+#[derive(Default)]
+struct Signs {
+    /// The time of the last successful check.
+    last: Option<Instant>,
+    /// The pending check, with the time of its start.
+    next: Option<(Instant, Shared<BoxFuture<'static, bool>>)>,
+}
+
+impl Disk {
+    /// Returns the problem of the disk, if there is one.
+    async fn failure(&self, patience: Duration) -> Option<Diagnostic> {
+        let store = self.store.as_ref()?;
+        let (since, sign) = {
+            let mut signs = self.signs.lock().unwrap_or_else(PoisonError::into_inner);
+            if signs.last.is_some_and(|last| last.elapsed() < DISK_PERIOD) {
+                return None;
+            }
+            let ask = || (Instant::now(), store.sign().map(|sign| sign.is_ok()).boxed().shared());
+            signs.next.get_or_insert_with(ask).clone()
+        };
+        let rest = DISK_MAX.saturating_sub(since.elapsed()).min(patience);
+        let bad = |why: String| Some(Diagnostic::new(Code::Fatal, why));
+        match tokio::time::timeout(rest, sign).await {
+            Ok(true) => {
+                let mut signs = self.signs.lock().unwrap_or_else(PoisonError::into_inner);
+                *signs = Signs { last: Some(Instant::now()), next: None };
+                None
+            }
+            Ok(false) => bad("the node has stopped writing to its disk".into()),
+            Err(_) if since.elapsed() < DISK_MAX => None,
+            Err(_) => bad(format!("the disk has not finished a write for {:.1} s", since.elapsed().as_secs_f64())),
+        }
+    }
+}
+
+/// Time limit for one small write. A disk that takes longer hangs.
+pub(crate) const DISK_MAX: Duration = Duration::from_secs(2);
+
+/// Time for which a successful check stays valid.
+const DISK_PERIOD: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use actors::store::{Change, LogStore, StoreError, StoreThread};
+    use protocol::LogId;
+    use protocol::durable::Durable;
+
+    use super::*;
+
+    /// A store whose commits wait for a permission each.
+    struct Hanging(std::sync::mpsc::Receiver<()>);
+
+    impl LogStore for Hanging {
+        fn load(&mut self) -> Result<Durable, StoreError> {
+            unreachable!("only a node loads its store")
+        }
+
+        fn commit(&mut self, _: &[Change]) -> Result<bool, StoreError> {
+            // Without a sender, the disk works again.
+            let _ = self.0.recv();
+            Ok(false)
+        }
+
+        fn read(&mut self, _: LogId, _: u32) -> Result<Option<(u32, bytes::Bytes)>, StoreError> {
+            Ok(None)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_is_not_ready_while_its_disk_hangs() {
+        let (hanging, commits) = std::sync::mpsc::channel();
+        let store = StoreThread::start(Box::new(Hanging(commits)), Box::new(drop)).unwrap();
+        let disk = Disk { store: Some(store.handle()), signs: Mutex::default() };
+        let failure = disk.failure(2 * DISK_MAX).await;
+        drop(hanging);
+        assert!(failure.unwrap().message.contains("has not finished a write"));
+        while disk.failure(DISK_MAX).await.is_some() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}

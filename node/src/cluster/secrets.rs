@@ -1,0 +1,49 @@
+//! The secrets of a node: their files, and the members that know them.
+
+use std::sync::Arc;
+
+use api::types::Secret;
+use membership::{MemberState, View};
+use protocol::ClusterId;
+use security::{Keyring, Keys};
+use tokio::sync::watch;
+
+use crate::cluster::member_tags;
+
+/// Returns the secrets of this node, each with the members that do not know it.
+pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<Secret> {
+    let others = view
+        .members
+        .values()
+        .filter(|member| member.state != MemberState::Left && member_tags::foreign_cluster(member, cluster).is_none());
+    let others: Vec<&membership::Member> = others.collect();
+    let ids = keyring.keys().ids().into_iter().enumerate();
+    let secret = |(place, id): (usize, String)| {
+        let knows = |member: &membership::Member| {
+            member.tags.get(TAG).is_some_and(|known| known.split(',').any(|known| known == id))
+        };
+        let unknown_to: Vec<String> =
+            others.iter().filter(|member| !knows(member)).map(|member| member_tags::row(member).name).collect();
+        Secret { is_sending: place == 0, known_by: others.len() + 1 - unknown_to.len(), unknown_to, id }
+    };
+    ids.map(secret).collect()
+}
+
+/// Returns the value of the tag that names the secrets of this node, if it has some.
+pub(crate) fn tag(keys: Option<&mut watch::Receiver<Arc<Keys>>>) -> Option<String> {
+    keys.map(|keys| keys.borrow_and_update().ids().join(","))
+}
+
+/// Waits until the secrets of this node have changed.
+pub(crate) async fn changed(keys: Option<&mut watch::Receiver<Arc<Keys>>>) {
+    let is_over = match keys {
+        Some(keys) => keys.changed().await.is_err(),
+        None => true,
+    };
+    if is_over {
+        std::future::pending().await
+    }
+}
+
+/// The tag with which nodes tell each other the public names of their secrets.
+pub(crate) const TAG: &str = "secrets";

@@ -1,0 +1,221 @@
+//! Messages for a node that waits for other nodes or an operator. They give the reason and a remedy, and appear in the
+//! log, the status and HTTP answers.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::effects::Part;
+use protocol::founding::Wait;
+use protocol::replica::Status;
+use protocol::{ClusterId, NodeId};
+use security::{unix_time, utc};
+
+use crate::cluster::gossip::IF_RECOVERED;
+use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};
+
+/// Describes a wait, with a remedy.
+pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
+    let (why, hint) = match wait {
+        Wait::Answers(silent) => (
+            format!("waiting to create the cluster: no answer yet from {}", silent.join(", ")),
+            format!(
+                "start the nodes there; {MOVED}; {LOST}{RECOVER}; if there never was a cluster: \
+                 `tenure node found --without ADDRESS`"
+            ),
+        ),
+        Wait::Founder(founder) => (
+            format!(
+                "waiting for {founder}, the first address of the join list, to create the cluster or admit this node"
+            ),
+            format!(
+                "start that node, or check what it waits for; {MOVED}; {LOST}{RECOVER}; if there never was a cluster: \
+                 `tenure node found --without {founder}` at the next node of the list"
+            ),
+        ),
+        Wait::Master => (
+            "a cluster of this name exists already: this node joins it as soon as its master answers".into(),
+            format!(
+                "start the nodes of that cluster with their data folders; {MOVED}; {LOST}{RECOVER}; if no data is left \
+                 anywhere: stop this node, move `members` and `*.damaged-*` out of its data folder, and start it again"
+            ),
+        ),
+        Wait::Majority { founder } => (
+            "waiting for a master of the new cluster: a majority of its voters must be running".into(),
+            match founder {
+                None => "start the other nodes of the join list".into(),
+                Some(founder) => format!(
+                    "start the other nodes of the join list; if the one at {founder} is lost for good, start a new \
+                     one there with an empty data folder"
+                ),
+            },
+        ),
+    };
+    Diagnostic::new(Code::NoQuorum, why).hint(hint)
+}
+
+impl dyn NodeAccess {
+    /// Returns the reason why there is no working master, as this node sees it. `otherwise` is the message if no other
+    /// problem is visible.
+    pub(crate) fn unled(&self, status: &Status, otherwise: &str) -> Diagnostic {
+        let why = self.missing(status, otherwise);
+        if self.doubts_clocks() { with_clocks(why) } else { why }
+    }
+
+    /// Returns the nodes or data that the cluster lacks for a master, by the log and by gossip.
+    fn missing(&self, status: &Status, otherwise: &str) -> Diagnostic {
+        if let Some(wait) = &status.waits_for {
+            return in_words(wait);
+        }
+        if status.cluster == ClusterId::NONE {
+            return Diagnostic::new(Code::NoQuorum, "no cluster yet: this node is about to create or join one")
+                .hint("try again; `tenure members` shows the known nodes");
+        }
+        let (members, foreigners) = (self.members(), self.foreigners());
+        let presence = |node| members.iter().find(|member| member.node == node).map(|member| member.presence);
+        // A node without the log knows the voters only from their own gossip.
+        let voters: Vec<NodeId> = match status.part {
+            Part::Outside => {
+                let is_voter = |member: &&Member| member.part == Part::Voter && !foreigners.contains_key(&member.node);
+                members.iter().filter(is_voter).map(|member| member.node).collect()
+            }
+            Part::Learner | Part::Voter => status.voters.clone(),
+        };
+        let (here, gone): (Vec<NodeId>, Vec<NodeId>) =
+            voters.iter().copied().partition(|node| presence(*node) == Some(Presence::Alive));
+        let need = voters.len() / 2 + 1;
+        let master = status.leader.map(|node| name_of(&members, node));
+        if let Some(index) = status.lacks.filter(|_| here.len() >= need) {
+            let message = format!("{otherwise}; this node lacks the committed entry {index}");
+            let hint = "an election takes a moment; if none succeeds, start the last master with its data folder; \
+                        if its data is lost";
+            return Diagnostic::new(Code::NoQuorum, message).hint(format!("{hint}: {RECOVER}")).master(master);
+        }
+        if here.len() >= need {
+            return Diagnostic::new(
+                Code::NoQuorum,
+                format!("{otherwise}; {} of {} voters are alive", here.len(), voters.len()),
+            )
+            .hint("an election takes a moment; try again")
+            .master(master);
+        }
+        let names: Vec<_> = here.iter().map(|node| name_of(&members, *node)).collect();
+        let message =
+            format!("no quorum: {} of {} voters answer ({}); need {need}", here.len(), voters.len(), names.join(", "));
+        let is_beside_another = foreigners.keys().any(|node| presence(*node) == Some(Presence::Alive));
+        // This node looks for the others at the addresses of its last run.
+        let is_unseen = |node: &NodeId| !members.iter().any(|member| member.node == *node);
+        let hint = if is_beside_another {
+            format!("{IF_RECOVERED}; if not: {}", no_majority())
+        } else if gone.iter().any(is_unseen) {
+            format!(
+                "if their addresses changed, start this node again with `--join` and the new ones; otherwise {}",
+                no_majority()
+            )
+        } else {
+            no_majority()
+        };
+        let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
+        let mut gone: Vec<_> = gone.into_iter().map(|node| (name_of(&members, node), node)).collect();
+        gone.sort();
+        let diagnostic = gone.into_iter().fold(diagnostic, |diagnostic, (name, node)| {
+            let seen = members.iter().find(|member| member.node == node);
+            diagnostic.cause(match seen {
+                Some(member) => format!("{name} {}  {}", member.link, member.presence.as_str()),
+                None => format!("{name}  not seen since this node started"),
+            })
+        });
+        foreigners.into_iter().fold(diagnostic, |diagnostic, (node, theirs)| {
+            let name = name_of(&members, node);
+            diagnostic.cause(format!("{name}  is in another cluster of this name, {theirs}"))
+        })
+    }
+}
+
+/// Adds that links fail because of the dates in certificates. Gossip has no dates, so all nodes may look alive.
+fn with_clocks(mut why: Diagnostic) -> Diagnostic {
+    why.message = format!("{}; {CLOCKS}", why.message);
+    let otherwise = why.hint.take().map(|hint| format!("; if this node has the right time: {hint}"));
+    why.cause(format!("the clock of this node shows {}", utc(unix_time()))).hint(format!(
+        "set the clocks of all nodes, which may differ by an hour at most, and renew an expired --tls-cert{}",
+        otherwise.unwrap_or_default()
+    ))
+}
+
+/// Returns the remedy for a missing majority of voters.
+fn no_majority() -> String {
+    let stale =
+        "start the missing voters with their data; until then, `--stale` reads this node's data (`?stale` over HTTP)";
+    format!("{stale}; if a majority lost its data for good: {RECOVER}")
+}
+
+/// Introduces the remedy for lost data. Some nodes have empty folders, but one still has data. A new cluster beside it
+/// would be wrong.
+const LOST: &str = "if a majority of the nodes lost their data for good: ";
+
+/// Remedy for a cluster that has lost the disks of a majority. A second recovery would create a second cluster.
+const RECOVER: &str = "compare the data folders with `tenure node recover --dry-run`, \
+    recover only the one with the newest last entry, and let the other nodes join it with new folders";
+
+/// Logs the reason of a wait, once for each reason, until the node is in a working cluster.
+pub(crate) async fn say(node: Weak<dyn NodeAccess>) {
+    let mut told = String::new();
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        let Some(node) = node.upgrade().filter(|node| !node.is_leaving()) else { return };
+        let Some(status) = node.status().await else { continue };
+        if status.waits_for.is_none() && status.leader.is_some() && status.master_fresh {
+            return;
+        }
+        if status.waits_for.is_none() && status.cluster == ClusterId::NONE {
+            continue;
+        }
+        let wait = node.unled(&status, "there is no master at the moment");
+        if wait.message != told {
+            tracing::warn!("not ready: {}", wait.in_a_line());
+            told = wait.message;
+        }
+    }
+}
+
+/// The reason for links that fail because of the dates in certificates.
+pub(crate) const CLOCKS: &str = "links fail because a clock is wrong or a certificate has expired";
+
+/// Remedy for a node that looks for its cluster at old addresses.
+const MOVED: &str = "if the cluster runs at other addresses, start this node again with `--join` and one of them";
+
+/// Interval between two checks. Shorter waits are not logged.
+const PAUSE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whoever_waits_says_what_helps() {
+        let hint = |wait| in_words(&wait).hint.expect("something helps");
+        assert!(
+            in_words(&Wait::Answers(vec!["b:1".into(), "c:1".into()])).message.contains("no answer yet from b:1, c:1")
+        );
+        assert!(hint(Wait::Founder("a:1".into())).contains("--without a:1"));
+        assert!(hint(Wait::Master).contains("stop this node"));
+        for wait in [Wait::Answers(vec!["b:1".into()]), Wait::Founder("a:1".into()), Wait::Master] {
+            let hint = hint(wait);
+            let (recover, empty) = (hint.find("node recover"), hint.find("--without").or(hint.find("move `members`")));
+            assert!(recover.expect("data is left") < empty.expect("nothing is left"), "{hint}");
+        }
+        assert!(
+            hint(Wait::Majority { founder: Some("a:1".into()) })
+                .contains("a:1 is lost for good, start a new one there")
+        );
+        assert!(!hint(Wait::Majority { founder: None }).contains("lost"), "it is this node itself");
+    }
+
+    #[test]
+    fn a_wrong_clock_comes_before_the_other_remedies() {
+        let why = with_clocks(in_words(&Wait::Master));
+        assert!(why.message.contains("a clock is wrong") && why.causes[0].ends_with(" UTC"), "{why:?}");
+        let hint = why.hint.unwrap();
+        assert!(hint.starts_with("set the clocks") && hint.contains("stop this node"), "{hint}");
+    }
+}

@@ -1,0 +1,234 @@
+//! Access of HTTP clients: their tokens, and the decision about each request that they make.
+//!
+//! 1. [`admit`] looks the token of an HTTP request up, and remembers it while a handler answers the request.
+//! 2. [`limited`] returns the client of the handler. It passes only those requests to the cluster that the token allows.
+//!
+//! # Invariants
+//!
+//! * A handler has no client of the cluster without limits, except for parts of the node's own status, and for the progress
+//!   of tasks that the request may read. It passes such parts through [`visible`] or [`covers`].
+//! * A request and its answer end with their token: see `revocation`.
+
+use std::sync::Arc;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::PUBLIC;
+use axum::extract::Request;
+use axum::http::{HeaderMap, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use protocol::access::{self, Access, NodeRequest, judge_effects};
+use protocol::state::{Answer, Operation, Purge, TaskEffect, TaskFilter, TaskSpec, TokenHash};
+use protocol::{SessionId, TaskId};
+use sdk::client::Client;
+use sdk::error::Error;
+use security::audit;
+
+pub(crate) use super::holder::KnownTokens;
+use super::holder::{Holder, unauthorized};
+use super::limited::{Limited, denied, no_token};
+use super::{newcomers, revocation};
+use crate::http::HttpState;
+use crate::http::monitoring::page;
+
+/// The clients that a server admits.
+#[derive(Clone)]
+pub(crate) enum Admission {
+    /// Every client may do everything.
+    Open,
+    /// Each request needs a token, or a proof that the client has the secret. The [`PUBLIC`] routes and the files of the
+    /// page need none.
+    Tokens(Arc<KnownTokens>),
+}
+
+tokio::task_local! {
+    /// The permission of the HTTP request that the current task answers.
+    static PERMISSION: Permission;
+}
+
+#[derive(Clone)]
+enum Permission {
+    /// The client may do everything.
+    All,
+    /// The client may do what its token allows.
+    Token(Arc<Holder>),
+}
+
+/// Passes a request on, or refuses it.
+pub(crate) async fn admit(state: HttpState, admission: Admission, request: Request, next: Next) -> Response {
+    let permission = match admission {
+        Admission::Open => Permission::All,
+        Admission::Tokens(_) if PUBLIC.contains(&request.uri().path()) || page::is_asked(&request) => {
+            return newcomers::closing(next.run(request).await);
+        }
+        Admission::Tokens(tokens) => match permission(&tokens, &state, request.headers()).await {
+            Ok(permission) => permission,
+            Err(refusal) => {
+                record(&refusal);
+                return newcomers::closing(refusal.into_response());
+            }
+        },
+    };
+    newcomers::on_admission();
+    match permission.clone() {
+        Permission::All => PERMISSION.scope(permission, next.run(request)).await,
+        Permission::Token(holder) => {
+            let is_read = request.method().is_safe();
+            revocation::while_valid(holder, is_read, PERMISSION.scope(permission, next.run(request))).await
+        }
+    }
+}
+
+/// Returns the permission of a request with these headers.
+async fn permission(
+    tokens: &Arc<KnownTokens>,
+    state: &HttpState,
+    headers: &HeaderMap,
+) -> Result<Permission, Diagnostic> {
+    let sent = bearer(headers).ok_or_else(|| unauthorized("the request has no token"))?;
+    if tokens.is_proof_of_secret(sent) {
+        return Ok(Permission::All);
+    }
+    if let Some(refusal) = tokens.refusal_of_proof(sent) {
+        return Err(refusal);
+    }
+    let holder = state.answer(tokens.holder(sent)).await??;
+    access::judge(&holder.access, access::Request::Node(NodeRequest::Status)).map_err(denied)?;
+    Ok(Permission::Token(holder))
+}
+
+/// Records in the audit log that a client has no valid token. Other errors say nothing about the client.
+fn record(refusal: &Diagnostic) {
+    if refusal.code == Code::Unauthorized {
+        let address = newcomers::address().map_or_else(|| "unknown".to_owned(), |address| address.to_string());
+        audit::record(&audit::Event::ClientRefused { address, reason: refusal.message.clone() });
+    }
+}
+
+/// Returns a client for the handler of the current request. It does only what the token of the request allows.
+pub(crate) fn limited(client: Client) -> Client {
+    let holder = match PERMISSION.try_with(Permission::clone) {
+        Ok(Permission::All) => return client,
+        Ok(Permission::Token(holder)) => Some(holder),
+        Err(_) => None,
+    };
+    let profile = client.profile();
+    Client::new(Arc::new(Limited::new(client, holder)), profile)
+}
+
+/// Returns an error if the current request may not do this at the node.
+pub(crate) fn allow(request: NodeRequest) -> Result<(), Error> {
+    judged(access::Request::Node(request))
+}
+
+/// Returns an error if the current request may not run tasks of this kind. A client may run the tasks that it may
+/// submit.
+pub(crate) fn allow_running(kind: &str) -> Result<(), Error> {
+    allow_write(&Operation::Submit(vec![TaskSpec::new(kind, "")]))
+}
+
+/// Returns an error if the role of the current request, or a name in this operation, does not allow it.
+pub(crate) fn allow_write(operation: &Operation) -> Result<(), Error> {
+    judged(access::Request::Write(operation))
+}
+
+/// Returns an error if the current request may not remove the waiting tasks of this kind, or of all its kinds.
+pub(crate) fn allow_purging(kind: Option<&str>) -> Result<(), Error> {
+    let filter = TaskFilter { kind: Some(kind.map_or_else(name_prefix, str::to_owned)), ..TaskFilter::default() };
+    let purge = Purge { filter, after: TaskId(0), before: None, reason: String::new() };
+    allow_write(&Operation::Purge(purge))
+}
+
+/// Returns an error if the current request may not send a result with these effects.
+pub(crate) fn allow_effects(effects: &[TaskEffect]) -> Result<(), Error> {
+    judge_effects(&own()?, effects).map_err(denied)
+}
+
+/// Returns an error if this session is not one of the current request. `client` is a client without limits.
+pub(crate) async fn allow_session(client: Client, session: SessionId) -> Result<(), Error> {
+    match holder() {
+        Some(holder) if !holder.access.prefix.is_empty() => {
+            let timeout = client.patience();
+            Limited::new(client, Some(holder)).check(access::Unnamed::Session(session), timeout).await
+        }
+        _ => Ok(()),
+    }
+}
+
+fn judged(request: access::Request<'_>) -> Result<(), Error> {
+    access::judge(&own()?, request).map(drop).map_err(denied)
+}
+
+/// Returns an error if the token of the current request has ended by now. A handler calls this after a wait, before it
+/// does something that cannot be taken back.
+pub(crate) async fn confirm() -> Result<(), Error> {
+    match holder() {
+        Some(holder) => holder.confirm_now().await,
+        None => Ok(()),
+    }
+}
+
+/// Returns a future that resolves when the token of the current request has ended. It may outlive the request.
+pub(crate) fn revocation() -> impl Future<Output = ()> + Send + 'static {
+    let holder = holder();
+    async move {
+        match holder {
+            Some(holder) => drop(holder.ended().await),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Returns an answer of a client without limits, as the current request may see it.
+pub(crate) fn visible(answer: Answer) -> Result<Answer, Error> {
+    Ok(own()?.visible(answer))
+}
+
+/// Returns true if the current request may use and see this name.
+pub(crate) fn covers(name: &str) -> bool {
+    own().is_ok_and(|access| access.covers(name))
+}
+
+/// Returns the token of the current request, if it needs one.
+pub(crate) fn token() -> Option<TokenHash> {
+    holder().map(|holder| holder.hash)
+}
+
+/// Returns the name of the token of the current request, if it needs one.
+pub(crate) fn client_name() -> Option<String> {
+    holder().map(|holder| holder.name.clone())
+}
+
+/// Returns the prefix of the names that the current request may use. It is empty if the request may use all.
+pub(crate) fn name_prefix() -> String {
+    holder().map(|holder| holder.access.prefix.clone()).unwrap_or_default()
+}
+
+/// Returns the permissions of the current request.
+pub(crate) fn own() -> Result<Access, Error> {
+    match PERMISSION.try_with(Permission::clone) {
+        Ok(Permission::All) => Ok(Access::all()),
+        Ok(Permission::Token(holder)) => Ok(holder.access.clone()),
+        Err(_) => Err(no_token()),
+    }
+}
+
+/// Returns the label for a new session. It begins with the prefix of the token, because other sessions are not the
+/// client's own.
+pub(crate) fn session_label(label: String) -> String {
+    let prefix = name_prefix();
+    if label.starts_with(&prefix) { label } else { prefix + &label }
+}
+
+fn holder() -> Option<Arc<Holder>> {
+    match PERMISSION.try_with(Permission::clone) {
+        Ok(Permission::Token(holder)) => Some(holder),
+        Ok(Permission::All) | Err(_) => None,
+    }
+}
+
+/// Returns the text after `Bearer` (RFC 6750).
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}

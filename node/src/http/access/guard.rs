@@ -1,0 +1,124 @@
+//! Protection against requests from other web sites.
+//!
+//! A web page can make a browser send requests to a port of this machine. But the page cannot forge the headers `Host`
+//! and `Origin`, so a foreign name in either of them is refused. The check of `Host` also stops an attacker whose own
+//! host name resolves to this machine.
+//!
+//! Browsers request images and scripts without `Origin`. For these, the header `Sec-Fetch-Site` shows if the page
+//! belongs to another site. A link that a user follows is allowed, because the page with the link cannot read the
+//! answer.
+
+use api::address::is_local;
+use api::diagnostic::{Code, Diagnostic};
+use axum::extract::Request;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Version, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+/// Passes a request on, or refuses it.
+pub(crate) async fn check(is_guarded: bool, request: Request, next: Next) -> Response {
+    // RFC 9112, section 3.2.
+    let hosts = request.headers().get_all(header::HOST).iter().count();
+    if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
+        let why = format!("the request has {hosts} headers `Host`");
+        return Diagnostic::new(Code::Usage, why).hint("send exactly one `Host`").into_response();
+    }
+    if is_guarded && let Err(refusal) = judge(request.headers(), request.uri().authority()) {
+        return refusal.into_response();
+    }
+    next.run(request).await
+}
+
+fn judge(headers: &HeaderMap, authority: Option<&Authority>) -> Result<(), Diagnostic> {
+    // A full address in the request line takes precedence over the header.
+    let host = match authority {
+        Some(authority) => Some(authority.host().to_owned()),
+        None => text(headers, header::HOST.as_str())?
+            .and_then(|host| host.parse::<Authority>().ok())
+            .map(|host| host.host().to_owned()),
+    };
+    match host {
+        Some(host) if is_local(&host) => {}
+        Some(host) => return Err(refused(format!("the host `{host}` is not a loopback address"))),
+        None => return Err(refused("the request has no valid header `Host`".to_owned())),
+    }
+    let Some(origin) = text(headers, header::ORIGIN.as_str())? else {
+        let says = |name: &str, word: &str| headers.get(name).is_some_and(|value| value == word);
+        let is_link = says("sec-fetch-mode", "navigate") && says("sec-fetch-dest", "document");
+        if says("sec-fetch-site", "cross-site") && !is_link {
+            return Err(refused("requests from other web sites are refused".to_owned()));
+        }
+        return Ok(());
+    };
+    let page = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
+    match page.and_then(|page| page.parse::<Authority>().ok()) {
+        Some(page) if is_local(page.host()) => Ok(()),
+        _ => Err(refused(format!("requests from the web site `{}` are refused", origin.escape_debug()))),
+    }
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Diagnostic> {
+    let value = headers.get(name).map(|value| value.to_str());
+    value.transpose().map_err(|_| refused(format!("the header `{name}` is not ASCII text")))
+}
+
+pub(crate) fn refused(why: String) -> Diagnostic {
+    Diagnostic::new(Code::Foreign, why)
+        .hint("use a loopback address such as 127.0.0.1; a node with --insecure accepts every host and web site")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn judged(host: &str, origin: Option<&str>) -> bool {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::HOST, host.parse().unwrap());
+        if let Some(origin) = origin {
+            headers.insert(header::ORIGIN, origin.parse().unwrap());
+        }
+        judge(&headers, None).is_ok()
+    }
+
+    #[test]
+    fn only_loopback_hosts_are_answered() {
+        for host in ["127.0.0.1:7480", "localhost", "LOCALHOST:1", "[::1]:7480", "127.8.8.8"] {
+            assert!(judged(host, None), "{host}");
+        }
+        for host in ["example.org", "10.0.0.1:7480", "localhost.example.org", "127.0.0.1.example.org", ""] {
+            assert!(!judged(host, None), "{host}");
+        }
+        assert!(judge(&HeaderMap::new(), None).is_err(), "no host at all");
+    }
+
+    #[test]
+    fn pages_from_elsewhere_are_refused() {
+        assert!(judged("127.0.0.1", Some("http://127.0.0.1:7480")));
+        assert!(judged("127.0.0.1", Some("http://localhost:3000")));
+        for origin in ["https://example.org", "null", "file://", "http://localhost.example.org"] {
+            assert!(!judged("127.0.0.1", Some(origin)), "{origin}");
+        }
+    }
+
+    #[test]
+    fn what_a_foreign_page_embeds_is_refused_and_what_a_person_opens_is_not() {
+        let asked = |site: &str, mode: &str, dest: &str| {
+            let mut headers = HeaderMap::new();
+            let said =
+                [("host", "127.0.0.1"), ("sec-fetch-site", site), ("sec-fetch-mode", mode), ("sec-fetch-dest", dest)];
+            said.into_iter().for_each(|(name, value)| drop(headers.insert(name, value.parse().unwrap())));
+            judge(&headers, None).is_ok()
+        };
+        assert!(!asked("cross-site", "no-cors", "image") && !asked("cross-site", "navigate", "iframe"));
+        assert!(asked("cross-site", "navigate", "document") && asked("none", "navigate", "document"));
+        assert!(asked("same-origin", "cors", "empty") && asked("same-site", "no-cors", "script"));
+    }
+
+    #[test]
+    fn a_full_address_in_the_request_line_counts_more_than_the_header() {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::HOST, "127.0.0.1".parse().unwrap());
+        assert!(judge(&headers, Some(&"example.org".parse().unwrap())).is_err());
+    }
+}

@@ -1,0 +1,68 @@
+//! The route `/v1/join-tokens`: creates tokens with which workers join without the secret of the cluster.
+//!
+//! The answer contains the token. So a server that other machines reach without encryption gives none.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{JoinToken, Schema, WantedJoinToken};
+use axum::Json;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use protocol::effects::Part;
+use protocol::state::{Answer as StateAnswer, NewJoinToken, Operation, TokenHash};
+use protocol::version::Version;
+use sdk::client::unexpected;
+use security::audit;
+
+use super::admission;
+use crate::cluster::node_access::Presence;
+use crate::http::HttpState;
+use crate::http::server::body;
+use crate::http::server::body::Body;
+
+pub(crate) async fn create(
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<JoinToken>, Diagnostic> {
+    let WantedJoinToken { role, ttl_ms } = body::from_json(&body::whole(body)?).map_err(|error| {
+        Diagnostic::new(Code::Invalid, format!("invalid request: {error}"))
+            .hint(r#"send {"role": "worker", "ttl_ms": 600000}"#)
+    })?;
+    if role != WORKER {
+        return Err(Diagnostic::new(Code::Invalid, format!("there is no role `{}`", role.escape_debug()))
+            .hint("use the role `worker`"));
+    }
+    let ttl = Duration::from_millis(ttl_ms);
+    // The hash makes no difference, and a client that may not have a token must not make this node issue one.
+    admission::allow_write(&Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([0; 32]), ttl }))?;
+    state.may_answer_with_a("join token")?;
+    let foreigners = state.node.foreigners();
+    let members = state.node.members().into_iter().filter(|member| {
+        member.part != Part::Outside && member.presence == Presence::Alive && !foreigners.contains_key(&member.node)
+    });
+    let addresses = members.map(|member| member.link.to_string()).take(ADDRESSES_MAX).collect();
+    let token = state.node.join_token(addresses).ok_or_else(|| {
+        Diagnostic::new(Code::Conflict, "this node cannot issue certificates for workers")
+            .hint("ask a member that was started with --secret and without --tls-cert")
+    })?;
+    let client = state.client(&headers);
+    state.answer(client.require(Version::LARGE_BACKLOG)).await?;
+    let hash = TokenHash(security::token_hash(&token.secret()));
+    let wanted = NewJoinToken { hash, ttl };
+    match state.answer(client.write(Operation::CreateJoinToken(wanted))).await? {
+        StateAnswer::Ok => {}
+        other => return Err(unexpected(&other).into()),
+    }
+    let by = admission::client_name();
+    audit::record(&audit::Event::TokenCreated { role: role.clone(), valid_for_s: ttl_ms / 1000, by });
+    let cluster = state.node.identity().cluster.clone();
+    Ok(Json(JoinToken { schema: Schema, token: token.to_text().to_string(), cluster, role, ttl_ms }))
+}
+
+/// The role of a node that has joined with a token.
+const WORKER: &str = "worker";
+
+/// Maximum number of members that a token names. One that answers is enough.
+const ADDRESSES_MAX: usize = 7;

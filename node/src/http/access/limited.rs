@@ -1,0 +1,171 @@
+//! The backend of a client with a token. It passes only allowed requests to the cluster, and returns only the names that
+//! the client may see. `protocol::access` decides both.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use actors::KeptSession;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::SessionId;
+use protocol::access::{Forbidden, Reading, Request, Unnamed, judge, judge_schedule, started_schedule};
+use protocol::client::{Consistency, Work};
+use protocol::state::{Answer, OpenSession, Operation, Query, RightOperation};
+use protocol::version::Version;
+use sdk::client::{Backend, Client};
+use sdk::error::Error;
+
+use super::holder::Holder;
+
+/// A backend that passes only allowed requests to the cluster.
+pub(crate) struct Limited {
+    /// The client without limits.
+    client: Client,
+    /// `None` if the request needed no token. It may then do nothing.
+    holder: Option<Arc<Holder>>,
+}
+
+impl Limited {
+    pub(crate) fn new(client: Client, holder: Option<Arc<Holder>>) -> Self {
+        Self { client, holder }
+    }
+
+    /// Returns an error unless the name of this object begins with the prefix of the token.
+    pub(crate) async fn check(&self, object: Unnamed, timeout: Duration) -> Result<(), Error> {
+        let (access, client) = (&self.holder()?.access, self.client.clone().timeout(timeout));
+        // The name of an object never changes, so the one in an old state is correct.
+        let name = match name_of(&client.clone().stale(), object).await {
+            Err(Error::NotFound | Error::NoSession(_)) => name_of(&client, object).await?,
+            found => found?,
+        };
+        if access.covers(&name) { Ok(()) } else { Err(Error::Denied(object.refusal(access))) }
+    }
+
+    async fn read(&self, query: Query, consistency: Consistency, timeout: Duration) -> Result<Answer, Error> {
+        let (holder, begun) = (self.valid_holder()?, Instant::now());
+        let awaits_grant = matches!(query, Query::AwaitClaim { .. });
+        // The answer shows a missing task as such. If the task is recorded meanwhile, the answer is filtered.
+        let may_be_missing = matches!(query, Query::Describe { .. });
+        let (mut reading, unnamed) = Reading::begin(&holder.access, query).map_err(denied)?;
+        for object in unnamed {
+            match self.check(object, timeout).await {
+                Err(Error::NotFound) if may_be_missing => {}
+                checked => checked?,
+            }
+        }
+        let answer = loop {
+            let work = Work::Read(reading.query().clone(), consistency);
+            let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
+            if let Some(answer) = reading.take(answer) {
+                break answer;
+            }
+        };
+        if awaits_grant {
+            // A handler must not keep a right that was granted after the revocation.
+            holder.confirm_now().await?;
+        }
+        Ok(answer)
+    }
+
+    /// Executes any work but a read.
+    async fn change(&self, mut work: Work, timeout: Duration) -> Result<Answer, Error> {
+        // A request that ends with its token withdraws its waiting claim.
+        let is_release = matches!(work, Work::Write(Operation::Right(RightOperation::Release { .. })));
+        let (holder, begun) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
+        for object in judge(&holder.access, Request::from(&work)).map_err(denied)? {
+            match (self.check(object, timeout).await, &mut work) {
+                (Err(Error::NotFound), Work::Write(Operation::ForgetTasks(tasks))) => {
+                    tasks.retain(|task| Unnamed::Task(*task) != object);
+                }
+                (checked, _) => checked?,
+            }
+        }
+        if let Work::Write(operation) = &work
+            && let Some(name) = started_schedule(operation).filter(|_| !holder.access.prefix.is_empty())
+        {
+            self.check_schedule(name, timeout).await?;
+        }
+        let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
+        Ok(holder.access.visible(answer))
+    }
+
+    /// Returns an error unless the token allows to submit the task of this schedule.
+    async fn check_schedule(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        // The schedule is read as the client sees it, so a refusal quotes no other name.
+        let found = self.read(Query::Schedule(name.to_owned()), Consistency::Linearizable, timeout).await?;
+        match found {
+            Answer::Schedules(found) if !found.is_empty() => {
+                judge_schedule(&self.holder()?.access, &found[0].schedule).map_err(denied)
+            }
+            _ => Err(Error::NotFound),
+        }
+    }
+
+    fn holder(&self) -> Result<&Holder, Error> {
+        self.holder.as_deref().ok_or_else(no_token)
+    }
+
+    fn valid_holder(&self) -> Result<&Holder, Error> {
+        let holder = self.holder()?;
+        holder.end().map_or(Ok(holder), Err)
+    }
+}
+
+impl Backend for Limited {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        match work {
+            Work::Read(query, consistency) => self.read(query, consistency, timeout).boxed(),
+            work => self.change(work, timeout).boxed(),
+        }
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        async move {
+            for object in judge(&self.valid_holder()?.access, Request::Open(&opening)).map_err(denied)? {
+                self.check(object, timeout).await?;
+            }
+            self.client.backend().keep(opening, timeout).await
+        }
+        .boxed()
+    }
+
+    fn end(&self, session: SessionId) {
+        self.client.backend().end(session);
+    }
+
+    fn host(&self) -> Option<protocol::state::Host> {
+        self.client.backend().host()
+    }
+
+    fn calls(&self) -> usize {
+        self.client.backend().calls()
+    }
+
+    fn version(&self) -> BoxFuture<'_, Option<Version>> {
+        self.client.backend().version()
+    }
+
+    fn name_prefix(&self) -> &str {
+        self.holder.as_ref().map_or("", |holder| &holder.access.prefix)
+    }
+}
+
+/// Returns the name that decides about the access to this object.
+async fn name_of(client: &Client, object: Unnamed) -> Result<String, Error> {
+    match object {
+        Unnamed::Task(task) => Ok(client.wait(task, Duration::ZERO).await?.kind),
+        Unnamed::Session(session) => {
+            let found = client.sessions(SessionId(session.0.saturating_sub(1)), 1).await?;
+            let view = found.into_iter().find(|view| view.id == session).ok_or(Error::NoSession(session))?;
+            Ok(view.about.label)
+        }
+    }
+}
+
+pub(crate) fn denied(why: Forbidden) -> Error {
+    Error::Denied(why.to_string())
+}
+
+pub(crate) fn no_token() -> Error {
+    Error::Denied("this needs a token".to_owned())
+}

@@ -1,0 +1,95 @@
+//! The end of requests and streams whose token is revoked or expires. This surrounds all routes.
+//!
+//! # Invariants
+//!
+//! * A handler that waits is dropped when the node learns that its token has ended. The answer is 401.
+//! * The answer to a read that has waited, and each part of a stream, leaves only after a look-up of the token that
+//!   began when it was ready. So a client gets nothing that happened after the revocation.
+//! * A stream of events ends with the event `problem`. Any other stream breaks its connection, so that the client does
+//!   not take it for complete.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::Diagnostic;
+use axum::body::{Body, BodyDataStream, Bytes, HttpBody as _};
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use futures_util::{StreamExt as _, stream};
+use sdk::error::Error;
+
+use super::holder::{Holder, unauthorized};
+
+/// Returns the answer of a handler, as far as the token is valid.
+pub(crate) async fn while_valid(
+    holder: Arc<Holder>,
+    is_read: bool,
+    handler: impl Future<Output = Response>,
+) -> Response {
+    let begun = Instant::now();
+    let refuse = |end| problem(end).maybe_applied(!is_read).into_response();
+    let response = tokio::select! {
+        biased;
+        response = handler => response,
+        end = holder.ended() => return refuse(end),
+    };
+    let end = match is_read {
+        true if begun.elapsed() > AT_ONCE => holder.confirm_now().await.err(),
+        // The client learns of a change that it has made, for example the revocation of its own token.
+        false if response.status().is_success() => None,
+        _ => holder.end(),
+    };
+    match end {
+        Some(end) => refuse(end),
+        None if response.body().size_hint().exact().is_some() => response,
+        None => ending_with(holder, response),
+    }
+}
+
+/// Returns an answer whose stream ends with the token.
+fn ending_with(holder: Arc<Holder>, response: Response) -> Response {
+    let has_events = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
+    response.map(|body| {
+        let sending = Sending { holder, parts: body.into_data_stream(), has_events };
+        Body::from_stream(stream::unfold(Some(sending), |sending| async move { sending?.step().await }))
+    })
+}
+
+/// A stream that is being sent.
+struct Sending {
+    holder: Arc<Holder>,
+    parts: BodyDataStream,
+    /// True if the parts are server-sent events.
+    has_events: bool,
+}
+
+impl Sending {
+    /// Returns the next part, and the rest of the stream unless the token has ended.
+    async fn step(mut self) -> Option<(Result<Bytes, axum::Error>, Option<Self>)> {
+        let part = tokio::select! {
+            biased;
+            end = self.holder.ended() => Err(end),
+            part = self.parts.next() => {
+                let part = part?;
+                self.holder.confirm_now().await.map(|()| part)
+            }
+        };
+        Some(match part.map_err(problem) {
+            Ok(part) => (part, Some(self)),
+            Err(why) if self.has_events => (Ok(format!("event: problem\ndata: {}\n\n", why.to_problem()).into()), None),
+            Err(why) => (Err(axum::Error::new(io::Error::other(why.message))), None),
+        })
+    }
+}
+
+/// Returns the problem for the end of a token. Without a quorum, the token may be valid, and the client can try again.
+fn problem(end: Error) -> Diagnostic {
+    match end {
+        Error::Denied(why) => unauthorized(&why),
+        other => other.into(),
+    }
+}
+
+/// A read that takes no longer than this has not waited. The look-up at its beginning is enough.
+const AT_ONCE: Duration = Duration::from_millis(20);

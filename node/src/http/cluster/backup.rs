@@ -1,0 +1,121 @@
+//! The route `/v1/backup`: the whole state of the cluster after one log entry, as a file.
+//!
+//! A replica freezes its state, and this node reads it chunk by chunk. If this node does not hold the log, that is the
+//! master. The frozen state is read only as fast as the client takes the file.
+//!
+//! # Invariants
+//!
+//! * The backup contains every write that was acknowledged before the request.
+//! * If the file cannot be completed, the connection breaks. The part that was sent is not a valid backup either.
+//! * This node holds a few chunks at a time.
+
+use std::io;
+use std::time::Duration;
+
+use actors::store::backup::{Description, Encoder};
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use protocol::state::{Answer as StateAnswer, FrozenId, FrozenState, Query};
+use protocol::version::Version;
+use sdk::client::{Client, unexpected};
+use sdk::error::Error;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::status::not_running;
+use crate::http::HttpState;
+use crate::http::server::problem::Answer;
+use crate::http::server::streams::Place;
+
+pub(crate) async fn save(State(state): State<HttpState>, headers: HeaderMap) -> Answer {
+    let place = state.streams.take()?;
+    let client = state.client(&headers);
+    let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
+    let status = state.node.status().await.ok_or_else(not_running)?;
+    let description = Description {
+        cluster: state.node.identity().cluster.clone(),
+        cluster_id: status.cluster,
+        unix_ms: actors::unix_ms(),
+        meta,
+        contents,
+    };
+    let (encoder, first) = Encoder::begin(version, description);
+    let stopping = state.stopping.clone();
+    let sending = Sending { client, stopping, of: id, next: 0, pause: Duration::ZERO, encoder, _place: place };
+    let rest = stream::try_unfold(Some(sending), |sending: Option<Sending>| async move {
+        match sending {
+            Some(sending) => sending.step().await,
+            None => Ok(None),
+        }
+    });
+    let parts = stream::iter([Ok(first)]).chain(rest);
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(parts)).into_response())
+}
+
+/// Freezes the state of a replica.
+async fn freeze(client: &Client) -> Result<FrozenState, Error> {
+    client.require(Version::LARGE_BACKLOG).await?;
+    match client.read(Query::Freeze { number: rand::random() }).await? {
+        StateAnswer::Frozen(frozen) => Ok(*frozen),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// A backup that is being sent.
+struct Sending {
+    client: Client,
+    /// Cancelled when this node stops.
+    stopping: CancellationToken,
+    /// The frozen state.
+    of: FrozenId,
+    /// The number of the next chunk.
+    next: u32,
+    /// The time to wait before the next chunk is requested.
+    pause: Duration,
+    encoder: Encoder,
+    /// The permit for a long answer.
+    _place: Place,
+}
+
+impl Sending {
+    /// Returns the next part of the file, and the rest of the backup unless this was the last part.
+    async fn step(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
+        let stopping = self.stopping.clone();
+        let chunk = tokio::select! {
+            () = stopping.cancelled() => Err(String::from("this node is stopping")),
+            chunk = self.chunk() => chunk.map_err(|error| error.to_string()),
+        };
+        match chunk {
+            Ok(Some(chunk)) => {
+                self.next += 1;
+                Ok(Some((self.encoder.chunk(chunk), Some(self))))
+            }
+            Ok(None) => Ok(Some((self.encoder.end(), None))),
+            Err(why) => {
+                tracing::warn!("a backup was broken off after {} chunks: {why}", self.next);
+                Err(io::Error::other(why))
+            }
+        }
+    }
+
+    /// Reads the next chunk. `None` after the last one.
+    async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
+        tokio::time::sleep(self.pause).await;
+        let begun = Instant::now();
+        let query = Query::FrozenChunk { of: self.of, place: self.next };
+        let answer = self.client.read_stale(query).await?;
+        self.pause = begun.elapsed().min(PAUSE_MAX);
+        match answer {
+            StateAnswer::FrozenChunk(chunk) => Ok(chunk),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+/// The longest pause between two chunks. The replica encodes them on the thread that also sends heartbeats. So this
+/// node pauses after each chunk for as long as the chunk took, and leaves the replica at least half of its time.
+const PAUSE_MAX: Duration = Duration::from_millis(100);

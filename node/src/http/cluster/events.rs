@@ -1,0 +1,150 @@
+//! The route `/v1/events`: what has happened in the cluster, as server-sent events or in pages.
+//!
+//! Every event has its place in the log as its id. So a client that reconnects continues at any node.
+//!
+//! # Invariants
+//!
+//! * A client whose token has a prefix sees the events of its own tasks, schedules and kinds, and those of the whole
+//!   cluster.
+//! * Missing events are reported before those that follow them.
+
+use std::time::{Duration, SystemTime};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{ClusterEvent, ClusterEvents, EventPlace, Schema};
+use axum::Json;
+use axum::extract::{RawQuery, State};
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
+use axum::response::sse::Event;
+use futures_util::{StreamExt as _, stream};
+use jiff::Timestamp;
+use protocol::events::{self, EventId, EventPage};
+use sdk::client::Client;
+use sdk::tasks::schedules::unix_time;
+
+use crate::cluster::node_access::{Member, name_of};
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+use crate::http::server::streams::named;
+use crate::http::tasks::task::WAIT_MAX;
+
+pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
+    let query = Query::parse(query.as_deref(), &["after", "prefix", "wait", "watch"])?;
+    let after = begin(&query, &headers)?;
+    let prefix = query.text("prefix").map_or_else(admission::name_prefix, str::to_owned);
+    let client = state.client(&headers);
+    let wait = query.duration("wait")?;
+    if wait.is_some() || !query.flag("watch") {
+        let wait = wait.unwrap_or_default().min(WAIT_MAX);
+        let page = tokio::select! {
+            page = state.answer(client.events_of(&prefix, after, wait)) => page?,
+            () = state.stopping.cancelled() => EventPage { next: after, ..EventPage::default() },
+        };
+        return Ok(Json(document(&page, &state.node.members())).into_response());
+    }
+    let place = state.streams.take()?;
+    // A request that is not allowed gets an error instead of a stream.
+    let first = state.answer(client.events_of(&prefix, after, Duration::ZERO)).await?;
+    let teller = Teller { state, client, prefix, after, gap: None, first: Some(first), has_failed: false };
+    Ok(place.respond(stream::unfold(teller, Teller::next).flat_map(stream::iter)))
+}
+
+/// Returns the event after which to begin. A browser that reconnects sends it in a header, together with its first
+/// address.
+fn begin(query: &Query, headers: &HeaderMap) -> Result<EventId, Diagnostic> {
+    let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
+    let after = last.or(query.text("after")).filter(|text| !text.is_empty());
+    let parse = |text: &str| text.parse::<EventId>().map_err(|why| Diagnostic::new(Code::Usage, why));
+    after.map_or(Ok(EventId::default()), parse)
+}
+
+/// A stream of events.
+struct Teller {
+    state: HttpState,
+    client: Client,
+    prefix: String,
+    after: EventId,
+    /// The gap that was reported last.
+    gap: Option<EventId>,
+    /// The first page, until it is sent.
+    first: Option<EventPage>,
+    has_failed: bool,
+}
+
+impl Teller {
+    /// Returns the next events for the client. The stream ends after an error that a retry cannot solve.
+    async fn next(mut self) -> Option<(Vec<Event>, Self)> {
+        if self.has_failed {
+            return None;
+        }
+        loop {
+            let page = match self.first.take() {
+                Some(first) => Ok(first),
+                None => self.client.events_of(&self.prefix, self.after, TURN).await,
+            };
+            match page {
+                Ok(page) => return Some((self.events(&page), self)),
+                Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+                Err(error) => {
+                    self.has_failed = true;
+                    return Some((vec![named("problem", &Diagnostic::from(error).to_problem())], self));
+                }
+            }
+        }
+    }
+
+    fn events(&mut self, page: &EventPage) -> Vec<Event> {
+        self.after = page.next;
+        let mut told = Vec::new();
+        if page.missing_up_to > self.gap {
+            self.gap = page.missing_up_to;
+            // Without an id: a client that reconnects here must get the events after the gap.
+            told.extend(self.gap.map(|gap| named("gap", &place(gap))));
+        }
+        let members = self.state.node.members();
+        let events = page.events.iter().map(|event| named("event", &line(event, &members)).id(event.id.to_string()));
+        told.extend(events);
+        if !page.has_more {
+            told.push(named("progress", &place(page.next)).id(page.next.to_string()));
+        }
+        told
+    }
+}
+
+fn place(id: EventId) -> EventPlace {
+    EventPlace { up_to: id.to_string() }
+}
+
+fn document(page: &EventPage, members: &[Member]) -> ClusterEvents {
+    ClusterEvents {
+        schema: Schema,
+        events: page.events.iter().map(|event| line(event, members)).collect(),
+        next: page.next.to_string(),
+        has_more: page.has_more,
+        missing_up_to: page.missing_up_to.map(|id| id.to_string()),
+    }
+}
+
+fn line(event: &events::ClusterEvent, members: &[Member]) -> ClusterEvent {
+    let date = SystemTime::now().checked_sub(event.age).map_or(0, |date| unix_time(date).0);
+    let date = i64::try_from(date).ok().and_then(|date| Timestamp::from_millisecond(date).ok()).unwrap_or_default();
+    ClusterEvent {
+        id: event.id.to_string(),
+        name: event.name.clone(),
+        date: date.to_string(),
+        at_ms: event.time.0,
+        node: event.node.map(|node| node.to_string()),
+        label: event.node.map(|node| name_of(members, node)),
+        subject: event.subject.clone(),
+        text: event.sentence(|node| name_of(members, node)),
+    }
+}
+
+/// Time of one wait for the next event. A report of the progress follows.
+const TURN: Duration = Duration::from_secs(20);
+
+/// Pause before a failed query is repeated.
+const PAUSE: Duration = Duration::from_millis(100);

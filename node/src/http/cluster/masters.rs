@@ -1,0 +1,132 @@
+//! The route `/v1/masters`: the masters that this node has seen since its start.
+//!
+//! The node records only what it sees itself, so it needs no quorum for this, and the gaps between two masters are those
+//! that its clients have noticed.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use api::diagnostic::Diagnostic;
+use api::types::{Masters, PastMaster, Schema, millis};
+use axum::Json;
+use axum::extract::State;
+use protocol::access::NodeRequest;
+use protocol::{Epoch, NodeId};
+
+use crate::cluster::node_access::name_of;
+use crate::http::HttpState;
+use crate::http::access::admission;
+
+/// The newest masters, oldest first.
+pub(crate) struct Record {
+    begin: Instant,
+    terms: Mutex<VecDeque<Term>>,
+}
+
+/// The time during which one master worked without an interruption.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Term {
+    master: NodeId,
+    epoch: Epoch,
+    begin: Instant,
+    /// The last time at which the master worked.
+    seen: Instant,
+    has_ended: bool,
+}
+
+pub(crate) async fn list(State(state): State<HttpState>) -> Result<Json<Masters>, Diagnostic> {
+    admission::allow(NodeRequest::Status)?;
+    let (now, members) = (Instant::now(), state.node.members());
+    let ago = |at: Instant| millis(now.saturating_duration_since(at));
+    let past = |term: &Term| PastMaster {
+        master: term.master.to_string(),
+        master_label: name_of(&members, term.master),
+        epoch: term.epoch.0,
+        began_ago_ms: ago(term.begin),
+        ended_ago_ms: term.has_ended.then(|| ago(term.seen)),
+    };
+    let masters = state.masters.terms().iter().map(past).collect();
+    Ok(Json(Masters { schema: Schema, masters, watched_ms: ago(state.masters.begin) }))
+}
+
+/// Records the masters and the times of revisions until the node stops.
+pub(crate) async fn watch(state: HttpState) {
+    loop {
+        let status = state.node.status().await;
+        if let Some(status) = &status {
+            state.revision_times.lock().unwrap_or_else(PoisonError::into_inner).note(Instant::now(), status.revision);
+        }
+        let master =
+            status.filter(|status| status.master_fresh).and_then(|status| Some((status.leader?, status.epoch)));
+        state.masters.note(Instant::now(), master);
+        tokio::select! {
+            () = state.stopping.cancelled() => return,
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+        }
+    }
+}
+
+impl Default for Record {
+    fn default() -> Self {
+        Self { begin: Instant::now(), terms: Mutex::default() }
+    }
+}
+
+impl Record {
+    /// Records the master that works now, if there is one.
+    fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>) {
+        let mut terms = self.terms();
+        if let Some(last) = terms.back_mut().filter(|last| !last.has_ended) {
+            if master == Some((last.master, last.epoch)) {
+                last.seen = now;
+                return;
+            }
+            last.has_ended = true;
+        }
+        if let Some((master, epoch)) = master {
+            if terms.len() >= TERMS_MAX {
+                terms.pop_front();
+            }
+            terms.push_back(Term { master, epoch, begin: now, seen: now, has_ended: false });
+        }
+    }
+
+    fn terms(&self) -> MutexGuard<'_, VecDeque<Term>> {
+        self.terms.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Maximum number of recorded terms.
+const TERMS_MAX: usize = 200;
+
+/// Interval between two looks, and so the precision of all times.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_begins_when_the_master_was_last_seen() {
+        let record = Record::default();
+        let at = |seconds| record.begin + Duration::from_secs(seconds);
+        let (first, second) = ((NodeId(1), Epoch(1)), (NodeId(2), Epoch(2)));
+        for (seconds, master) in [(0, Some(first)), (5, Some(first)), (6, None), (7, None), (8, Some(second))] {
+            record.note(at(seconds), master);
+        }
+        let times = |term: &Term| (term.begin, term.seen, term.has_ended);
+        let terms: Vec<_> = record.terms().iter().map(times).collect();
+        assert_eq!(terms, [(at(0), at(5), true), (at(8), at(8), false)]);
+    }
+
+    #[test]
+    fn old_terms_are_forgotten() {
+        let record = Record::default();
+        for epoch in 0..=TERMS_MAX as u64 {
+            record.note(record.begin, Some((NodeId(1), Epoch(epoch))));
+        }
+        let terms = record.terms();
+        assert_eq!((terms.len(), terms[0].epoch), (TERMS_MAX, Epoch(1)));
+    }
+}

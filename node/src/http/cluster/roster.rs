@@ -1,0 +1,394 @@
+//! The routes for the voters (`/v1/roster`, `/v1/nodes/{node}/{verb}`), for the transfer of the leadership, and for
+//! creating a cluster.
+//!
+//! A change of a node's role is recorded and answered at once. `GET /v1/roster` shows its progress. Obvious mistakes
+//! are refused before they are recorded: an unknown node, the only voter, or a change that would leave no majority.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Founded, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short};
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::HeaderMap;
+use protocol::access::NodeRequest;
+use protocol::founding::Wait;
+use protocol::state::{
+    Answer as StateAnswer, MAX_VOTERS, NodeView, Operation, Query, Roster, RosterChange, RosterView,
+};
+use protocol::version::Version;
+use protocol::{ClusterId, NodeId};
+use sdk::client::unexpected;
+use security::audit;
+
+use super::status::not_running;
+use crate::cluster::node_access::{Member, Presence, name_of};
+use crate::cluster::readiness::named;
+use crate::cluster::waiting;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body;
+use crate::http::server::body::{Body, shapes};
+use crate::http::tasks::task;
+
+pub(crate) async fn show(State(state): State<HttpState>, headers: HeaderMap) -> Result<Json<RosterStatus>, Diagnostic> {
+    let view = state.roster(&headers).await?;
+    Ok(Json(roster_status(&view, &state.node.members())))
+}
+
+pub(crate) async fn change(
+    State(state): State<HttpState>,
+    Path((node, verb)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Json<RosterStatus>, Diagnostic> {
+    let (aim, change): (Aim, fn(NodeId) -> RosterChange) = match verb.as_str() {
+        "promote" => (Aim::Living, RosterChange::Promote),
+        "demote" => (Aim::Vote, RosterChange::Demote),
+        "remove" => (Aim::Place, RosterChange::Remove),
+        other => return Err(Diagnostic::new(Code::NotFound, format!("no verb `{}`", other.escape_debug()))),
+    };
+    let Found { node, note } = state.find(&node, aim, &headers).await?;
+    let change = change(node);
+    if check(&state.roster(&headers).await?, change, &state.node.members()).is_err() {
+        // A voter may have been busy for a moment. The second query asks all voters once more.
+        check(&state.roster(&headers).await?, change, &state.node.members())?;
+    }
+    match state.answer(state.client(&headers).write(Operation::Roster(change))).await? {
+        StateAnswer::Ok => {}
+        other => return Err(unexpected(&other).into()),
+    }
+    let by = admission::client_name();
+    audit::record(&audit::Event::RoleRequested { node: node.to_string(), change: verb, by });
+    let view = state.roster(&headers).await?;
+    let roster = roster_status(&view, &state.node.members());
+    Ok(Json(RosterStatus { node: Some(node.to_string()), note: Some(note), ..roster }))
+}
+
+pub(crate) async fn transfer(
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Transferred>, Diagnostic> {
+    let TransferTarget { to } = match body {
+        Ok(body) if body.is_empty() => TransferTarget::default(),
+        body => task::parsed(body)?,
+    };
+    let to = match to {
+        Some(name) => Some(state.find(&name, Aim::Living, &headers).await?.node),
+        None => None,
+    };
+    let begin = Instant::now();
+    let before = state.node.status().await.ok_or_else(not_running)?;
+    let client = state.client(&headers);
+    match state.answer(client.hand_over(to, before.epoch)).await? {
+        StateAnswer::Ok => {}
+        other => return Err(unexpected(&other).into()),
+    }
+    while begin.elapsed() < TRANSFER_MAX {
+        let now = state.node.status().await.ok_or_else(not_running)?;
+        if let Some(master) = now.leader
+            && now.master_fresh
+            && (now.epoch > before.epoch || now.leader == to)
+        {
+            return Ok(Json(Transferred {
+                schema: Schema,
+                master: master.to_string(),
+                master_label: name_of(&state.node.members(), master),
+                epoch: now.epoch.0,
+                from: before.leader.map(|node| node.to_string()),
+            }));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Err(Diagnostic::new(Code::Deadline, "leadership not transferred: the target did not catch up or did not answer")
+        .hint("choose another node, or try again"))
+}
+
+/// Creates the cluster without addresses that cannot answer. Only the node that waits to create the cluster obeys.
+pub(crate) async fn found(State(state): State<HttpState>, body: Body) -> Result<Json<Founded>, Diagnostic> {
+    admission::allow(NodeRequest::Found)?;
+    let Without { without } = task::parsed(body::counted(body, &shapes::FOUNDING)?)?;
+    let status = state.node.status().await.ok_or_else(not_running)?;
+    if let Some(wait @ (Wait::Master | Wait::Majority { .. })) = &status.waits_for {
+        let why = waiting::in_words(wait);
+        let message = format!("this node cannot create a cluster: {}", why.message);
+        return Err(Diagnostic { code: Code::Conflict, message, ..why });
+    }
+    state.node.found_without(&without)?;
+    Ok(Json(Founded { schema: Schema, without }))
+}
+
+impl HttpState {
+    async fn roster(&self, headers: &HeaderMap) -> Result<RosterView, Diagnostic> {
+        match self.answer(self.client(headers).read(Query::Roster)).await? {
+            StateAnswer::Roster(view) => Ok(*view),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Returns the workers that have joined with a token, with their names. They may be away.
+    async fn workers(&self, headers: &HeaderMap) -> Result<Vec<(NodeId, String)>, Diagnostic> {
+        let client = self.client(headers);
+        if !client.has_reached(Version::LARGE_BACKLOG).await {
+            return Ok(Vec::new());
+        }
+        match self.answer(client.read(Query::Workers)).await? {
+            StateAnswer::Workers(workers) => {
+                let present = workers.into_iter().filter(|worker| !worker.is_removed);
+                Ok(present.map(|worker| (worker.node, worker.name)).collect())
+            }
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Finds the node with this name or id. Gossip, sessions and the roster are searched, because a dead node has a
+    /// name, too.
+    pub(crate) async fn find(&self, text: &str, aim: Aim, headers: &HeaderMap) -> Result<Found, Diagnostic> {
+        let (members, foreigners) = (self.node.members(), self.node.foreigners());
+        let (foreign, mut known): (Vec<_>, Vec<_>) = members
+            .iter()
+            .map(|member| (member.node, member.name.clone()))
+            .partition(|(node, _)| foreigners.contains_key(node));
+        if let StateAnswer::Nodes(sessions) = self.answer(self.client(headers).read(Query::Nodes)).await? {
+            known.extend(sessions.into_iter().map(|NodeView { node, offer, .. }| (node, offer.label)));
+        }
+        known.extend(self.workers(headers).await?);
+        let view = self.roster(headers).await?;
+        let Roster { voters, learners, preferred, excluded, .. } = &view.roster;
+        known.extend([voters, learners, preferred, excluded].into_iter().flatten().map(|&node| (node, String::new())));
+        let is_meant = |(node, name): &&(NodeId, String)| {
+            let number = node.to_string();
+            name == text || number == text || (text.len() >= PREFIX_MIN && number.starts_with(text))
+        };
+        let found: BTreeSet<NodeId> = known.iter().filter(is_meant).map(|(node, _)| *node).collect();
+        if let Some((node, _)) = foreign.iter().find(is_meant).filter(|_| found.is_empty()) {
+            let ours = self.node.status().await.map_or(ClusterId::NONE, |status| status.cluster);
+            let (cluster, theirs) = (&self.node.identity().cluster, &foreigners[node]);
+            let message = format!(
+                "`{}` is in another cluster named `{cluster}`, {theirs}; this one is {ours}",
+                text.escape_debug()
+            );
+            return Err(Diagnostic::new(Code::Conflict, message).hint("`tenure members` marks nodes of other clusters"));
+        }
+        if found.is_empty() {
+            let names: BTreeSet<String> =
+                known.into_iter().map(|(_, name)| name).filter(|name| !name.is_empty()).collect();
+            let names: Vec<String> = names.into_iter().collect();
+            return Err(Diagnostic::new(Code::NotFound, format!("no node `{}`", text.escape_debug()))
+                .hint(format!("known nodes: {}", names.join(", "))));
+        }
+        // If a voter died before this node started, this node does not know its name. That voter may be the one that
+        // the operator means.
+        let has_name =
+            |node: NodeId| known.iter().any(|(other, name)| *other == node && !name.is_empty() && *name != short(node));
+        let nameless =
+            view.seats.iter().find(|seat| !seat.is_here && voters.contains(&seat.node) && !has_name(seat.node));
+        let is_by_name = known.iter().any(|(node, name)| name == text && *name != short(*node));
+        if let Some(seat) = nameless.filter(|_| is_by_name && aim != Aim::Living) {
+            let message = format!("`{}` may be the name of voter {}, which is down", text.escape_debug(), seat.node);
+            return Err(Diagnostic::new(Code::Usage, message)
+                .cause("this node does not know the name of that voter")
+                .hint("use the id of the node instead: `tenure members` shows the ids"));
+        }
+        let namesakes: Vec<Namesake> = found.into_iter().map(|node| Namesake::new(node, &view, &members)).collect();
+        let lines = || namesakes.iter().map(ToString::to_string);
+        match chosen(&namesakes, aim) {
+            Some(node) if namesakes.len() == 1 => Ok(Found { node, note: None }),
+            Some(node) => {
+                let note = format!("`{text}` names {}; using {node}", lines().collect::<Vec<_>>().join(" and "));
+                Ok(Found { node, note: Some(note) })
+            }
+            None => {
+                let diagnostic =
+                    Diagnostic::new(Code::Usage, format!("`{}` names {} nodes", text.escape_debug(), namesakes.len()));
+                Err(lines().fold(diagnostic, Diagnostic::cause).hint("use the id of the node, or more of its digits"))
+            }
+        }
+    }
+}
+
+/// The purpose of a verb. It decides between several nodes with the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Aim {
+    /// The node gets a new role, so it must be alive.
+    Living,
+    /// The node loses its vote.
+    Vote,
+    /// The node leaves the cluster.
+    Place,
+}
+
+/// The node that an operator has selected.
+pub(crate) struct Found {
+    pub(crate) node: NodeId,
+    /// An explanation if several nodes have that name.
+    pub(crate) note: Option<String>,
+}
+
+/// One of several nodes with the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Namesake {
+    node: NodeId,
+    is_here: bool,
+    votes: bool,
+    /// True if an operator has removed the node.
+    is_removed: bool,
+}
+
+impl Namesake {
+    fn new(node: NodeId, view: &RosterView, members: &[Member]) -> Self {
+        let presence = members.iter().find(|member| member.node == node).map(|member| member.presence);
+        let is_seen = matches!(presence, Some(Presence::Alive | Presence::Suspect));
+        // For nodes that hold the log, the master's report counts, because the master has just checked them.
+        let seat = view.seats.iter().find(|seat| seat.node == node);
+        Self {
+            node,
+            is_here: seat.map_or(is_seen, |seat| seat.is_here),
+            votes: view.roster.voters.contains(&node),
+            is_removed: view.roster.removed.contains(&node),
+        }
+    }
+}
+
+impl std::fmt::Display for Namesake {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let part = if self.votes { "voter" } else { "no vote" };
+        let presence = if self.is_here { "up" } else { "down" };
+        write!(f, "{} ({part}, {presence})", self.node)
+    }
+}
+
+/// Selects one of several nodes with the same name, if only one of them makes sense for this verb. Machines are often
+/// rebuilt under their old names, and then the dead node must not block commands for the living one.
+fn chosen(namesakes: &[Namesake], aim: Aim) -> Option<NodeId> {
+    let only = |is_meant: &dyn Fn(&Namesake) -> bool| {
+        let mut meant = namesakes.iter().filter(|namesake| is_meant(namesake));
+        meant.next().filter(|_| meant.next().is_none()).map(|namesake| namesake.node)
+    };
+    if namesakes.len() == 1 {
+        return only(&|_| true);
+    }
+    match aim {
+        Aim::Living => only(&|namesake| namesake.is_here),
+        // If one of two nodes is a dead voter and the other a living node without a vote, only the dead one can lose
+        // its vote. Its seat then goes to the living node.
+        Aim::Vote if namesakes.iter().any(|namesake| namesake.votes) => only(&|namesake| namesake.votes),
+        Aim::Vote => only(&|namesake| namesake.is_here),
+        // A living node is never removed by a shared name. The operator may mean the dead one, whose seat the living
+        // one has taken.
+        Aim::Place => {
+            let is_dead_voter = |namesake: &Namesake| namesake.votes && !namesake.is_here;
+            let has_living_voter = namesakes.iter().any(|namesake| namesake.votes && namesake.is_here);
+            // If the operator repeats the command, the node that is already removed is meant.
+            let is_done = |namesake: &Namesake| namesake.is_removed && !namesake.is_here;
+            only(&is_dead_voter).filter(|_| !has_living_voter).or_else(|| only(&is_done))
+        }
+    }
+}
+
+/// Returns an error for an obvious mistake.
+fn check(view: &RosterView, change: RosterChange, members: &[Member]) -> Result<(), Diagnostic> {
+    let roster = &view.roster;
+    let name = |node: NodeId| name_of(members, node);
+    match change {
+        RosterChange::Promote(node) => {
+            let mut wished = roster.wished();
+            wished.insert(node);
+            if wished.len() > MAX_VOTERS {
+                return Err(Diagnostic::new(
+                    Code::Conflict,
+                    format!("there are {MAX_VOTERS} voters, and no more are allowed"),
+                )
+                .hint("demote another node first"));
+            }
+            Ok(())
+        }
+        RosterChange::Demote(node) | RosterChange::Remove(node) => {
+            if !roster.voters.contains(&node) {
+                return Ok(());
+            }
+            let staying: BTreeSet<NodeId> =
+                roster.voters.difference(&roster.excluded).filter(|other| **other != node).copied().collect();
+            if staying.is_empty() {
+                return Err(Diagnostic::new(Code::Conflict, format!("{} is the only voter", name(node)))
+                    .hint("promote another node first"));
+            }
+            let here: BTreeSet<NodeId> = view.seats.iter().filter(|seat| seat.is_here).map(|seat| seat.node).collect();
+            let alive = staying.intersection(&here).count();
+            if alive > staying.len() / 2 {
+                return Ok(());
+            }
+            let gone =
+                staying.difference(&here).map(|&node| format!("{}  does not answer, or its disk does not", name(node)));
+            let diagnostic = Diagnostic::new(
+                Code::Conflict,
+                format!(
+                    "without {} the cluster would lose the quorum: {alive} of {} other voters answer",
+                    name(node),
+                    staying.len()
+                ),
+            )
+            .hint("bring the others back first, or promote another node");
+            Err(gone.fold(diagnostic, Diagnostic::cause))
+        }
+    }
+}
+
+fn roster_status(view: &RosterView, members: &[Member]) -> RosterStatus {
+    let roster = &view.roster;
+    let seats = |nodes: &BTreeSet<NodeId>| -> Vec<Seat> {
+        let seat = |&node: &NodeId| {
+            let seat = view.seats.iter().find(|seat| seat.node == node);
+            Seat {
+                node: node.to_string(),
+                label: name_of(members, node),
+                is_here: seat.map(|seat| seat.is_here),
+                is_caught_up: seat.map(|seat| seat.is_caught_up),
+            }
+        };
+        nodes.iter().map(seat).collect()
+    };
+    RosterStatus {
+        schema: Schema,
+        target: roster.target,
+        voters: seats(&roster.voters),
+        learners: seats(&roster.learners),
+        excluded: seats(&roster.excluded),
+        preferred: seats(&roster.preferred),
+        waits_for: view.waits_for.as_ref().map(|waits| named(waits, members)),
+        node: None,
+        note: None,
+    }
+}
+
+/// Time limit for a transfer. The leader gives up after one election timeout.
+const TRANSFER_MAX: Duration = Duration::from_secs(5);
+
+const POLL: Duration = Duration::from_millis(5);
+
+/// Minimum length of an id prefix, in digits.
+const PREFIX_MIN: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_node_stands_in_the_way_of_no_living_one_with_its_name() {
+        let node = |number, votes, is_here| Namesake { node: NodeId(number), is_here, votes, is_removed: false };
+        let removed = |number| Namesake { is_removed: true, ..node(number, false, false) };
+        let all = |namesakes: &[Namesake]| {
+            [Aim::Living, Aim::Vote, Aim::Place].map(|aim| chosen(namesakes, aim).map(|node| node.0))
+        };
+        assert_eq!(all(&[node(1, false, false)]), [Some(1); 3], "there is no other");
+        assert_eq!(all(&[node(1, true, false), node(2, false, true)]), [Some(2), Some(1), Some(1)]);
+        // The command is repeated. The living node may have taken the seat, and must stay.
+        assert_eq!(all(&[removed(1), node(2, true, true)]), [Some(2), Some(2), Some(1)]);
+        assert_eq!(all(&[removed(1), node(2, false, true)]), [Some(2), Some(2), Some(1)]);
+        // The dead node may have just lost its seat to the living one.
+        assert_eq!(all(&[node(1, false, false), node(2, true, true)]), [Some(2), Some(2), None]);
+        assert_eq!(all(&[node(1, true, false), node(2, true, true)]), [Some(2), None, None]);
+        assert_eq!(all(&[node(1, true, true), node(2, true, true)]), [None; 3]);
+    }
+}

@@ -1,0 +1,295 @@
+//! The routes `/v1/status`, `/v1/members`, `/v1/master`, and the overview at `/`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types;
+use api::types::{Counts, Fetching, Master, Members, Schema, Status, Unready, WaitsFor};
+use axum::Json;
+use axum::extract::{RawQuery, State};
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use futures_util::StreamExt as _;
+use protocol::effects::Part;
+use protocol::state::{Answer as StateAnswer, KindPause, NodeView, Query, Summary};
+use protocol::{ClusterId, ClusterTime, NodeId, replica};
+use sdk::client::Client;
+use sdk::cluster::nodes::NodeEvent;
+
+use crate::cluster::node_access::{Identity, Member, Presence, name_of};
+use crate::cluster::readiness;
+use crate::cluster::readiness::Check;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::monitoring::page;
+use crate::http::server::problem::Answer;
+use crate::http::server::query;
+use crate::http::server::streams::named;
+
+/// Returns a short overview of the port. A browser is sent to the page.
+pub(crate) async fn about(State(state): State<HttpState>, headers: HeaderMap) -> Response {
+    let vary = [(header::VARY, "accept")];
+    if page::is_browser(&headers) {
+        return (vary, Redirect::temporary("/ui")).into_response();
+    }
+    let Identity { cluster, name, .. } = state.node.identity();
+    let host = headers.get("host").and_then(|host| host.to_str().ok()).unwrap_or("HOST:PORT");
+    let text = format!(
+        "This is Tenure: node {name} of the cluster {cluster}.\n\n\
+         /ui            the page for browsers\n\
+         /v1/status     the master, and the number of tasks\n\
+         /v1/members    the nodes\n\
+         /v1/tasks      tasks\n\
+         /v1/kv         keys\n\
+         /readyz        whether this node is ready\n\
+         /metrics       metrics for Prometheus\n\
+         /openapi.json  all routes\n\n\
+         On the command line: tenure --node {host} status\n"
+    );
+    (vary, text).into_response()
+}
+
+pub(crate) async fn status(State(state): State<HttpState>) -> Result<Json<Status>, Diagnostic> {
+    let identity = state.node.identity();
+    let status = state.node.status().await.ok_or_else(not_running)?;
+    let members = state.node.members();
+    let nodes = |list: &[NodeId]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let checks = readiness::checks(&*state.node, Duration::ZERO);
+    let (conf, checks, pauses) = futures_util::join!(conf(&state, &status), checks, state.pauses());
+    let (voters, learners) = conf;
+    let unready: Vec<Unready> = checks.into_iter().filter_map(unready).collect();
+    let is_led = status.leader.is_some() && status.master_fresh && status.waits_for.is_none();
+    let waits_for = (!is_led).then(|| state.node.unled(&status, "there is no master at the moment"));
+    let tasks = match summary(&state).await {
+        Some(summary) => Some(counts(&summary, cancelled(&state).await)),
+        None => None,
+    };
+    Ok(Json(Status {
+        schema: Schema,
+        cluster: identity.cluster.clone(),
+        cluster_id: status.cluster.to_string(),
+        node: identity.node.to_string(),
+        label: identity.name.clone(),
+        incarnation: identity.incarnation.0,
+        role: status.role.into(),
+        epoch: status.epoch.0,
+        master: status.leader.map(|node| node.to_string()),
+        master_label: status.leader.map(|node| name_of(&members, node)),
+        master_is_fresh: status.master_fresh,
+        lease_ms: status.lease_ms,
+        commit: status.commit,
+        applied: status.applied,
+        revision: status.revision,
+        state_hash: format!("{:016x}", status.state_hash),
+        part: status.part.into(),
+        voters: nodes(&voters),
+        learners: nodes(&learners),
+        heard: nodes(&status.heard),
+        log_base: status.log_base,
+        snapshot: status.snapshot,
+        version: (status.part != Part::Outside).then_some(status.version.0),
+        fetching: status.fetching.map(Fetching::from),
+        waits_for: waits_for.map(WaitsFor::from),
+        tasks,
+        ready: unready.is_empty(),
+        unready,
+        drained: pauses.workers.into_iter().map(|node| name_of(&members, node)).collect(),
+        paused_kinds: pauses
+            .kinds
+            .into_iter()
+            .filter(|(_, pause)| *pause == KindPause::Paused)
+            .map(|(kind, _)| kind)
+            .collect(),
+        secrets: state.node.secrets(),
+    }))
+}
+
+/// Returns the master that this node knows. No other node is asked.
+pub(crate) async fn master(State(state): State<HttpState>) -> Result<Json<Master>, Diagnostic> {
+    let status = state.node.status().await.ok_or_else(not_running)?;
+    let members = state.node.members();
+    let Some(master) = status.leader else {
+        return Err(Diagnostic::new(Code::NoQuorum, "no master is known").hint("an election takes a moment; try again"));
+    };
+    let member = members.iter().find(|member| member.node == master);
+    Ok(Json(Master {
+        schema: Schema,
+        master: master.to_string(),
+        master_label: name_of(&members, master),
+        master_is_fresh: status.master_fresh,
+        epoch: status.epoch.0,
+        http: member.and_then(|member| member.http.clone()),
+    }))
+}
+
+/// Returns the voters and the learners. A node without the log asks the master.
+async fn conf(state: &HttpState, status: &replica::Status) -> (Vec<NodeId>, Vec<NodeId>) {
+    if status.part != Part::Outside || status.cluster == ClusterId::NONE || !status.master_fresh {
+        return (status.voters.clone(), status.learners.clone());
+    }
+    match state.node.client().timeout(ROSTER_PATIENCE).read(Query::Roster).await {
+        Ok(StateAnswer::Roster(view)) => {
+            (view.roster.voters.into_iter().collect(), view.roster.learners.into_iter().collect())
+        }
+        _ => (Vec::new(), Vec::new()),
+    }
+}
+
+/// Returns a readiness condition that does not hold.
+fn unready(check: Check) -> Option<Unready> {
+    let Diagnostic { message, causes, hint, .. } = check.failure?;
+    Some(Unready { check: check.name.to_owned(), why: message, causes, hint })
+}
+
+/// Returns the counts of the state that this node has applied. The master is not asked, so the status works without a
+/// quorum.
+async fn summary(state: &HttpState) -> Option<Summary> {
+    let client = state.node.client().timeout(PATIENCE);
+    match client.read_stale(Query::Summary).await {
+        Ok(StateAnswer::Summary(summary)) => Some(summary),
+        _ => None,
+    }
+}
+
+/// Returns the number of cancelled tasks. It is zero if a node of the first release answers, because that release
+/// counts them as failed.
+async fn cancelled(state: &HttpState) -> u64 {
+    match state.node.client().timeout(PATIENCE).read_stale(Query::Cancelled).await {
+        Ok(StateAnswer::Count(count)) => count,
+        _ => 0,
+    }
+}
+
+fn counts(summary: &Summary, cancelled: u64) -> Counts {
+    Counts {
+        pending: summary.pending,
+        assigned: summary.assigned,
+        done: summary.done,
+        // Tasks may have ended between the two queries.
+        failed: summary.failed.saturating_sub(cancelled),
+        cancelled: Some(cancelled),
+        results_recorded: summary.results_recorded,
+        results_refused: summary.results_refused,
+        attempts: summary.attempts,
+        keys: summary.keys,
+        rights: summary.rights,
+        sessions: summary.sessions,
+        revision: summary.revision.0,
+        state_hash: format!("{:016x}", summary.hash),
+        time_ms: summary.time.0,
+    }
+}
+
+pub(crate) async fn members(State(state): State<HttpState>, RawQuery(asked): RawQuery, headers: HeaderMap) -> Answer {
+    if query::Query::parse(asked.as_deref(), &["watch"])?.flag("watch") {
+        return watch_members(&state, state.client(&headers));
+    }
+    let status = state.node.status().await.ok_or_else(not_running)?;
+    // The sessions are optional here. Without a quorum they are missing, but the members from gossip are still
+    // returned.
+    let client = state.node.client().timeout(PATIENCE);
+    let sessions = match client.read_stale(Query::Nodes).await.and_then(admission::visible) {
+        Ok(StateAnswer::Nodes(nodes)) => nodes,
+        _ => Vec::new(),
+    };
+    let mut sessions: BTreeMap<NodeId, NodeView> = sessions.into_iter().map(|view| (view.node, view)).collect();
+    let mut list: Vec<types::Member> = Vec::new();
+    let foreigners = state.node.foreigners();
+    for mut member in state.node.members() {
+        let session = sessions.remove(&member.node);
+        let foreign = foreigners.get(&member.node);
+        if foreign.is_some() {
+            // The node votes in another cluster.
+            member.part = Part::Outside;
+        }
+        list.push(types::Member { foreign_cluster: Some(foreign.cloned()), ..seen(member, session.as_ref(), &status) });
+    }
+    // Nodes that gossip does not see, but that still have a session.
+    list.extend(sessions.values().map(|view| unseen(view, &status)));
+    let drained: BTreeSet<String> = state.pauses().await.workers.iter().map(ToString::to_string).collect();
+    list.iter_mut().for_each(|member| member.is_drained = drained.contains(&member.node));
+    if list.iter().any(|member| matches!(member.failing, Some(Some(_)))) {
+        let now = summary(&state).await.map(|summary| summary.time);
+        for failing in list.iter_mut().filter_map(|member| member.failing.as_mut()?.as_mut()) {
+            let since = ClusterTime(failing.since_ms);
+            failing.for_ms = Some(now.and_then(|now| u64::try_from(now.since(since).as_millis()).ok()));
+        }
+    }
+    list.sort_by_cached_key(|member| (member.label.clone(), member.node.clone()));
+    Ok(Json(Members { schema: Schema, epoch: Some(status.epoch.0), members: list }).into_response())
+}
+
+/// Sends changes of the nodes' sessions as events.
+fn watch_members(state: &HttpState, client: Client) -> Answer {
+    let place = state.streams.take()?;
+    Ok(place.respond(client.members().map(|event| match event {
+        Ok(NodeEvent::Snapshot(all)) => {
+            let members: Vec<types::Member> = all.iter().map(types::Member::from).collect();
+            named("snapshot", &Members { schema: Schema, epoch: None, members })
+        }
+        Ok(NodeEvent::Up(view)) => named("up", &types::Member::from(&view)),
+        Ok(NodeEvent::Changed(view)) => named("changed", &types::Member::from(&view)),
+        Ok(NodeEvent::Down(view)) => named("down", &types::Member::from(&view)),
+        Ok(other) => {
+            named("problem", &Diagnostic::new(Code::Internal, format!("unknown event: {other:?}")).to_problem())
+        }
+        Err(error) => named("problem", &Diagnostic::from(error).to_problem()),
+    })))
+}
+
+/// Returns a node that gossip sees, with its session if it has one.
+fn seen(member: Member, session: Option<&NodeView>, status: &replica::Status) -> types::Member {
+    types::Member {
+        node: member.node.to_string(),
+        label: member.name,
+        incarnation: member.incarnation.0,
+        role: Some(part(member.node, Some(member.part), status)),
+        state: Some(member.presence.into()),
+        link: Some(member.link.to_string()),
+        http: Some(member.http),
+        rtt_ms: Some(member.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0)),
+        ..session.map(types::Member::from).unwrap_or_default()
+    }
+}
+
+/// Returns a node that gossip does not see.
+fn unseen(view: &NodeView, status: &replica::Status) -> types::Member {
+    types::Member {
+        role: Some(part(view.node, None, status)),
+        state: Some(types::Presence::Unreachable),
+        foreign_cluster: Some(None),
+        ..types::Member::from(view)
+    }
+}
+
+/// Returns a node's part in the cluster.
+fn part(node: NodeId, said: Option<Part>, status: &replica::Status) -> types::Part {
+    if status.leader == Some(node) && status.master_fresh {
+        types::Part::Master
+    } else if status.voters.contains(&node) {
+        types::Part::Voter
+    } else if status.learners.contains(&node) {
+        types::Part::Learner
+    } else {
+        // A node without the log knows the voters only from their own gossip.
+        said.filter(|_| status.part == Part::Outside).unwrap_or_default().into()
+    }
+}
+
+impl From<Presence> for types::Presence {
+    fn from(presence: Presence) -> Self {
+        presence.as_str().into()
+    }
+}
+
+pub(crate) fn not_running() -> Diagnostic {
+    Diagnostic::new(Code::NoQuorum, "this node is stopping, or its control plane does not answer")
+        .hint("ask another node")
+}
+
+/// Time limit for the roster. The master asks the voters before it answers.
+const ROSTER_PATIENCE: Duration = Duration::from_millis(1500);
+
+/// Time limit for optional parts of an answer.
+const PATIENCE: Duration = Duration::from_millis(500);

@@ -1,0 +1,5 @@
+//! Coordination: sessions, and the locks and other rights that they hold.
+
+pub(crate) mod right_watch;
+pub(crate) mod rights;
+pub(crate) mod sessions;

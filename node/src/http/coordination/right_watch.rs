@@ -1,0 +1,335 @@
+//! Watches of rights. All streams of a right share one reader, so a change costs one query per node.
+//!
+//! 1. The first stream of a right starts its reader. The reader waits for changes, and encodes each event once.
+//! 2. A new stream registers with the reader. The reader then reads the right, and the stream begins with that state.
+//! 3. The reader ends with its last stream.
+//!
+//! `?watch` sends the whole right after each change. `?watch=changes` sends it once, and then only the differences.
+//!
+//! # Invariants
+//!
+//! * A stream never begins with a state that is older than its request, and never goes back to an earlier state.
+//! * A stream that is too slow for a state skips it, and gets the next one as a whole.
+//! * A problem ends the streams that it concerns, and not the reader. The next stream begins with a new query.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::iter;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Holder, Right, RightChanges, Schema};
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse as _;
+use futures_util::future::{self, BoxFuture};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
+use protocol::state::{RightId, RightView, TokenHash};
+use protocol::{Fence, Revision};
+use sdk::client::Client;
+use sdk::coordination::watch::{changed_page, page};
+use sdk::error::Error;
+use serde::Serialize;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+use tokio::sync::{oneshot, watch};
+
+use super::rights::right_answer;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+use crate::http::server::stale;
+
+/// Sends the state of the right now and after each change, as events whose ids are revisions. The stream ends after a
+/// problem.
+pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, form: Form) -> Answer {
+    let place = state.streams.take()?;
+    let events = state.right_readers.follow(state.client(headers), right, stale::is_asked(headers), form);
+    let events = events.map(move |event| {
+        let _held = &place;
+        Ok::<_, Infallible>(event)
+    });
+    // `Sse` of axum would copy every event for every stream.
+    let body = Body::from_stream(events.take_until(state.stopping.clone().cancelled_owned()));
+    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
+    Ok((headers, body).into_response())
+}
+
+/// The form of the events after the first one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// The whole right: `?watch`.
+    Whole,
+    /// The differences from the last event: `?watch=changes`.
+    Changes,
+}
+
+impl Form {
+    /// Returns the form that a request asks for, or `None` if the request is no watch.
+    pub(crate) fn asked(query: &Query) -> Result<Option<Self>, Diagnostic> {
+        match query.text("watch") {
+            None | Some("false" | "0") => Ok(None),
+            Some("changes") => Ok(Some(Self::Changes)),
+            Some(_) if query.flag("watch") => Ok(Some(Self::Whole)),
+            Some(other) => Err(Diagnostic::new(Code::Usage, format!("unknown value `watch={}`", other.escape_debug()))
+                .hint("use `watch` for the whole right after each change, or `watch=changes` for the differences")),
+        }
+    }
+}
+
+/// The readers of a node. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Readers(Arc<Mutex<HashMap<Watched, WeakUnboundedSender<NewStream>>>>);
+
+/// A watched right, with the settings of its queries. Only streams with equal settings share a reader.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Watched {
+    right: RightId,
+    /// The token of the clients. The queries have its permissions.
+    token: Option<TokenHash>,
+    is_stale: bool,
+    timeout: Duration,
+}
+
+/// A stream that waits for its first state.
+type NewStream = oneshot::Sender<watch::Receiver<Shown>>;
+
+impl Readers {
+    /// Returns the events of a new stream. `is_stale` tells if the client reads without a quorum.
+    pub(crate) fn follow(
+        &self,
+        client: Client,
+        right: RightId,
+        is_stale: bool,
+        form: Form,
+    ) -> impl Stream<Item = Bytes> + Send + use<> {
+        let reader =
+            self.reader(Watched { right, token: admission::token(), is_stale, timeout: client.patience() }, client);
+        let (new, first) = oneshot::channel();
+        // The reader runs as long as this sender exists.
+        let _ = reader.send(new);
+        let follower = Follower { form, first, shown: None, sent: None, _reader: reader };
+        stream::unfold(follower, |mut follower| async move {
+            let event = match tokio::time::timeout(KEEP_ALIVE, follower.next()).await {
+                Ok(event) => event?,
+                Err(_) => Bytes::from_static(b":\n\n"),
+            };
+            Some((event, follower))
+        })
+    }
+
+    /// Returns the reader of a right. Starts it if there is none.
+    fn reader(&self, watched: Watched, client: Client) -> UnboundedSender<NewStream> {
+        let mut readers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(reader) = readers.get(&watched).and_then(WeakUnboundedSender::upgrade) {
+            return reader;
+        }
+        readers.retain(|_, reader| reader.strong_count() > 0);
+        // Each stream sends one message, and the number of streams is limited.
+        let (reader, new_streams) = unbounded_channel();
+        tokio::spawn(Reader::new(client, watched.right.clone()).run(new_streams));
+        readers.insert(watched, reader.downgrade());
+        reader
+    }
+}
+
+/// One stream of a right.
+struct Follower {
+    form: Form,
+    first: oneshot::Receiver<watch::Receiver<Shown>>,
+    /// The states of the right. `None` until the reader has answered.
+    shown: Option<watch::Receiver<Shown>>,
+    /// The revision of the last event.
+    sent: Option<u64>,
+    /// The reader ends when the last stream drops its sender.
+    _reader: UnboundedSender<NewStream>,
+}
+
+impl Follower {
+    /// Returns the next event, or `None` after a problem. Cancellation safe.
+    async fn next(&mut self) -> Option<Bytes> {
+        if let Some(shown) = &mut self.shown {
+            shown.changed().await.ok()?;
+        } else {
+            self.shown = Some((&mut self.first).await.ok()?);
+        }
+        let shown = self.shown.as_mut()?.borrow_and_update();
+        let sent = self.sent.replace(shown.revision);
+        let event = match &shown.changes {
+            Some((since, changes)) if self.form == Form::Changes && sent == Some(*since) => changes,
+            _ => &shown.whole,
+        };
+        Some(event.clone())
+    }
+}
+
+/// The newest state of a right, as events.
+#[derive(Debug, Default)]
+struct Shown {
+    revision: u64,
+    /// The whole right, or the problem that ends the streams.
+    whole: Bytes,
+    /// The differences from the state before, with the revision of that state.
+    changes: Option<(u64, Bytes)>,
+}
+
+impl Shown {
+    fn problem(why: &Diagnostic) -> Self {
+        Self { whole: event("problem", None, &why.to_problem()), ..Self::default() }
+    }
+}
+
+/// Reads a right for all of its streams.
+struct Reader {
+    client: Client,
+    right: RightId,
+    shown: watch::Sender<Shown>,
+    /// The right as it was shown last. `None` until it is read.
+    known: Option<Right>,
+    /// The query for the next change.
+    change: BoxFuture<'static, Result<RightView, Diagnostic>>,
+    /// The size of the last event in all streams together, in bytes, as if each of them got the whole right.
+    load: usize,
+}
+
+impl Reader {
+    fn new(client: Client, right: RightId) -> Self {
+        let shown = watch::Sender::new(Shown::default());
+        Self { client, right, shown, known: None, change: future::pending().boxed(), load: 0 }
+    }
+
+    /// Serves all streams until the last one has ended.
+    async fn run(mut self, mut new_streams: UnboundedReceiver<NewStream>) {
+        let mut waiting = Vec::new();
+        loop {
+            tokio::select! {
+                change = &mut self.change => match change {
+                    Ok(view) => self.show(view),
+                    Err(why) => self.end_streams(&why),
+                },
+                count = new_streams.recv_many(&mut waiting, usize::MAX) => {
+                    if count == 0 {
+                        return;
+                    }
+                    // This query begins after the requests of the waiting streams, so none of them gets an older state.
+                    let shown = match one_page(page(&self.client, &self.right, Fence(0)).await) {
+                        Ok(view) => self.confirm(view),
+                        Err(why) => {
+                            // Streams that came during the failed query get its problem, too. Otherwise they could wait
+                            // for twice their time limit.
+                            waiting.extend(iter::from_fn(|| new_streams.try_recv().ok()));
+                            // The sender is dropped, so the streams end after this problem.
+                            watch::channel(Shown::problem(&why)).1
+                        }
+                    };
+                    for new in waiting.drain(..) {
+                        let _ = new.send(shown.clone());
+                    }
+                }
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Returns the states for new streams, beginning with `view`, which was read for them.
+    fn confirm(&mut self, view: RightView) -> watch::Receiver<Shown> {
+        // If the right has not changed, the pending query goes on. Its answer has a greater revision, so it is newer
+        // than `view`. Revision zero is an exception, because a right has it whenever it is not in use. The pending
+        // answer could then be older than `view`, so a new query replaces the pending one.
+        let is_known = self.known.as_ref().is_some_and(|known| known.revision == view.revision.0);
+        if !is_known {
+            self.show(view);
+        } else if view.revision == Revision(0) {
+            self.await_change(view.revision);
+        }
+        self.shown.subscribe()
+    }
+
+    /// Shows a new state to all streams, and begins to wait for the next one.
+    fn show(&mut self, view: RightView) {
+        self.await_change(view.revision);
+        let right = right_answer(&self.right, view);
+        let id = Some(right.revision);
+        let whole = event("right", id, &right);
+        let since = |known: &Right| (known.revision, event("changed", id, &changes(known, &right)));
+        let changes = self.known.as_ref().map(since);
+        self.load = whole.len() * self.shown.receiver_count();
+        self.shown.send_replace(Shown { revision: right.revision, whole, changes });
+        self.known = Some(right);
+    }
+
+    fn await_change(&mut self, after: Revision) {
+        let (client, right) = (self.client.clone(), self.right.clone());
+        self.change = async move { one_page(changed_page(&client, &right, after).await) }.boxed();
+    }
+
+    /// Ends all streams with a problem. The next stream begins with a new query.
+    fn end_streams(&mut self, why: &Diagnostic) {
+        self.shown.send_replace(Shown::problem(why));
+        *self = Self::new(self.client.clone(), self.right.clone());
+    }
+
+    /// Waits until the last event had time to be sent. The next event then contains all changes of that time. There is
+    /// no pause if the event was small, or if no stream had to get it.
+    async fn pause(&mut self) {
+        let pause = Duration::from_millis((std::mem::take(&mut self.load) / BYTES_PER_MS) as u64);
+        if !pause.is_zero() {
+            tokio::time::sleep(pause.min(PAUSE_MAX)).await;
+        }
+    }
+}
+
+/// Returns an error if the right has more holders than one event can show.
+fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
+    match view {
+        Ok(view) if view.has_more => {
+            let shown = view.holders.len();
+            Err(Diagnostic::new(Code::TooLarge, format!("too many holders for one event: it can show {shown}"))
+                .hint("poll with `after=REVISION&wait=30s`, and read further pages with `after_fence=FENCE`"))
+        }
+        view => view.map_err(Diagnostic::from),
+    }
+}
+
+/// Returns the differences between two states of a right.
+fn changes<'a>(known: &'a Right, right: &'a Right) -> RightChanges<&'a Holder> {
+    let mut left: BTreeMap<u64, &Holder> = known.holders.iter().map(|holder| (holder.fence, holder)).collect();
+    let (mut joined, mut updated) = (Vec::new(), Vec::new());
+    for holder in &right.holders {
+        match left.remove(&holder.fence) {
+            None => joined.push(holder),
+            Some(before) if before != holder => updated.push(holder),
+            Some(_) => {}
+        }
+    }
+    RightChanges {
+        schema: Schema,
+        right: right.right.clone(),
+        revision: right.revision,
+        joined,
+        updated,
+        left: left.into_values().collect(),
+        waiting: right.waiting,
+        items: right.items,
+        outcome: right.outcome.clone(),
+        outcome_encoding: right.outcome_encoding.clone(),
+    }
+}
+
+/// Encodes an event. The document is one line, because JSON escapes line ends.
+fn event(name: &str, id: Option<u64>, document: &impl Serialize) -> Bytes {
+    let json = serde_json::to_string(document).expect("documents are plain data");
+    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    format!("event: {name}\ndata: {json}\n{id}\n").into()
+}
+
+/// Interval between the comments in a stream without events. Without them, a proxy could close the connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+/// Maximum rate at which the events of one right are sent, in bytes per millisecond. Loopback connections take about
+/// ten times as much, so a group that changes all the time leaves the thread free for other requests.
+const BYTES_PER_MS: usize = 256 * 1024;
+
+/// Maximum pause after an event.
+const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -1,0 +1,434 @@
+//! The routes for rights and counters: `/v1/locks`, `/v1/elections`, `/v1/semaphores`, `/v1/groups`, `/v1/barriers`,
+//! `/v1/once`, `/v1/queues` and `/v1/counters`.
+//!
+//! A claim belongs to a session of `/v1/sessions`, which the client must renew. The client may use its rights for
+//! `valid_for_ms` after it *sent* the last renewal that was answered, and no longer.
+//!
+//! # Invariants
+//!
+//! * One answer or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a right has more
+//!   holders, its stream ends with a problem.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use api::coordination::rights::KINDS;
+use api::diagnostic::{Code, Diagnostic};
+use api::types;
+use api::types::{
+    Addition, Changed, Claim, Counter, Encoding, Holder, NewClaim, NewItem, Right, RightRow, Rights, Schema, Waiter,
+    encoded, given, millis,
+};
+use axum::body::Bytes;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse as _;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use protocol::state::{
+    Add, Answer as Said, ClaimState, CounterOperation, Grant, Mode, Operation, Query as Question, RightId, RightKind,
+    RightLine, RightOperation, RightView,
+};
+use protocol::version::Version;
+use protocol::{ClaimId, Fence, Revision, SessionId};
+use sdk::client::{Client, long, unexpected};
+use sdk::coordination::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, release, written};
+use sdk::coordination::watch::{changed_page, page};
+
+use super::right_watch::{self, Form};
+use crate::http::HttpState;
+use crate::http::server::body;
+use crate::http::server::body::{Body, whole};
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+
+/// Adds the routes.
+pub(crate) fn routes(mut router: Router<HttpState>) -> Router<HttpState> {
+    for (word, kind) in KINDS {
+        let right = move |name: &str| RightId::new(kind, name);
+        let show = move |state: State<HttpState>, Path(name): Path<String>, query: RawQuery, headers: HeaderMap| {
+            show(state, right(&name), query, headers)
+        };
+        let claim = move |state: State<HttpState>, Path(name): Path<String>, headers: HeaderMap, body| {
+            claim(state, right(&name), headers, body)
+        };
+        let forget = move |state: State<HttpState>, Path(name): Path<String>, headers: HeaderMap| {
+            forget(state, right(&name), headers)
+        };
+        let base = format!("/v1/{word}/{{name}}");
+        router = router.route(&base, get(show).post(claim).delete(forget));
+        let look = move |state: State<HttpState>,
+                         Path((name, claim)): Path<(String, String)>,
+                         query: RawQuery,
+                         headers| { follow(state, (right(&name), claim), query, headers) };
+        let set = move |state: State<HttpState>, Path((name, claim)): Path<(String, String)>, query, headers, body| {
+            set_value(state, (right(&name), claim), query, headers, body)
+        };
+        let free = move |state: State<HttpState>, Path((name, claim)): Path<(String, String)>, query, headers| {
+            give_back(state, (right(&name), claim), query, headers)
+        };
+        router = router.route(&format!("{base}/claims/{{claim}}"), get(look).put(set).delete(free));
+        let settle =
+            move |state: State<HttpState>, Path((name, claim)): Path<(String, String)>, query, headers, body| {
+                settle(state, (right(&name), claim), query, headers, body)
+            };
+        router = router.route(&format!("{base}/claims/{{claim}}/settle"), post(settle));
+        if kind == RightKind::Election {
+            router = router.route(&format!("{base}/campaign"), post(claim)).route(&format!("{base}/leader"), get(show));
+        }
+    }
+    router
+        .route("/v1/rights", get(list))
+        .route("/v1/queues/{name}/items", post(push))
+        .route("/v1/counters/{name}", get(count).post(add).delete(remove_counter))
+}
+
+async fn claim(
+    State(state): State<HttpState>,
+    right: RightId,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<(StatusCode, Json<Claim>), Diagnostic> {
+    let new: NewClaim = parsed(body, r#"{"session": "s42", "wait_ms": 5000}"#)?;
+    let session = session(&new.session)?;
+    let mode = mode(right.kind, &new)?;
+    let patience = match new.wait_ms {
+        _ if new.stay => Patience::Endless,
+        0 => Patience::None,
+        ms => Patience::UpTo(Duration::from_millis(ms).min(WAIT_MAX)),
+    };
+    let value = bytes(new.value, new.value_encoding.as_ref())?;
+    let request = ClaimRequest { right: right.clone(), session, mode, value, patience };
+    let client = state.client(&headers);
+    let (handle, claim_state) = if new.stay {
+        let (handle, fence) = state.answer(ClaimHandle::enter(&client, request)).await?;
+        // A waiting claim is answered at once. A granted one needs another query for the round or the item.
+        let grant = if fence.is_some() { handle.granted().await.ok() } else { None };
+        (handle, grant.map_or(ClaimState::Waiting, ClaimState::Held))
+    } else {
+        let (handle, grant) = state.answer(ClaimHandle::take(&client, request)).await?;
+        (handle, ClaimState::Held(grant))
+    };
+    let answer = Claim { session: Some(session.to_string()), ..claim_answer(&right, handle.keep(), claim_state) };
+    let status = if new.stay { StatusCode::ACCEPTED } else { StatusCode::CREATED };
+    Ok((status, Json(answer)))
+}
+
+/// Lists all rights that are in use, or those of one kind.
+async fn list(
+    State(state): State<HttpState>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Result<Json<Rights>, Diagnostic> {
+    let query = Query::parse(query.as_deref(), &["kind", "after", "limit"])?;
+    let wrong = |why: String| Diagnostic::new(Code::Usage, why);
+    let kind = query.text("kind").map(str::parse::<RightKind>).transpose().map_err(wrong)?;
+    let after = query.text("after").filter(|text| !text.is_empty()).map(str::parse).transpose().map_err(wrong)?;
+    // No name is empty, so this position is before the first right of the kind. All earlier rights have other kinds.
+    let after = after.max(kind.map(|kind| RightId::new(kind, "")));
+    let limit = query.number("limit")?.unwrap_or(PAGE);
+    let rights = state.answer(state.client(&headers).rights(after, limit)).await?;
+    let is_meant = |line: &RightLine| kind.is_none_or(|kind| line.right.kind == kind);
+    let rights = rights.into_iter().take_while(is_meant).map(RightRow::from).collect();
+    Ok(Json(Rights { schema: Schema, rights }))
+}
+
+async fn show(State(state): State<HttpState>, right: RightId, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
+    let query = Query::parse(query.as_deref(), &["after", "after_fence", "wait", "watch", "waiters"])?;
+    if let Some(form) = Form::asked(&query)? {
+        return right_watch::respond(&state, right, &headers, form);
+    }
+    let client = state.client(&headers);
+    let after = query.text("after").map(revision).transpose()?;
+    let after_fence = query.text("after_fence").map(fence).transpose()?;
+    let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+    let first = page(&client, &right, after_fence.unwrap_or(Fence(0)));
+    let view = match (after, after_fence) {
+        (Some(_), Some(_)) => {
+            return Err(Diagnostic::new(Code::Usage, "`after` and `after_fence` cannot be combined")
+                .hint("`after` waits for a change, `after_fence` reads the next page"));
+        }
+        // If there is no change in time, the current state is returned.
+        (Some(after), None) if !wait.is_zero() => {
+            let changes = state.answer(changed_page(&client, &right, after));
+            match tokio::time::timeout(wait, changes).await {
+                Ok(view) => view?,
+                Err(_) => state.answer(first).await?,
+            }
+        }
+        _ => state.answer(first).await?,
+    };
+    let mut answer = right_answer(&right, view);
+    if query.flag("waiters") && answer.waiting > 0 && client.require(Version::LARGE_BACKLOG).await.is_ok() {
+        answer.waiters = waiters(&state, &client, right.clone()).await?;
+    }
+    Ok(Json(answer).into_response())
+}
+
+/// Returns the first claims that wait for a right.
+async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
+    let said = state.answer(client.read(Question::Waiters(right))).await?;
+    let Said::Waiters(claims) = said else { return Err(unexpected(&said).into()) };
+    let times = state.revision_times.lock().unwrap_or_else(PoisonError::into_inner);
+    let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
+        claim: claim.to_string(),
+        session: session.to_string(),
+        waited_ms: times.of(claim.0).map_or(0, |since| millis(since.elapsed())),
+    };
+    Ok(claims.into_iter().map(waiter).collect())
+}
+
+async fn follow(
+    State(state): State<HttpState>,
+    (right, id): (RightId, String),
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Result<Json<Claim>, Diagnostic> {
+    let query = Query::parse(query.as_deref(), &["wait", "held-by"])?;
+    let mut wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+    let claim = claim_id(&id)?;
+    let client = state.client(&headers);
+    if let Some(holder) = query.text("held-by") {
+        // The query is answered only when the claim has ended.
+        let question = Question::AwaitEnd { session: session(holder)?, claims: vec![claim] };
+        match tokio::time::timeout(wait, state.answer(long(&client, question))).await {
+            Ok(Ok(_)) | Err(_) => wait = Duration::ZERO,
+            Ok(Err(error)) => return Err(error),
+        }
+    }
+    let question = Question::AwaitClaim { right: right.clone(), claim };
+    let waits = tokio::time::timeout(wait, state.answer(long(&client, question)));
+    let said = if wait.is_zero() { None } else { waits.await.ok() };
+    let said = match said {
+        Some(said) => said?,
+        // Without an answer, the claim may wait, or the cluster may have no quorum. This query finds out.
+        None => state.answer(client.read(Question::Claim { right: right.clone(), claim })).await?,
+    };
+    let Said::Claim(claim_state) = said else { return Err(unexpected(&said).into()) };
+    Ok(Json(claim_answer(&right, claim, claim_state)))
+}
+
+async fn set_value(
+    State(state): State<HttpState>,
+    (right, id): (RightId, String),
+    query: RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Changed>, Diagnostic> {
+    let (session, claim, value) = (owner(query)?, claim_id(&id)?, whole(body)?);
+    change(&state, &headers, RightOperation::SetValue { right, session, claim, value }).await
+}
+
+async fn settle(
+    State(state): State<HttpState>,
+    (right, id): (RightId, String),
+    query: RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Changed>, Diagnostic> {
+    let (session, claim, outcome) = (owner(query)?, claim_id(&id)?, whole(body)?);
+    change(&state, &headers, RightOperation::Settle { right, session, claim, outcome }).await
+}
+
+async fn give_back(
+    State(state): State<HttpState>,
+    (right, id): (RightId, String),
+    query: RawQuery,
+    headers: HeaderMap,
+) -> Result<Json<Claim>, Diagnostic> {
+    let (session, claim) = (owner(query)?, claim_id(&id)?);
+    state.answer(release(&state.client(&headers), right.clone(), (session, claim))).await?;
+    Ok(Json(claim_answer(&right, claim, ClaimState::Gone)))
+}
+
+async fn forget(
+    State(state): State<HttpState>,
+    right: RightId,
+    headers: HeaderMap,
+) -> Result<Json<Changed>, Diagnostic> {
+    let revision = state.answer(forget_all(&state.client(&headers), &right)).await?;
+    Ok(changed_at(Some(&right), revision))
+}
+
+async fn push(
+    State(state): State<HttpState>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<(StatusCode, Json<Changed>), Diagnostic> {
+    let NewItem { value, value_encoding, priority } = parsed(body, r#"{"value": "img-42", "priority": 0}"#)?;
+    let value = bytes(value, value_encoding.as_ref())?;
+    let pushed = change(&state, &headers, RightOperation::Push { queue: name.into(), value, priority }).await?;
+    Ok((StatusCode::CREATED, pushed))
+}
+
+async fn count(
+    State(state): State<HttpState>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<Counter>, Diagnostic> {
+    let question = Question::Counter(name.as_str().into());
+    counter(name, state.answer(state.client(&headers).read(question)).await?)
+}
+
+async fn add(
+    State(state): State<HttpState>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Counter>, Diagnostic> {
+    let Addition { by, once } = parsed(body, r#"{"by": 1}"#)?;
+    let once = body::idempotency_key(&headers).or(once);
+    let add = Add { counter: name.as_str().into(), by, once: once.map(Into::into) };
+    let operation = Operation::Counter(CounterOperation::Add(add));
+    counter(name, state.answer(state.client(&headers).write(operation)).await?)
+}
+
+async fn remove_counter(
+    State(state): State<HttpState>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<Changed>, Diagnostic> {
+    let missing = format!("no counter `{}`", name.escape_debug());
+    let operation = Operation::Counter(CounterOperation::Remove(name.into()));
+    let answer = state.answer(state.client(&headers).write(operation)).await;
+    let answer = answer.map_err(|error| match error.code {
+        Code::NotFound => Diagnostic::new(Code::NotFound, missing),
+        _ => error,
+    })?;
+    Ok(changed_at(None, written(answer)?))
+}
+
+async fn change(
+    state: &HttpState,
+    headers: &HeaderMap,
+    operation: RightOperation,
+) -> Result<Json<Changed>, Diagnostic> {
+    let right = operation.right();
+    let revision = written(state.answer(state.client(headers).write(Operation::Right(operation))).await?)?;
+    Ok(changed_at(Some(&right), revision))
+}
+
+fn changed_at(right: Option<&RightId>, revision: Revision) -> Json<Changed> {
+    Json(Changed { schema: Schema, right: right.map(RightId::to_string), revision: revision.0 })
+}
+
+fn counter(name: String, answer: Said) -> Result<Json<Counter>, Diagnostic> {
+    match answer {
+        Said::Counted(counted) => {
+            let revision = counted.revision.0;
+            Ok(Json(Counter { schema: Schema, counter: name, value: counted.value, revision }))
+        }
+        other => Err(unexpected(&other).into()),
+    }
+}
+
+/// Returns a right in the form of the answers.
+pub(crate) fn right_answer(right: &RightId, view: RightView) -> Right {
+    let (outcome, outcome_encoding) = view.settled.map(|outcome| encoded(&outcome)).unwrap_or_default();
+    Right {
+        schema: Schema,
+        right: right.to_string(),
+        revision: view.revision.0,
+        holders: view.holders.into_iter().map(Holder::from).collect(),
+        more: view.has_more,
+        waiting: view.waiting,
+        waiters: Vec::new(),
+        items: view.items,
+        outcome,
+        outcome_encoding,
+    }
+}
+
+fn claim_answer(right: &RightId, claim: ClaimId, state: ClaimState) -> Claim {
+    let answer = Claim { right: right.to_string(), claim: claim.to_string(), ..Claim::default() };
+    match state {
+        ClaimState::Waiting => Claim { state: types::ClaimState::Waiting, ..answer },
+        ClaimState::Gone => Claim { state: types::ClaimState::Gone, ..answer },
+        ClaimState::Settled(outcome) => {
+            let (outcome, outcome_encoding) = encoded(&outcome);
+            Claim { state: types::ClaimState::Settled, outcome, outcome_encoding, ..answer }
+        }
+        ClaimState::Held(Grant { fence, round, item }) => {
+            let (value, value_encoding) = item.as_ref().map(|item| encoded(&item.value)).unwrap_or_default();
+            Claim {
+                state: types::ClaimState::Held,
+                fence: Some(fence.0),
+                leads: Some(fence == round),
+                item: item.map(|item| item.id.0),
+                value,
+                value_encoding,
+                ..answer
+            }
+        }
+    }
+}
+
+fn mode(kind: RightKind, new: &NewClaim) -> Result<Mode, Diagnostic> {
+    let lacks = |what: &str| Diagnostic::new(Code::Usage, format!("a claim to a {kind} needs `{what}`"));
+    Ok(match kind {
+        RightKind::Lock if new.shared => Mode::Shared,
+        RightKind::Group => Mode::Member,
+        RightKind::Semaphore => {
+            Mode::Permits { count: new.count.unwrap_or(1), limit: new.limit.ok_or_else(|| lacks("limit"))? }
+        }
+        RightKind::Barrier => Mode::Party { parties: new.parties.ok_or_else(|| lacks("parties"))? },
+        _ => Mode::Exclusive,
+    })
+}
+
+fn parsed<T: serde::de::DeserializeOwned>(body: Body, example: &str) -> Result<T, Diagnostic> {
+    body::from_json(&whole(body)?).map_err(|error| {
+        Diagnostic::new(Code::Usage, format!("invalid request: {error}")).hint(format!("send {example}"))
+    })
+}
+
+/// Decodes a value of a request.
+fn bytes(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic> {
+    given(text, encoding).map_err(|why| Diagnostic::new(Code::Usage, format!("`value`: {why}")))
+}
+
+/// Returns the session in whose name a claim is changed or released.
+fn owner(RawQuery(query): RawQuery) -> Result<SessionId, Diagnostic> {
+    let query = Query::parse(query.as_deref(), &["session"])?;
+    let named = query.text("session").ok_or_else(|| {
+        Diagnostic::new(Code::Usage, "the request does not name the session of the claim")
+            .hint("add `?session=s42`; to take the right from another session, end it: `tenure session kill s42`")
+    })?;
+    session(named)
+}
+
+fn session(text: &str) -> Result<SessionId, Diagnostic> {
+    number(text, 's').map(SessionId)
+}
+
+fn claim_id(text: &str) -> Result<ClaimId, Diagnostic> {
+    number(text, 'c').map(ClaimId)
+}
+
+fn revision(text: &str) -> Result<Revision, Diagnostic> {
+    text.parse().map(Revision).map_err(|_| {
+        Diagnostic::new(Code::Usage, format!("`{}` is not a revision", text.escape_debug()))
+            .hint("send the `revision` of the last answer")
+    })
+}
+
+fn fence(text: &str) -> Result<Fence, Diagnostic> {
+    text.parse().map(Fence).map_err(|_| {
+        Diagnostic::new(Code::Usage, format!("`{}` is not a fence", text.escape_debug()))
+            .hint("send the `fence` of the last of the `holders`")
+    })
+}
+
+fn number(text: &str, letter: char) -> Result<u64, Diagnostic> {
+    text.trim_start_matches(letter).parse().map_err(|_| {
+        Diagnostic::new(Code::Usage, format!("`{}` is not an id", text.escape_debug()))
+            .hint(format!("an id looks like {letter}42"))
+    })
+}
+
+/// Default number of rights in one answer.
+const PAGE: u32 = 1_000;
+
+/// The longest wait that a request can ask for.
+const WAIT_MAX: Duration = Duration::from_secs(120);

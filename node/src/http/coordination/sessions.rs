@@ -1,0 +1,147 @@
+//! The routes under `/v1/sessions`. An HTTP client keeps its session by renewing it in time.
+//!
+//! `valid_for_ms` counts from the moment at which the node read the request, and allows for differences between the
+//! clocks. A client that counts from the moment at which it *sent* the request stops in time.
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{
+    EndedSession, NewSession, OpenedSession, Schema, Session, SessionKind, SessionState, Sessions, millis,
+};
+use axum::Json;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse as _;
+use protocol::SessionId;
+use protocol::profile::shortened;
+use protocol::state::{About, OpenSession, SessionView};
+use sdk::error::Error;
+
+use crate::cluster::node_access::{Member, name_of};
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body;
+use crate::http::server::body::Body;
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+
+pub(crate) async fn open(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let asked = Instant::now();
+    let new: NewSession = body::from_json(&body::whole(body)?).map_err(|error| {
+        Diagnostic::new(Code::Usage, format!("invalid session: {error}"))
+            .hint(r#"send {"ttl_ms": 6000, "label": "indexer"}"#)
+    })?;
+    let client = state.client(&headers);
+    let ttl = new.ttl_ms.map_or_else(|| client.profile().application_session(), Duration::from_millis);
+    let label = if new.label.is_empty() { UNLABELLED.to_owned() } else { new.label };
+    let about = About { label: admission::session_label(label), ..About::default() };
+    let id = state.answer(client.open_session(OpenSession { ttl, about })).await?;
+    let opened = OpenedSession {
+        schema: Schema,
+        session: id.to_string(),
+        ttl_ms: millis(ttl),
+        valid_for_ms: valid_for(ttl, asked),
+        // A process on the same machine may let this node watch it.
+        node: state.node.identity().node.to_string(),
+    };
+    Ok((StatusCode::CREATED, [("location", format!("/v1/sessions/{id}"))], Json(opened)).into_response())
+}
+
+pub(crate) async fn list(
+    State(state): State<HttpState>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Result<Json<Sessions>, Diagnostic> {
+    let query = Query::parse(query.as_deref(), &["after", "limit"])?;
+    let after = query.text("after").map_or(Ok(SessionId(0)), parse)?;
+    let limit = query.number("limit")?.unwrap_or(PAGE);
+    let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
+    let members = state.node.members();
+    let sessions = sessions.into_iter().map(|view| session(view, &members)).collect();
+    Ok(Json(Sessions { schema: Schema, sessions }))
+}
+
+pub(crate) async fn show(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<Session>, Diagnostic> {
+    let view = look(&state, &headers, parse(&id)?).await?;
+    Ok(Json(session(view, &state.node.members())))
+}
+
+pub(crate) async fn renew(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<Session>, Diagnostic> {
+    let (asked, id) = (Instant::now(), parse(&id)?);
+    state.answer(state.client(&headers).renew_session(id)).await?;
+    let view = look(&state, &headers, id).await?;
+    let valid_for_ms = Some(valid_for(view.ttl, asked));
+    Ok(Json(Session { valid_for_ms, ..session(view, &state.node.members()) }))
+}
+
+pub(crate) async fn end(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Json<EndedSession>, Diagnostic> {
+    let id = parse(&id)?;
+    state.answer(state.client(&headers).end_session(id)).await?;
+    Ok(Json(EndedSession { schema: Schema, session: id.to_string(), state: SessionState::Ended }))
+}
+
+async fn look(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
+    let (client, before) = (state.client(headers), SessionId(id.0.saturating_sub(1)));
+    // A list leaves out the session of another team, which would look as if it had ended.
+    state.answer(admission::allow_session(state.node.client().timeout(client.patience()), id)).await?;
+    let found = state.answer(client.sessions(before, 1)).await?;
+    found.into_iter().find(|view| view.id == id).ok_or_else(|| Error::NoSession(id).into())
+}
+
+fn session(view: SessionView, members: &[Member]) -> Session {
+    let kind = kind(&view.about);
+    let host = view.about.host.map(|host| host.node);
+    Session {
+        schema: Schema,
+        session: view.id.to_string(),
+        kind,
+        label: view.about.label,
+        ttl_ms: millis(view.ttl),
+        left_ms: millis(view.left),
+        host: host.map(|node| node.to_string()),
+        host_label: host.map(|node| name_of(members, node)),
+        fast_release: view.about.fast_release,
+        keys: view.keys,
+        claims: view.claims,
+        valid_for_ms: None,
+    }
+}
+
+/// Returns the purpose of a session. A session for a client's own requests has no description. Every other one has at
+/// least the label `http` or `client`.
+fn kind(about: &About) -> SessionKind {
+    if *about == About::default() { SessionKind::Requests } else { SessionKind::Owner }
+}
+
+fn valid_for(ttl: Duration, asked: Instant) -> u64 {
+    millis(shortened(ttl).saturating_sub(asked.elapsed() + TICK))
+}
+
+/// Reads the id of a session, such as `s42`.
+pub(crate) fn parse(text: &str) -> Result<SessionId, Diagnostic> {
+    text.trim_start_matches('s').parse().map(SessionId).map_err(|_| {
+        Diagnostic::new(Code::Usage, format!("`{}` is not a session; use for example s42", text.escape_debug()))
+    })
+}
+
+/// Label of a session without a label.
+const UNLABELLED: &str = "http";
+
+/// Default number of sessions in one answer.
+const PAGE: u32 = 1_000;
+
+/// The resolution of cluster time.
+const TICK: Duration = Duration::from_millis(1);

@@ -1,0 +1,44 @@
+//! `GET /v1/kv/{key}?history`: the recent changes of one key.
+//!
+//! They come from the changes that a node remembers for watches. So they reach back as far as a watch can, and the
+//! cluster stores nothing for them.
+
+use std::collections::VecDeque;
+
+use api::types::{KeyHistory, Schema};
+use protocol::Revision;
+use protocol::state::Value;
+use sdk::client::Client;
+use sdk::error::Error;
+
+use super::{document, watch};
+
+/// Returns the changes of a key up to its `present` value.
+pub(super) async fn read(client: &Client, key: &str, present: &Value) -> Result<KeyHistory, Error> {
+    let (mut earlier, mut is_cut) = (VecDeque::new(), false);
+    let mut after = Revision(0);
+    // No query waits, because the write of the present value is still ahead, or the node reports that it has dropped it.
+    while after < present.modified {
+        match client.changes(key, after, client.patience()).await {
+            Ok(page) => {
+                let own =
+                    page.changes.iter().filter(|change| &*change.key == key && change.revision < present.modified);
+                earlier.extend(own.map(watch::change));
+                after = page.next;
+            }
+            Err(Error::Compacted { oldest }) => {
+                earlier.clear();
+                (after, is_cut) = (oldest, true);
+            }
+            Err(error) => return Err(error),
+        }
+        let surplus = earlier.len().saturating_sub(CHANGES_MAX - 1);
+        earlier.drain(..surplus);
+        is_cut |= surplus > 0;
+    }
+    let changes = std::iter::once(document(key, present, true).into()).chain(earlier.into_iter().rev());
+    Ok(KeyHistory { schema: Schema, changes: changes.collect(), is_cut })
+}
+
+/// Maximum number of changes in an answer.
+const CHANGES_MAX: usize = 20;

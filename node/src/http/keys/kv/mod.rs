@@ -1,0 +1,245 @@
+//! The routes under `/v1/kv`, and `/v1/txn`.
+//!
+//! A value is sent as the body, unchanged. Its revision is in the headers `X-Revision` and `ETag` (RFC 9110). The
+//! conditional headers work as follows:
+//!
+//! * A write with `If-Match: REVISION` succeeds only if the key is still at this revision.
+//! * A write with `If-None-Match: *` succeeds only if the key does not exist.
+//! * A read with `If-None-Match: REVISION` returns 304 if the key has not changed.
+
+mod history;
+pub(crate) mod txn;
+mod watch;
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Key, Keys, Schema, WrittenKey, encoded};
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use protocol::Revision;
+use protocol::state::{Expect, Value};
+use sdk::error::Error;
+use sdk::keys::kv::Writing;
+
+use crate::http::HttpState;
+use crate::http::coordination::sessions;
+use crate::http::server::body;
+use crate::http::server::body::Body;
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+
+/// Lists a page of the keys with a prefix, or watches them.
+pub(crate) async fn list(State(state): State<HttpState>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
+    let known = ["prefix", "after", "limit", "keys_only", "watch", "from", "snapshot", "wait"];
+    let query = Query::parse(query.as_deref(), &known)?;
+    let prefix = query.text("prefix").unwrap_or_default();
+    if query.flag("watch") {
+        return watch::watch(&state, prefix, &query, &headers).await;
+    }
+    let mut listing = state.client(&headers).kv().list(prefix).after(query.text("after").unwrap_or_default());
+    if let Some(limit) = query.number("limit")? {
+        listing = listing.limit(limit);
+    }
+    listing = if query.flag("keys_only") { listing.keys_only() } else { listing };
+    let page = state.answer(listing).await?;
+    let keys: Vec<_> = page.entries.iter().map(|(key, value)| document(key, value, !query.flag("keys_only"))).collect();
+    let answer = Keys { schema: Schema, keys, more: page.more, revision: page.revision.0 };
+    let mut response = Json(answer).into_response();
+    set_revision(&mut response, page.revision);
+    Ok(response)
+}
+
+pub(crate) async fn read(
+    State(state): State<HttpState>,
+    Path(key): Path<String>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Answer {
+    let query = Query::parse(query.as_deref(), &["watch", "from", "snapshot", "wait", "history"])?;
+    if query.flag("watch") {
+        return watch::watch(&state, &key, &query, &headers).await;
+    }
+    let value = state.answer(state.client(&headers).kv().get(&key)).await?.ok_or_else(|| missing(&key))?;
+    if query.flag("history") {
+        return Ok(Json(state.answer(history::read(&state.client(&headers), &key, &value)).await?).into_response());
+    }
+    let wants_json =
+        headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"application/json"));
+    let (modified, created) = (value.modified, value.created);
+    if !listed(&headers, header::IF_MATCH, modified).unwrap_or(true) {
+        return Err(Error::Conflict { current: modified }.into());
+    }
+    let mut response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else if wants_json {
+        Json(Key { schema: Some(Schema), ..document(&key, &value, true) }).into_response()
+    } else {
+        // A stored HTML page must not run in a user's browser.
+        let headers = [("content-type", "application/octet-stream"), ("x-content-type-options", "nosniff")];
+        (headers, value.value).into_response()
+    };
+    set_revision(&mut response, modified);
+    let headers = response.headers_mut();
+    headers.insert("x-created-revision", HeaderValue::from(created.0));
+    // A cache may store the value, but must check the revision every time.
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    headers.insert(header::VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}
+
+pub(crate) async fn write(
+    State(state): State<HttpState>,
+    Path(key): Path<String>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
+    let query = Query::parse(query.as_deref(), &["session", "ttl", "seq"])?;
+    let expect = expectation(&headers)?;
+    let (owner, ttl) = (query.text("session").map(sessions::parse).transpose()?, query.duration("ttl")?);
+    if query.flag("seq") && expect != Expect::Any {
+        return Err(Diagnostic::new(Code::Usage, "`?seq` always creates a new key, so it has no precondition")
+            .hint("send it without `If-Match` and `If-None-Match`"));
+    }
+    let value = value(body)?;
+    let kv = state.client(&headers).kv();
+    if query.flag("seq") {
+        let mut making = kv.create_seq(&key, value);
+        making = if let Some(owner) = owner { making.owner(owner) } else { making };
+        making = if let Some(ttl) = ttl { making.ttl(ttl) } else { making };
+        let (key, revision) = state.answer(making).await?;
+        return Ok(written(&key, revision, true));
+    }
+    let put = |expect| {
+        let writing = kv.put(&key, value.clone()).expect(expect);
+        let writing = if let Some(owner) = owner { writing.owner(owner) } else { writing };
+        if let Some(ttl) = ttl { writing.ttl(ttl) } else { writing }
+    };
+    let (revision, is_new) = if expect == Expect::Any {
+        state.put_any(&key, put).await?
+    } else {
+        let revision = state.answer(put(expect)).await.map_err(|error| about(&key, error))?;
+        (revision, expect == Expect::Absent)
+    };
+    Ok(written(&key, revision, is_new))
+}
+
+pub(crate) async fn remove(State(state): State<HttpState>, Path(key): Path<String>, headers: HeaderMap) -> Answer {
+    let removing = state.client(&headers).kv().delete(&key).expect(expectation(&headers)?);
+    let revision = state.answer(removing).await.map_err(|error| about(&key, error))?;
+    Ok(written(&key, revision, false))
+}
+
+impl HttpState {
+    /// Writes a key without a precondition. Also returns true if the key is new.
+    ///
+    /// The answer to a write contains only the revision. So each attempt has a precondition: first the state that this
+    /// node has applied, and after a conflict the opposite. If the key changes all the time, it is finally written
+    /// without a precondition, and counts as an existing key.
+    async fn put_any(&self, key: &str, put: impl Fn(Expect) -> Writing) -> Result<(Revision, bool), Diagnostic> {
+        let seen = self.node.client().timeout(LOOK).kv().list(key).limit(1).keys_only().stale().await;
+        if let Ok(seen) = seen {
+            let mut is_new = seen.entries.first().is_none_or(|(first, _)| first != key);
+            for _ in 0..TRIES {
+                match put(if is_new { Expect::Absent } else { Expect::Present }).await {
+                    Err(Error::Conflict { .. }) => is_new = !is_new,
+                    other => return Ok((self.answer(std::future::ready(other)).await?, is_new)),
+                }
+            }
+        }
+        Ok((self.answer(put(Expect::Any)).await?, false))
+    }
+}
+
+fn value(body: Body) -> Result<Bytes, Diagnostic> {
+    let (value, limit) = (body::whole(body)?, protocol::wire::MAX_VALUE);
+    if value.len() > limit {
+        return Err(Error::TooLarge { len: value.len() as u64, limit: limit as u64 }.into());
+    }
+    Ok(value)
+}
+
+/// Returns a key as it appears in lists and events.
+fn document(key: &str, value: &Value, has_value: bool) -> Key {
+    let (text, encoding) = if has_value { encoded(&value.value) } else { (None, None) };
+    Key {
+        schema: None,
+        key: key.to_owned(),
+        revision: value.modified.0,
+        created: value.created.0,
+        value: text,
+        value_encoding: encoding,
+        session: value.owner.map(|owner| owner.to_string()),
+        expires_ms: value.expires.map(|expires| expires.0),
+    }
+}
+
+fn number(text: &str) -> Result<u64, Diagnostic> {
+    text.parse().map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not a number", text.escape_debug())))
+}
+
+fn written(key: &str, revision: Revision, is_new: bool) -> Response {
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let answer = WrittenKey { schema: Schema, key: key.to_owned(), revision: revision.0 };
+    let mut response = (status, Json(answer)).into_response();
+    set_revision(&mut response, revision);
+    response
+}
+
+fn set_revision(response: &mut Response, revision: Revision) {
+    response.headers_mut().insert("x-revision", HeaderValue::from(revision.0));
+    if let Ok(tag) = HeaderValue::from_str(&format!("\"{revision}\"")) {
+        response.headers_mut().insert(header::ETAG, tag);
+    }
+}
+
+/// Returns true if one of the entity tags in the header matches this revision. Returns `None` if there is no such
+/// header.
+fn listed(headers: &HeaderMap, name: header::HeaderName, revision: Revision) -> Option<bool> {
+    let mut values = headers.get_all(name).iter().peekable();
+    values.peek()?;
+    let mut tags = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    Some(tags.any(|tag| bare(tag) == "*" || bare(tag) == revision.to_string()))
+}
+
+/// Returns the content of a weak or strong entity tag, such as `W/"7"`.
+fn bare(tag: &str) -> &str {
+    let tag = tag.trim();
+    tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"')
+}
+
+fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
+    let text = |name: header::HeaderName| headers.get(name).map(|value| bare(value.to_str().unwrap_or("?")).to_owned());
+    match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
+        (None, None) => Ok(Expect::Any),
+        (None, Some(star)) if star == "*" => Ok(Expect::Absent),
+        (Some(star), None) if star == "*" => Ok(Expect::Present),
+        (Some(revision), None) => revision.parse().map(|revision| Expect::Revision(Revision(revision))).map_err(|_| {
+            Diagnostic::new(Code::Usage, format!("`If-Match: {}` is not a revision", revision.escape_debug()))
+                .hint("send the number from the header `X-Revision`")
+        }),
+        (None, Some(other)) => Err(Diagnostic::new(
+            Code::Usage,
+            format!("`If-None-Match: {}`: a write supports only `*`", other.escape_debug()),
+        )),
+        (Some(_), Some(_)) => Err(Diagnostic::new(Code::Usage, "`If-Match` and `If-None-Match` cannot be combined")),
+    }
+}
+
+fn about(key: &str, diagnostic: Diagnostic) -> Diagnostic {
+    if diagnostic.code == Code::NotFound { missing(key) } else { diagnostic }
+}
+
+fn missing(key: &str) -> Diagnostic {
+    Diagnostic::new(Code::NotFound, format!("no key `{}`", key.escape_debug()))
+}
+
+/// Time limit for the check if the key exists.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Number of attempts with a precondition.
+const TRIES: usize = 3;

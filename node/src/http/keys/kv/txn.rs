@@ -1,0 +1,120 @@
+//! `POST /v1/txn`: reads and writes several keys in one step.
+//!
+//! ```json
+//! {"when": [{"key": "a", "revision": 7}, {"key": "b", "absent": true}, {"key": "c", "value": "x"}, {"session": "s42"},
+//!           {"held": "lock stock", "fence": 41}],
+//!  "then": [{"put": "a", "value": "1", "session": "s42", "ttl_ms": 6000}, {"get": "a"}, {"delete": "b"}],
+//!  "or_else": [{"get": "a"}]}
+//! ```
+//!
+//! Values that are not text are sent as base64, with `"value_encoding": "base64"`.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{
+    Encoding, Key, Schema, StepResult, Transaction, TransactionAnswer, TransactionCondition, TransactionStep, given,
+};
+use axum::Json;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use protocol::state::{Condition, Delete, Expect, KeyOperation, KeyResult, Put};
+use protocol::{Fence, Revision};
+
+use super::{document, set_revision};
+use crate::http::HttpState;
+use crate::http::coordination::sessions;
+use crate::http::server::body;
+use crate::http::server::body::{Body, shapes};
+use crate::http::server::problem::Answer;
+
+pub(crate) async fn run(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::TRANSACTION)?;
+    let request: Transaction =
+        body::from_json(&body::whole(body)?).map_err(|error| malformed(format!("invalid transaction: {error}")))?;
+    let transaction = protocol::state::Transaction {
+        when: request.when.into_iter().map(condition).collect::<Result<_, _>>()?,
+        then: request.then.into_iter().map(step).collect::<Result<_, _>>()?,
+        or_else: request.or_else.into_iter().map(step).collect::<Result<_, _>>()?,
+    };
+    let done = state.answer(state.client(&headers).kv().txn().of(transaction)).await?;
+    let results: Vec<_> = done.results.into_iter().map(result).collect();
+    let answer = TransactionAnswer { schema: Schema, held: done.held, revision: done.revision.0, results };
+    let mut response = Json(answer).into_response();
+    set_revision(&mut response, done.revision);
+    Ok(response)
+}
+
+fn condition(when: TransactionCondition) -> Result<Condition, Diagnostic> {
+    if let TransactionCondition { held: Some(right), fence: Some(fence), .. } = &when {
+        let alone = TransactionCondition { held: when.held.clone(), fence: when.fence, ..Default::default() };
+        let is_alone = when == alone;
+        let right = right.parse().map_err(malformed)?;
+        return if is_alone { Ok(Condition::Held { right, fence: Fence(*fence) }) } else { Err(no_condition()) };
+    }
+    if when.held.is_some() || when.fence.is_some() {
+        return Err(malformed("`held` and `fence` must be given together".into()));
+    }
+    let value = when.value.map(|text| decode(text, when.value_encoding.as_ref())).transpose()?;
+    match (when.key, when.session, when.revision, when.absent, when.present, value) {
+        (None, Some(id), None, false, false, None) => Ok(Condition::Lives(sessions::parse(&id)?)),
+        (Some(key), None, Some(revision), false, false, None) => {
+            Ok(Condition::Key { key, expect: Expect::Revision(Revision(revision)) })
+        }
+        (Some(key), None, None, true, false, None) => Ok(Condition::Key { key, expect: Expect::Absent }),
+        (Some(key), None, None, false, true, None) => Ok(Condition::Key { key, expect: Expect::Present }),
+        (Some(key), None, None, false, false, Some(value)) => Ok(Condition::Value { key, value }),
+        _ => Err(no_condition()),
+    }
+}
+
+fn no_condition() -> Diagnostic {
+    malformed(
+        "a condition has `session`, or `held` and `fence`, or `key` and one of `revision`, `absent`, `present`, `value`"
+            .into(),
+    )
+}
+
+fn step(step: TransactionStep) -> Result<KeyOperation, Diagnostic> {
+    let expect = match (step.revision, step.absent) {
+        (None, false) => Expect::Any,
+        (None, true) => Expect::Absent,
+        (Some(revision), false) => Expect::Revision(Revision(revision)),
+        (Some(_), true) => return Err(malformed("`revision` and `absent` cannot be combined".into())),
+    };
+    match (step.get, step.put, step.delete) {
+        (Some(key), None, None) => Ok(KeyOperation::Get(key)),
+        (None, None, Some(key)) => Ok(KeyOperation::Delete(Delete { key, expect })),
+        (None, Some(key), None) => {
+            let value = decode(step.value.unwrap_or_default(), step.value_encoding.as_ref())?;
+            let owner = step.session.as_deref().map(sessions::parse).transpose()?;
+            let ttl = step.ttl_ms.map(Duration::from_millis);
+            Ok(KeyOperation::Put(Put { expect, owner, ttl, sequence: step.seq, ..Put::new(key, value) }))
+        }
+        _ => Err(malformed("a step has exactly one of `get`, `put` and `delete`".into())),
+    }
+}
+
+fn result(result: KeyResult) -> Option<StepResult> {
+    let result = match result {
+        KeyResult::Found(value) => {
+            let Key { revision, created, value, value_encoding, session, expires_ms, .. } = document("", &value?, true);
+            let (revision, created) = (Some(revision), Some(created));
+            StepResult { revision, created, value, value_encoding, session, expires_ms, ..StepResult::default() }
+        }
+        KeyResult::Written(key) => StepResult { written: Some(key), ..StepResult::default() },
+        KeyResult::Deleted(was_there) => StepResult { deleted: Some(was_there), ..StepResult::default() },
+    };
+    Some(result)
+}
+
+fn decode(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic> {
+    given(text, encoding).map_err(malformed)
+}
+
+fn malformed(why: String) -> Diagnostic {
+    Diagnostic::new(Code::Usage, why)
+        .hint(r#"for example {"when": [{"key": "a", "revision": 7}], "then": [{"put": "a", "value": "1"}]}"#)
+}

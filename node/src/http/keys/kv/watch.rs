@@ -1,0 +1,262 @@
+//! Changes of keys over HTTP, as a stream or as single answers.
+//!
+//! `?watch` returns server-sent events. The last event of each revision has the revision as its id, so a browser that
+//! reconnects continues from there.
+//!
+//! `?watch&wait=` returns one answer. It contains the changes after `from`, or no changes if the wait has expired, and
+//! the revision for the next request.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use api::types::{Deletion, KeyChange, KeyChanges, Schema, WatchedRevision};
+use axum::Json;
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
+use axum::response::sse::Event;
+use futures_util::future::{Either, select};
+use futures_util::{StreamExt as _, stream};
+use protocol::Revision;
+use protocol::state::{self, Changes, KeyEnd, KeyEvent};
+use sdk::client::Client;
+use sdk::error::Error;
+use sdk::keys::kv::{Page, Told, WatchEvent};
+use tokio::time::Instant;
+
+use super::{document, number};
+use crate::http::HttpState;
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+use crate::http::server::streams::named;
+use crate::http::tasks::task;
+
+pub(super) async fn watch(state: &HttpState, prefix: &str, query: &Query, headers: &HeaderMap) -> Answer {
+    let from = begin(query, headers)?;
+    if let Some(wait) = query.duration("wait")? {
+        return once(state, prefix, from, wait.min(task::WAIT_MAX), headers).await;
+    }
+    let place = state.streams.take()?;
+    let mut watching = state.client(headers).kv().watch(prefix);
+    if let Some(revision) = from {
+        watching = watching.from(revision);
+    }
+    let has_snapshot = query.flag("snapshot");
+    if has_snapshot {
+        watching = watching.with_snapshot();
+    }
+    let watch = state.answer(watching).await?;
+    let mut teller = Teller { has_snapshot, begun: None };
+    Ok(place.respond(watch.told().flat_map(move |event| stream::iter(teller.events(event)))))
+}
+
+/// Returns one answer, with or without changes.
+async fn once(state: &HttpState, prefix: &str, from: Option<Revision>, wait: Duration, headers: &HeaderMap) -> Answer {
+    let client = state.client(headers);
+    let mut next = match from {
+        Some(revision) => revision,
+        None => newest(state, prefix, headers).await?,
+    };
+    let told = tokio::select! {
+        told = changes_after(&client, prefix, &mut next, wait) => told,
+        () = state.stopping.cancelled() => Ok(Vec::new()),
+    };
+    let told = match told {
+        Ok(told) => told,
+        Err(Error::NoQuorum { .. }) => {
+            let told = end_wait(&client, prefix, next, newest(state, prefix, headers)).await?;
+            next = told.next;
+            told.changes
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let changes: Vec<_> = told.iter().map(change).collect();
+    Ok(Json(KeyChanges { schema: Schema, changes, next: next.0 }).into_response())
+}
+
+/// Returns a change in the form of the answers.
+pub(super) fn change(change: &state::KeyChange) -> KeyChange {
+    match &change.what {
+        KeyEvent::Put(value) => KeyChange::from(document(&change.key, value, true)),
+        KeyEvent::Deleted(why) => gone(&change.key, *why, change.revision),
+    }
+}
+
+/// Waits for changes after the revision `next`, and moves `next` to the last revision that a node has searched. A node
+/// may report such a revision before the wait has expired. Then the next query continues from there.
+async fn changes_after(
+    client: &Client,
+    prefix: &str,
+    next: &mut Revision,
+    wait: Duration,
+) -> Result<Vec<state::KeyChange>, Error> {
+    let began = Instant::now();
+    loop {
+        let told = client.changes(prefix, *next, wait.saturating_sub(began.elapsed())).await?;
+        *next = told.next;
+        if !told.changes.is_empty() || began.elapsed() >= wait {
+            return Ok(told.changes);
+        }
+    }
+}
+
+/// Returns the answer to a wait that has expired. There may be no changes, or no quorum. The query `newest` finds out.
+///
+/// If the history may soon drop changes after the revision `next`, a node names a newer one at once. So the client can
+/// continue from there, however fast other keys change.
+async fn end_wait(
+    client: &Client,
+    prefix: &str,
+    next: Revision,
+    newest: impl Future<Output = Result<Revision, Diagnostic>>,
+) -> Result<Changes, Diagnostic> {
+    let changes = pin!(client.changes(prefix, next, task::WAIT_MAX));
+    let newest = pin!(newest);
+    // The query for changes is sent first, and its answer counts if both are there.
+    let told = match select(changes, newest).await {
+        Either::Left((told, newest)) => {
+            newest.await?;
+            told
+        }
+        Either::Right((newest, _)) => {
+            newest?;
+            Ok(Changes { changes: Vec::new(), next })
+        }
+    };
+    told.map_err(Diagnostic::from)
+}
+
+/// Returns the newest acknowledged revision. The keys are listed only because a list has a revision.
+async fn newest(state: &HttpState, prefix: &str, headers: &HeaderMap) -> Result<Revision, Diagnostic> {
+    Ok(state.answer(state.client(headers).kv().list(prefix).keys_only().limit(1)).await?.revision)
+}
+
+/// Converts the events of a watch into server-sent events. A client that reconnects continues after the last id that it
+/// received.
+struct Teller {
+    has_snapshot: bool,
+    /// The revision of the first page of the current snapshot. That page does not contain later changes.
+    begun: Option<Revision>,
+}
+
+impl Teller {
+    fn events(&mut self, told: Result<Told, Error>) -> Vec<Event> {
+        let Told { event, is_last } = match told {
+            Ok(told) => told,
+            Err(error) => return vec![named("problem", &Diagnostic::from(error).to_problem())],
+        };
+        #[deny(clippy::wildcard_enum_match_arm, reason = "every variant needs an event")]
+        let (event, revision, is_last) = match event {
+            WatchEvent::Snapshot(page) => return self.page(page),
+            // The event before the last one of a revision has no id, so a client that reconnects between them gets both
+            // again.
+            WatchEvent::Put { key, value } => (named("put", &document(&key, &value, true)), value.modified, is_last),
+            WatchEvent::Delete { key, why, revision } => {
+                (named("delete", &gone(&key, why, revision)), revision, is_last)
+            }
+            WatchEvent::Progress { revision } => (reached("progress", revision), revision, true),
+            // If a snapshot follows, a client must not continue from here, so the event has no id.
+            WatchEvent::Resync { revision } => (reached("resync", revision), revision, !self.has_snapshot),
+            _ => return Vec::new(),
+        };
+        vec![if is_last { event.id(revision.to_string()) } else { event }]
+    }
+
+    /// Returns an event for each key of a page. Only the last event of the whole snapshot has an id. So a client that
+    /// reconnects before the end gets the whole snapshot again.
+    fn page(&mut self, page: Page) -> Vec<Event> {
+        let begun = *self.begun.get_or_insert(page.revision);
+        let keys = page.entries.iter().map(|(key, value)| named("snapshot", &document(key, value, true)));
+        let mut events: Vec<Event> = keys.collect();
+        if !page.more {
+            self.begun = None;
+            events.push(reached("snapshot-end", page.revision).id(begun.to_string()));
+        }
+        events
+    }
+}
+
+/// Returns an event that contains only a revision.
+fn reached(name: &str, revision: Revision) -> Event {
+    named(name, &WatchedRevision { revision: revision.0 })
+}
+
+fn gone(key: &str, why: KeyEnd, revision: Revision) -> KeyChange {
+    let why = match why {
+        KeyEnd::Deleted => Deletion::Deleted,
+        KeyEnd::SessionEnded => Deletion::SessionEnded,
+        KeyEnd::Expired => Deletion::Expired,
+    };
+    KeyChange { key: key.to_owned(), revision: revision.0, deleted: Some(why), ..KeyChange::default() }
+}
+
+/// Returns the revision from which to continue. A browser that reconnects sends it in a header, together with its first
+/// address. Otherwise it comes from the query.
+fn begin(query: &Query, headers: &HeaderMap) -> Result<Option<Revision>, Diagnostic> {
+    let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
+    last.or(query.text("from")).map(|text| number(text).map(Revision)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use actors::KeptSession;
+    use futures_util::FutureExt as _;
+    use futures_util::future::BoxFuture;
+    use protocol::Profile;
+    use protocol::client::Work;
+    use protocol::state::{Answer, OpenSession, Query};
+    use sdk::client::Backend;
+
+    use super::*;
+
+    /// A node without changes. It reports once that it has searched everything up to revision 9. The field contains the
+    /// revisions from which it was asked.
+    #[derive(Default)]
+    struct Quiet(Mutex<Vec<Revision>>);
+
+    impl Backend for Quiet {
+        fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+            let Work::Read(Query::Watch(watch), _) = work else { panic!("only watches are sent") };
+            let mut asked = self.0.lock().unwrap();
+            asked.push(watch.after);
+            let answer = match asked.len() {
+                1 => Ok(Answer::Changes(Changes { changes: Vec::new(), next: Revision(9) })),
+                _ => Err(Error::NoQuorum { maybe_applied: false, waited: timeout, master: None }),
+            };
+            std::future::ready(answer).boxed()
+        }
+
+        fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+            panic!("only watches are sent")
+        }
+
+        fn end(&self, _: protocol::SessionId) {}
+
+        fn host(&self) -> Option<state::Host> {
+            None
+        }
+    }
+
+    #[tokio::test]
+    async fn a_wait_continues_from_the_last_revision_that_a_node_has_reported() {
+        let node = Arc::new(Quiet::default());
+        let client = Client::new(node.clone(), Profile::WAN);
+        let mut next = Revision(3);
+        let told = changes_after(&client, "a/", &mut next, Duration::from_secs(60)).await;
+        assert!(matches!(told, Err(Error::NoQuorum { .. })), "{told:?}");
+        assert_eq!(next, Revision(9), "the next request begins here");
+        assert_eq!(*node.0.lock().unwrap(), [Revision(3), Revision(9)]);
+    }
+
+    #[tokio::test]
+    async fn an_expired_wait_names_the_newest_revision_that_a_node_reports_unless_there_is_no_quorum() {
+        let client = || Client::new(Arc::new(Quiet::default()), Profile::WAN);
+        let newest = std::future::ready(Ok(Revision(12)));
+        let told = end_wait(&client(), "a/", Revision(3), newest).await.unwrap();
+        assert_eq!((told.changes.len(), told.next), (0, Revision(9)));
+        let refused = std::future::ready(Err(Diagnostic::from(Error::Busy)));
+        assert!(end_wait(&client(), "a/", Revision(3), refused).await.is_err());
+    }
+}

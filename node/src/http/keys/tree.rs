@@ -1,0 +1,179 @@
+//! The routes under `/v1/tree`.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{
+    Encoding, ImportedTreeKey, Schema, TreeAnswer, TreeImport, TreeImported, TreeKey, TreePath, TreeStepResult,
+    TreeTransaction, TreeTransactionStep, encoded, given, millis,
+};
+use axum::Json;
+use axum::extract::{RawQuery, State};
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use protocol::state::{
+    AccessList, Caller, ImportedKey, Life, PathView, Stat, Stepped, TreeFault, TreeResult, TreeStep,
+};
+use protocol::text::{MAX_QUOTE, abridged};
+use protocol::{Revision, UnixTime};
+use sdk::keys::tree::Tree;
+use zookeeper::acl;
+use zookeeper::wire::Acl;
+
+use crate::http::HttpState;
+use crate::http::coordination::sessions;
+use crate::http::server::body;
+use crate::http::server::body::{Body, shapes};
+use crate::http::server::problem::{Answer, naming};
+use crate::http::server::query::Query;
+
+pub(crate) async fn read(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
+    let query = Query::parse(query.as_deref(), &["key", "after", "admin"])?;
+    let [key, after] = ["key", "after"].map(|name| query.text(name).unwrap_or_default());
+    let tree = tree(&state, &headers, query.flag("admin"));
+    let view = state.answer(tree.read_after(key, after)).await.map_err(|why| naming("key", key, why))?;
+    Ok(Json(document(key, view)).into_response())
+}
+
+pub(crate) async fn apply(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::TREE_TRANSACTION)?;
+    let request: TreeTransaction =
+        body::from_json(&body::whole(body)?).map_err(|error| malformed(format!("invalid transaction: {error}")))?;
+    let steps: Vec<TreeStep> = request.steps.into_iter().map(step).collect::<Result<_, _>>()?;
+    let keys: Vec<String> = steps.iter().map(|step| step.key().to_owned()).collect();
+    let done = match state.answer(tree(&state, &headers, request.admin).apply(steps)).await? {
+        TreeResult::Done(done) => done,
+        TreeResult::Refused { step, why } => {
+            let key = keys.get(step as usize).map(|key| abridged(key, MAX_QUOTE)).unwrap_or_default();
+            return Err(Diagnostic::new(code_of(why), format!("step {step} was refused for {key:?}: {why}")));
+        }
+    };
+    let result = |(key, stepped)| match stepped {
+        Stepped::Created(key, stat) => TreeStepResult { key, version: Some(stat.version) },
+        Stepped::Changed(stat) => TreeStepResult { key, version: Some(stat.version) },
+        Stepped::Passed => TreeStepResult { key, version: None },
+    };
+    Ok(Json(TreeAnswer { schema: Schema, results: keys.into_iter().zip(done).map(result).collect() }).into_response())
+}
+
+pub(crate) async fn import(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::IMPORT)?;
+    let request: TreeImport = body::from_json(&body::whole(body)?)
+        .map_err(|error| Diagnostic::new(Code::Usage, format!("invalid import: {error}")))?;
+    let keys = request.keys.into_iter().map(imported).collect::<Result<_, _>>()?;
+    let revision = state.answer(tree(&state, &headers, true).import(Revision(request.above), keys)).await?;
+    Ok(Json(TreeImported { schema: Schema, revision: revision.0 }).into_response())
+}
+
+fn tree(state: &HttpState, headers: &HeaderMap, is_admin: bool) -> Tree {
+    let tree = state.client(headers).tree();
+    if is_admin { tree.admin() } else { tree }
+}
+
+fn document(key: &str, PathView { value, stat, access, children, next, .. }: PathView) -> TreePath {
+    let (value, value_encoding) = value.as_deref().map(encoded).unwrap_or_default();
+    let path = TreeKey {
+        key: key.to_owned(),
+        value,
+        value_encoding,
+        access: access.map(|list| acl::from_list(&list, &Caller::ADMIN).iter().map(Acl::to_string).collect()),
+        container: stat.life == Life::Container,
+        idle_ms: if let Life::Idle(ttl) = stat.life { Some(millis(ttl)) } else { None },
+        version: stat.version,
+        access_version: stat.access_version,
+        children_created: stat.children_created,
+        created_unix_ms: stat.created_at.0,
+        modified_unix_ms: stat.modified_at.0,
+    };
+    let session = if let Life::Session(owner) = stat.life { Some(owner.to_string()) } else { None };
+    let (created, revision) = (stat.created.0, stat.modified.0);
+    TreePath { schema: Schema, path, created, revision, child_count: stat.children, session, children, next }
+}
+
+fn step(step: TreeTransactionStep) -> Result<TreeStep, Diagnostic> {
+    if (step.set_access.is_some() && step.access.is_none()) || (step.create.is_some() && step.version.is_some()) {
+        return Err(malformed("`set_access` needs `access`, and `create` has no `version`".into()));
+    }
+    let (value, access) = (value(step.value, step.value_encoding.as_ref())?, access(step.access)?);
+    let (life, version) = (life(step.session.as_deref(), step.container, step.idle_ms)?, step.version);
+    Ok(match (step.create, step.set, step.set_access, step.delete, step.check) {
+        (Some(key), None, None, None, None) => {
+            TreeStep::Create { key, value, access, life, is_numbered: step.numbered }
+        }
+        _ if life != Life::Lasting || step.numbered => {
+            return Err(malformed("`session`, `container`, `idle_ms` and `numbered` are only for `create`".into()));
+        }
+        (None, None, Some(key), None, None) => TreeStep::SetAccess { key, access, version },
+        _ if access != AccessList::OPEN => {
+            return Err(malformed("`access` is only for `create` and `set_access`".into()));
+        }
+        (None, Some(key), None, None, None) => TreeStep::Set { key, value, version },
+        (None, None, None, Some(key), None) => TreeStep::Delete { key, version },
+        (None, None, None, None, Some(key)) => TreeStep::Check { key, version },
+        _ => {
+            return Err(malformed(
+                "a step has exactly one of `create`, `set`, `set_access`, `delete` and `check`".into(),
+            ));
+        }
+    })
+}
+
+fn imported(key: ImportedTreeKey) -> Result<ImportedKey, Diagnostic> {
+    let stat = Stat {
+        version: key.version,
+        access_version: key.access_version,
+        children_created: key.children_created,
+        created_at: UnixTime(key.created_unix_ms),
+        modified_at: UnixTime(key.modified_unix_ms),
+        life: life(None, key.container, key.idle_ms)?,
+        ..Stat::default()
+    };
+    Ok(ImportedKey {
+        value: value(key.value, key.value_encoding.as_ref())?,
+        access: access(key.access)?,
+        key: key.key,
+        stat,
+    })
+}
+
+fn value(text: Option<String>, encoding: Option<&Encoding>) -> Result<Option<Bytes>, Diagnostic> {
+    text.map(|text| given(text, encoding)).transpose().map_err(malformed)
+}
+
+fn access(rules: Option<Vec<String>>) -> Result<AccessList, Diagnostic> {
+    let Some(rules) = rules else { return Ok(AccessList::OPEN) };
+    let parsed: Result<Vec<Acl>, _> = rules.iter().map(|rule| rule.parse()).collect();
+    parsed.and_then(|acl| acl::to_list(&acl, &Caller::ANYONE)).map_err(|_| {
+        Diagnostic::new(Code::Invalid, "the access list is empty, too long, or has an invalid rule").hint(
+            "a rule is world:anyone:cdrwa, digest:USER:HASH:cdrwa or ip:NETWORK:cdrwa, with some of these letters",
+        )
+    })
+}
+
+fn life(session: Option<&str>, is_container: bool, idle_ms: Option<u64>) -> Result<Life, Diagnostic> {
+    match (session, is_container, idle_ms) {
+        (None, false, None) => Ok(Life::Lasting),
+        (Some(session), false, None) => sessions::parse(session).map(Life::Session),
+        (None, true, None) => Ok(Life::Container),
+        (None, false, Some(idle_ms)) => Ok(Life::Idle(Duration::from_millis(idle_ms))),
+        _ => Err(malformed("a key has at most one of `session`, `container` and `idle_ms`".into())),
+    }
+}
+
+fn code_of(fault: TreeFault) -> Code {
+    match fault {
+        TreeFault::Missing => Code::NotFound,
+        TreeFault::Exists | TreeFault::Version | TreeFault::NotEmpty => Code::Conflict,
+        TreeFault::Forbidden => Code::Forbidden,
+        TreeFault::OwnedParent | TreeFault::Invalid => Code::Invalid,
+        TreeFault::TooLarge => Code::TooLarge,
+        TreeFault::Full | TreeFault::OwnsTooMuch => Code::Quota,
+        TreeFault::NoSession => Code::NoSession,
+    }
+}
+
+fn malformed(why: String) -> Diagnostic {
+    Diagnostic::new(Code::Usage, why)
+        .hint(r#"for example {"steps": [{"create": "jobs"}, {"create": "jobs/j-", "numbered": true}]}"#)
+}

@@ -1,0 +1,125 @@
+//! A page in the text format of Prometheus.
+//!
+//! # Invariants
+//!
+//! * Each name has one description, directly before its samples.
+//! * No label can end its line or its quotes.
+
+use std::fmt::{Display, Write as _};
+
+use protocol::replica::Durations;
+
+/// A page that grows metric by metric.
+pub(crate) struct Page {
+    text: String,
+    /// The metrics of other crates, already as text.
+    recorded: String,
+}
+
+impl Page {
+    /// Creates a page that ends with these recorded metrics.
+    pub(crate) fn new(recorded: String) -> Self {
+        Self { text: String::new(), recorded }
+    }
+
+    /// Describes a metric. Returns false if another crate has recorded one with this name, because each name may appear
+    /// only once.
+    pub(crate) fn describe(&mut self, name: &str, kind: &str, help: &str) -> bool {
+        let is_new = !self.recorded.contains(&format!("# TYPE {name} "));
+        if is_new {
+            let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
+        }
+        is_new
+    }
+
+    /// Adds a sample of the metric that was described last.
+    pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+        self.text.push_str(name);
+        for (place, (label, content)) in labels.iter().enumerate() {
+            let _ = write!(self.text, "{}{label}=\"", if place == 0 { '{' } else { ',' });
+            for char in content.chars() {
+                match char {
+                    '\\' => self.text.push_str("\\\\"),
+                    '"' => self.text.push_str("\\\""),
+                    '\n' => self.text.push_str("\\n"),
+                    _ => self.text.push(char),
+                }
+            }
+            self.text.push('"');
+        }
+        let _ = writeln!(self.text, "{} {value}", if labels.is_empty() { "" } else { "}" });
+    }
+
+    /// Adds a metric with one value.
+    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: u64) {
+        if self.describe(name, "gauge", help) {
+            self.sample(name, &[], value);
+        }
+    }
+
+    /// Adds a histogram of seconds.
+    pub(crate) fn histogram(&mut self, name: &str, help: &str, durations: &Durations) {
+        if !self.describe(name, "histogram", help) {
+            return;
+        }
+        let (bucket, mut sum) = (format!("{name}_bucket"), 0);
+        for (end, count) in Durations::ENDS_MS.into_iter().zip(durations.counts) {
+            sum += count;
+            self.sample(&bucket, &[("le", &seconds(end))], sum);
+        }
+        self.sample(&bucket, &[("le", "+Inf")], durations.count);
+        self.sample(&format!("{name}_sum"), &[], seconds(durations.sum_ms));
+        self.sample(&format!("{name}_count"), &[], durations.count);
+    }
+
+    /// Returns the whole page.
+    pub(crate) fn finish(self) -> String {
+        self.text + &self.recorded
+    }
+}
+
+fn seconds(ms: u64) -> String {
+    (ms as f64 / 1000.0).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_are_escaped() {
+        let mut page = Page::new(String::new());
+        page.sample("a", &[("kind", "x\"} 1\n\\"), ("state", "done")], 7);
+        page.sample("b", &[], 0.5);
+        assert_eq!(page.finish(), "a{kind=\"x\\\"} 1\\n\\\\\",state=\"done\"} 7\nb 0.5\n");
+    }
+
+    #[test]
+    fn a_recorded_metric_comes_once() {
+        let mut page = Page::new("# TYPE a gauge\na 1\n".into());
+        page.gauge("a", "A.", 2);
+        page.gauge("b", "B.", 3);
+        assert_eq!(page.finish(), "# HELP b B.\n# TYPE b gauge\nb 3\n# TYPE a gauge\na 1\n");
+    }
+
+    #[test]
+    fn the_buckets_of_a_histogram_add_up() {
+        let mut durations = Durations { count: 4, sum_ms: 90_000_500, ..Durations::default() };
+        (durations.counts[0], durations.counts[2]) = (1, 2);
+        let mut page = Page::new(String::new());
+        page.histogram("t_seconds", "T.", &durations);
+        let text = page.finish();
+        for line in [
+            "# TYPE t_seconds histogram",
+            "t_seconds_bucket{le=\"0.005\"} 1",
+            "t_seconds_bucket{le=\"0.025\"} 1",
+            "t_seconds_bucket{le=\"0.1\"} 3",
+            "t_seconds_bucket{le=\"86400\"} 3",
+            "t_seconds_bucket{le=\"+Inf\"} 4",
+            "t_seconds_sum 90000.5",
+            "t_seconds_count 4",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line}\n{text}");
+        }
+    }
+}

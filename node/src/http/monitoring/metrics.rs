@@ -1,0 +1,216 @@
+//! `/metrics`: metrics in the text format of Prometheus.
+//!
+//! The node's own metrics are always included. The other crates record metrics through the `metrics` facade, which
+//! needs a recorder. The binary installs one. An application may install its own and publish these metrics itself.
+//!
+//! The numbers of tasks, kinds and limits are counters of the replicated state, so no answer visits all tasks. The
+//! number of samples is bounded. A client whose token has a prefix gets the kinds and limits with this prefix.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use protocol::effects::Part;
+use protocol::replica::{Figures, Status, TaskTimes};
+use protocol::state::{LimitView, Room, StateFigures};
+
+use super::exposition::Page;
+use crate::cluster::node_access::{Member, Presence};
+use crate::http::HttpState;
+use crate::http::access::admission;
+
+/// Installs the recorder of this process. Only for binaries. Must be called within a Tokio runtime, which then runs the
+/// recorder's maintenance.
+pub fn install() {
+    // Without buckets, histograms appear as quantiles, which cannot be added up over several nodes.
+    let builder = PrometheusBuilder::new()
+        .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS)
+        .expect("there are buckets");
+    let Ok(handle) = builder.install_recorder() else { return };
+    describe_recorded();
+    if RECORDER.set(handle.clone()).is_ok() {
+        tokio::spawn(async move {
+            let mut tick = tokio::time::interval(UPKEEP);
+            loop {
+                tick.tick().await;
+                handle.run_upkeep();
+            }
+        });
+    }
+}
+
+pub(crate) async fn show(State(state): State<HttpState>) -> Response {
+    let mut page = Page::new(RECORDER.get().map(PrometheusHandle::render).unwrap_or_default());
+    let (status, figures) = tokio::join!(state.node.status(), state.node.figures());
+    if let Some(status) = status {
+        add_status(&mut page, &status);
+    }
+    add_members(&mut page, &state.node.members());
+    if let Some(Figures { state: figures, tasks }) = figures {
+        let figures = with_own_names(&state, figures).await;
+        add_tasks(&mut page, &figures);
+        add_times(&mut page, &tasks);
+        add_room(&mut page, &figures.room);
+        add_limits(&mut page, &figures.limits);
+    }
+    ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response()
+}
+
+/// Returns the figures with the first kinds and limits that the request may see.
+async fn with_own_names(state: &HttpState, figures: StateFigures) -> StateFigures {
+    if admission::name_prefix().is_empty() {
+        return figures;
+    }
+    let client = admission::limited(state.node.client()).timeout(PATIENCE).stale();
+    let (kinds, limits) =
+        tokio::join!(client.kinds(None, StateFigures::KINDS_MAX), client.limits(None, StateFigures::LIMITS_MAX));
+    StateFigures { kinds: kinds.unwrap_or_default(), limits: limits.unwrap_or_default(), ..figures }
+}
+
+fn add_status(page: &mut Page, status: &Status) {
+    let is_master = status.role == protocol::effects::Role::Leader && status.master_fresh;
+    page.gauge("tenure_epoch", "The epoch this node is in.", status.epoch.0);
+    page.gauge("tenure_is_master", "Whether this node is master.", u64::from(is_master));
+    page.gauge("tenure_has_master", "Whether this node knows a working master.", u64::from(status.master_fresh));
+    page.gauge("tenure_commit_index", "Index of the last committed entry.", status.commit);
+    page.gauge("tenure_applied_index", "Index of the last applied entry.", status.applied);
+    page.gauge("tenure_log_base", "Index of the last entry that was removed from the log.", status.log_base);
+    page.gauge("tenure_snapshot_index", "Index of the last entry in this node's snapshot.", status.snapshot);
+    page.gauge("tenure_revision", "The newest revision applied.", status.revision);
+    page.gauge("tenure_voters", "Number of voters.", status.voters.len() as u64);
+}
+
+fn add_members(page: &mut Page, members: &[Member]) {
+    if page.describe("tenure_members", "gauge", "Nodes by state, as seen by gossip.") {
+        for presence in [Presence::Alive, Presence::Suspect, Presence::Unreachable, Presence::Left] {
+            let count = members.iter().filter(|member| member.presence == presence).count();
+            page.sample("tenure_members", &[("state", presence.as_str())], count);
+        }
+    }
+    let name = "tenure_round_trip_seconds";
+    if page.describe(name, "gauge", "Round-trip time of the last probe of a node that holds the log.") {
+        let holds_log = |member: &&Member| member.presence == Presence::Alive && member.part != Part::Outside;
+        for member in members.iter().filter(holds_log).take(PEERS_MAX) {
+            if let Some(rtt) = member.rtt {
+                // A rebuilt machine may have the name of the dead one.
+                let id = member.node.to_string();
+                page.sample(name, &[("peer", &member.name), ("peer_id", &id)], rtt.as_secs_f64());
+            }
+        }
+    }
+}
+
+fn add_tasks(page: &mut Page, figures: &StateFigures) {
+    let StateFigures { summary, cancelled, kinds, .. } = figures;
+    if page.describe("tenure_tasks", "gauge", "Tasks that have not ended, by kind. `other` sums up further kinds.") {
+        let mut add = |kind: &str, pending: u64, assigned: u64| {
+            page.sample("tenure_tasks", &[("kind", kind), ("state", "pending")], pending);
+            page.sample("tenure_tasks", &[("kind", kind), ("state", "assigned")], assigned);
+        };
+        let (mut pending, mut assigned) = (summary.pending, summary.assigned);
+        for kind in kinds.iter().filter(|kind| kind.kind != OTHER) {
+            add(&kind.kind, kind.pending, kind.assigned);
+            pending = pending.saturating_sub(kind.pending);
+            assigned = assigned.saturating_sub(kind.assigned);
+        }
+        add(OTHER, pending, assigned);
+    }
+    if page.describe("tenure_ended_tasks", "gauge", "Ended tasks whose records still exist.") {
+        let failed = summary.failed.saturating_sub(*cancelled);
+        for (state, count) in [("done", summary.done), ("failed", failed), ("cancelled", *cancelled)] {
+            page.sample("tenure_ended_tasks", &[("state", state)], count);
+        }
+    }
+}
+
+fn add_times(page: &mut Page, times: &TaskTimes) {
+    let help = "Time from the submission of a task to its first attempt, counted by the master.";
+    page.histogram("tenure_task_wait_seconds", help, &times.waits);
+    let help = "Time from the grant of an attempt to its end, counted by the master.";
+    page.histogram("tenure_task_run_seconds", help, &times.runs);
+    let name = "tenure_task_retries_total";
+    if page.describe(name, "counter", "Attempts after the first one of their task, counted by the master.") {
+        page.sample(name, &[], times.retries);
+    }
+    let name = "tenure_task_ends_total";
+    if page.describe(name, "counter", "Tasks that ended, counted by the master.") {
+        let TaskTimes { done, failed, cancelled, lost, .. } = *times;
+        for (state, count) in [("done", done), ("failed", failed), ("cancelled", cancelled), ("lost", lost)] {
+            page.sample(name, &[("state", state)], count);
+        }
+    }
+}
+
+fn add_room(page: &mut Page, room: &Room) {
+    page.gauge("tenure_backlog_bytes", "Size of the tasks that wait or run.", room.backlog);
+    page.gauge("tenure_backlog_limit_bytes", "Size of the backlog above which new tasks wait.", room.backlog_limit);
+    page.gauge("tenure_data_bytes", "Size of all tasks, keys, rights and counters.", room.taken);
+    page.gauge("tenure_quota_bytes", "Greatest size of all data.", room.quota.0);
+}
+
+fn add_limits(page: &mut Page, limits: &[LimitView]) {
+    if page.describe("tenure_limit_permits", "gauge", "Permits of a limit that are in use.") {
+        limits.iter().for_each(|limit| page.sample("tenure_limit_permits", &[("limit", &limit.name)], limit.taken));
+    }
+    if page.describe("tenure_limit_permits_max", "gauge", "Permits that a limit gives at the same time.") {
+        for limit in limits {
+            if let Some(most) = limit.limit.and_then(|limit| limit.at_once) {
+                page.sample("tenure_limit_permits_max", &[("limit", &limit.name)], most);
+            }
+        }
+    }
+    if page.describe("tenure_limit_waiting_tasks", "gauge", "Tasks without a permit that name a limit.") {
+        for limit in limits {
+            page.sample("tenure_limit_waiting_tasks", &[("limit", &limit.name)], limit.waiting);
+        }
+    }
+}
+
+/// Describes the metrics that all crates record.
+fn describe_recorded() {
+    for (name, help) in [
+        ("tenure_elections_won_total", "Elections that this node has won."),
+        ("tenure_invariant_violations_total", "Broken promises of the cluster that this node has seen."),
+        ("tenure_link_busy_total", "Messages that were dropped because their link was busy. They are sent again."),
+        ("tenure_links_dropped_total", "Messages or links that were dropped, by reason."),
+        ("tenure_messages_malformed_total", "Messages that could not be read."),
+        ("tenure_sessions_proven_dead_total", "Sessions that ended early because their process was dead."),
+        ("tenure_store_commits_total", "Commits to the disk."),
+    ] {
+        metrics::describe_counter!(name, help);
+    }
+    for (name, help) in [
+        ("tenure_epoch", "The epoch this node is in."),
+        ("tenure_epoch_since_seconds", "Time at which this node entered its epoch, since 1970."),
+        ("tenure_is_master", "Whether this node is master."),
+        ("tenure_sessions_witnessed", "Sessions of processes on this machine that this node watches."),
+    ] {
+        metrics::describe_gauge!(name, help);
+    }
+    for (name, help) in [
+        ("tenure_store_commit_batches", "Batches of the log in one commit."),
+        ("tenure_store_commit_seconds", "Time of a commit to the disk."),
+        ("tenure_store_sync_seconds", "Time of an fsync of the journal."),
+    ] {
+        metrics::describe_histogram!(name, help);
+    }
+}
+
+/// The label of all kinds of task that have no samples of their own.
+const OTHER: &str = "other";
+
+/// The number of nodes whose round-trip time is shown.
+const PEERS_MAX: usize = 32;
+
+/// Time limit for the kinds and limits of a client with a prefix. The other metrics are useful without them.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
+
+const UPKEEP: Duration = Duration::from_secs(5);
+
+/// The buckets for durations, from a fast disk sync to a very long wait.
+const SECONDS: [f64; 14] =
+    [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];

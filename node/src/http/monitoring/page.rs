@@ -1,0 +1,115 @@
+//! The page for browsers at `/ui`. Its files are part of the binary.
+//!
+//! The page is a client of the routes under `/v1`, like any other program. A browser that opens `/` is sent to it.
+//!
+//! # Invariants
+//!
+//! * The files contain no data of the cluster, so they need no token. Only the policy of the page names the HTTP
+//!   addresses of nodes.
+//! * The policy of the page lets the browser run only these files, and send requests only to nodes of the cluster.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::net::SocketAddr;
+
+use api::diagnostic::{Code, Diagnostic};
+use axum::extract::{Path, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+
+use crate::http::HttpState;
+use crate::http::access::origins;
+use crate::http::server::problem::Answer;
+
+/// A file of the page: its name, its content type and its content.
+type File = (&'static str, &'static str, &'static str);
+
+/// Returns the page. Its policy names the nodes to which it may move when this one has died.
+pub(crate) async fn index(State(state): State<HttpState>, headers: HeaderMap) -> Response {
+    // A policy cannot name IPv6 addresses.
+    let nodes = origins::addresses(&*state.node, &headers).filter(SocketAddr::is_ipv4).take(NODES_MAX);
+    let nodes: Vec<String> = nodes.map(|address| address.to_string()).collect();
+    respond(INDEX, &format!("{POLICY}; connect-src 'self' {}", nodes.join(" ")), &headers)
+}
+
+/// Returns a file that the page needs.
+pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Answer {
+    let file = FILES.into_iter().find(|(known, ..)| *known == name);
+    let file =
+        file.ok_or_else(|| Diagnostic::new(Code::NotFound, format!("no such path: /ui/{}", name.escape_debug())))?;
+    Ok(respond(file, POLICY, &headers))
+}
+
+/// Returns true if the request is for a file of the page, or for the redirect to it.
+pub(crate) fn is_asked(request: &Request) -> bool {
+    let path = request.uri().path();
+    request.method().is_safe()
+        && (path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_browser(request.headers())))
+}
+
+/// Returns true if the client prefers a page to plain text.
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
+    headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).is_some_and(|types| types.contains("text/html"))
+}
+
+fn respond((_, kind, content): File, policy: &str, headers: &HeaderMap) -> Response {
+    let mut hasher = DefaultHasher::new();
+    (policy, content).hash(&mut hasher);
+    let tag = format!("\"{:016x}\"", hasher.finish());
+    let known = headers.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
+    let is_known = known.is_some_and(|tags| tags.split(',').any(|known| known.trim().trim_start_matches("W/") == tag));
+    let about = [
+        (header::CONTENT_TYPE, kind),
+        (header::CONTENT_SECURITY_POLICY, policy),
+        (header::ETAG, tag.as_str()),
+        // A cache must check the tag every time, so the page always fits the release of the node.
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+    ];
+    if is_known { (StatusCode::NOT_MODIFIED, about).into_response() } else { (about, content).into_response() }
+}
+
+/// The part of the policy that is the same for all files. The browser refuses scripts and styles within the page, and
+/// the conversion of text into elements.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
+                      form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+                      trusted-types 'none'";
+
+/// Maximum number of nodes in the policy, because many programs limit the size of a header.
+const NODES_MAX: usize = 64;
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
+
+const FILES: [File; 12] = [
+    ("style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
+    ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("app.js", SCRIPT, include_str!("page/app.js")),
+    ("api.js", SCRIPT, include_str!("page/api.js")),
+    ("dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("overview.js", SCRIPT, include_str!("page/overview.js")),
+    ("tasks.js", SCRIPT, include_str!("page/tasks.js")),
+    ("workers.js", SCRIPT, include_str!("page/workers.js")),
+    ("keys.js", SCRIPT, include_str!("page/keys.js")),
+    ("rights.js", SCRIPT, include_str!("page/rights.js")),
+    ("plans.js", SCRIPT, include_str!("page/plans.js")),
+    ("events.js", SCRIPT, include_str!("page/events.js")),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_stays_small_and_makes_no_elements_from_text() {
+        let all = || FILES.into_iter().chain([INDEX]);
+        let size: usize = all().map(|(_, _, content)| content.len()).sum();
+        assert!(size <= 100_000, "{size} bytes");
+        for (name, _, content) in all() {
+            for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", " style=\""] {
+                assert!(!content.contains(word), "{name} contains {word}");
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Request bodies. An incomplete body is refused with the reason. JSON is accepted in every encoding that text editors
+//! write.
+//!
+//! JSON takes many times its size when it is built in memory. So a route whose request has a list or a map calls
+//! [`counted`] first, with its entry in `shapes`.
+
+mod completion;
+mod long_texts;
+mod shape;
+pub(crate) mod shapes;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::BODY_MAX;
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
+use axum::http::{HeaderMap, StatusCode};
+use serde::de::DeserializeOwned;
+
+pub(crate) use self::completion::Completion;
+use self::shape::Shape;
+
+/// A request body as axum passes it to a handler.
+pub(crate) type Body = Result<Bytes, BytesRejection>;
+
+/// Returns the whole body. The error for a body that is too large differs from the one for an incomplete body, for
+/// example after a malformed chunk.
+pub(crate) fn whole(body: Body) -> Result<Bytes, Diagnostic> {
+    body.map_err(|rejection| match rejection.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            Diagnostic::new(Code::TooLarge, format!("the body is larger than {} bytes", BODY_MAX))
+                .hint("send smaller batches; store large payloads elsewhere and pass a reference")
+        }
+        _ => Diagnostic::new(Code::Usage, format!("cannot read the body: {}", rejection.body_text())),
+    })
+}
+
+/// Returns the body as it came, unless one of its lists or maps has more entries than `shape` allows.
+pub(crate) fn counted(body: Body, shape: &'static Shape) -> Result<Body, Diagnostic> {
+    if let Ok(bytes) = &body {
+        shape.check(&parse::text_of_file(bytes))?;
+    }
+    Ok(body)
+}
+
+/// Parses JSON.
+pub(crate) fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
+    let json = parse::text_of_file(body);
+    long_texts::check(&json)?;
+    serde_json::from_slice(&json)
+}
+
+/// Returns the header `Idempotency-Key`, if there is one.
+pub(crate) fn idempotency_key(headers: &HeaderMap) -> Option<String> {
+    headers.get("idempotency-key").map(|value| header_text(value.as_bytes()))
+}
+
+/// Decodes a header that may contain any text. Clients send characters outside ASCII as UTF-8, percent-encoded, or in
+/// Latin-1, which is the default of many HTTP libraries. If the decoded text is plain ASCII, the percent signs may
+/// belong to the text, so they stay.
+fn header_text(value: &[u8]) -> String {
+    let Ok(text) = std::str::from_utf8(value) else { return value.iter().copied().map(char::from).collect() };
+    match String::from_utf8(super::query::unescaped_path(text)) {
+        Ok(decoded) if text.is_ascii() && !decoded.is_ascii() => decoded,
+        _ => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_carries_any_text() {
+        for sent in [&b"Z\xc3\xbcrich 7"[..], b"Z%C3%BCrich%207", b"Z\xfcrich 7"] {
+            assert_eq!(header_text(sent), "Zürich 7", "{sent:?}");
+        }
+        for same in ["50%20", "a+b", "100%", "%FF", "Z\u{fc}rich 50%20"] {
+            assert_eq!(header_text(same.as_bytes()), same);
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! The shape of a JSON request: its lists and maps, each with a limit on the number of entries.
+//!
+//! The check reads the text once and builds nothing. It stops at the first entry beyond a limit.
+//!
+//! # Invariants
+//!
+//! * The check reads at least as far as the parser of the request would. So it can leave all other errors to the parser.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use api::diagnostic::{Code, Diagnostic};
+use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+
+/// The shape of a JSON value.
+pub(crate) enum Shape {
+    /// A value that is not built as a list or map, and an object with only such values.
+    Plain,
+    /// An object, with those of its fields that are not plain.
+    Object(&'static [(&'static str, Shape)]),
+    /// A list, with the shape of its entries.
+    List(Count, &'static Shape),
+    /// A map of plain values.
+    Map(Count),
+}
+
+/// A limit on the number of entries of a list or map.
+pub(crate) struct Count {
+    most: usize,
+    /// The limit for all such lists of one request together.
+    together: Option<usize>,
+    /// The entries in words, for example `tasks in a batch`.
+    entries: &'static str,
+    code: Code,
+}
+
+impl Count {
+    pub(super) const fn new(most: usize, entries: &'static str, code: Code) -> Self {
+        Self { most, together: None, entries, code }
+    }
+
+    /// Adds a limit for all such lists of one request together.
+    pub(super) const fn together(self, most: usize) -> Self {
+        Self { together: Some(most), ..self }
+    }
+}
+
+impl Shape {
+    /// Refuses JSON with a list or map that has too many entries.
+    pub(super) fn check(&'static self, json: &[u8]) -> Result<(), Diagnostic> {
+        let mut tally = Tally::default();
+        let _ = Walk { shape: self, tally: &mut tally }.deserialize(&mut serde_json::Deserializer::from_slice(json));
+        tally.refusal.map_or(Ok(()), Err)
+    }
+}
+
+/// The result of a check so far.
+#[derive(Default)]
+struct Tally {
+    /// The entries of the lists that have a limit together, by [`Count::entries`].
+    totals: BTreeMap<&'static str, usize>,
+    refusal: Option<Diagnostic>,
+}
+
+impl Tally {
+    /// Counts the entry with this number, from 1.
+    fn add<E: de::Error>(&mut self, count: &Count, number: usize) -> Result<(), E> {
+        let Count { most, together, entries, code } = *count;
+        if number > most {
+            return self.refuse(code, format!("the request has more than {most} {entries}"));
+        }
+        let Some(together) = together else { return Ok(()) };
+        let total = self.totals.entry(entries).or_default();
+        *total += 1;
+        if *total > together {
+            return self.refuse(code, format!("the request has more than {together} {entries}, all lists together"));
+        }
+        Ok(())
+    }
+
+    /// Returns an error that ends the reading.
+    fn refuse<E: de::Error>(&mut self, code: Code, why: String) -> Result<(), E> {
+        self.refusal = Some(Diagnostic::new(code, why));
+        Err(E::custom("refused"))
+    }
+}
+
+/// Reads one value.
+struct Walk<'a> {
+    shape: &'static Shape,
+    tally: &'a mut Tally,
+}
+
+impl<'de> DeserializeSeed<'de> for Walk<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<(), D::Error> {
+        match self.shape {
+            Shape::Plain => source.deserialize_ignored_any(IgnoredAny).map(drop),
+            _ => source.deserialize_any(self),
+        }
+    }
+}
+
+impl<'de> Visitor<'de> for Walk<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list or an object")
+    }
+
+    fn visit_unit<E: de::Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    /// The standard error would quote the whole text.
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        let Shape::List(count, shape) = self.shape else {
+            // The parser would take the entries for the fields of the object, in their order.
+            let why = "the request has a list in the place of an object";
+            return list.next_element::<IgnoredAny>()?.map_or(Ok(()), |_| self.tally.refuse(Code::Invalid, why.into()));
+        };
+        let mut number = 0;
+        while list.next_element_seed(Walk { shape, tally: self.tally })?.is_some() {
+            number += 1;
+            self.tally.add(count, number)?;
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let fields = if let Shape::Object(fields) = self.shape { *fields } else { &[] };
+        let mut number = 0;
+        while let Some(shape) = map.next_key_seed(Field(fields))? {
+            map.next_value_seed(Walk { shape, tally: self.tally })?;
+            number += 1;
+            if let Shape::Map(count) = self.shape {
+                self.tally.add(count, number)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads the name of one of these fields, and returns the shape of its value.
+struct Field(&'static [(&'static str, Shape)]);
+
+impl<'de> DeserializeSeed<'de> for Field {
+    type Value = &'static Shape;
+
+    fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<Self::Value, D::Error> {
+        source.deserialize_str(self)
+    }
+}
+
+impl Visitor<'_> for Field {
+    type Value = &'static Shape;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the name of a field")
+    }
+
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<Self::Value, E> {
+        Ok(self.0.iter().find(|(known, _)| *known == name).map_or(&Shape::Plain, |(_, shape)| shape))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROW: Shape = Shape::Object(&[
+        ("cells", Shape::List(Count::new(2, "cells", Code::Invalid).together(3), &Shape::Plain)),
+        ("notes", Shape::Map(Count::new(1, "notes", Code::Invalid))),
+    ]);
+    const TABLE: Shape = Shape::Object(&[("rows", Shape::List(Count::new(2, "rows", Code::Invalid), &ROW))]);
+
+    fn refusal(json: &str) -> String {
+        TABLE.check(json.as_bytes()).err().map(|why| why.message).unwrap_or_default()
+    }
+
+    #[test]
+    fn lists_at_their_limits_pass_and_so_do_the_errors_of_the_parser() {
+        let full = r#"{"rows": [{"cells": [1, [1, 2, 3]], "notes": {"a": 1}}, {"cells": [3], "notes": null}]}"#;
+        for json in [full, r#"{"payload": {"rows": [1, 2, 3]}}"#, "[]", "", r#"{"rows": 7}"#, r#"{"rows": ["#] {
+            assert_eq!(refusal(json), "", "{json}");
+        }
+    }
+
+    #[test]
+    fn the_reading_stops_at_the_first_entry_beyond_a_limit() {
+        assert_eq!(refusal(r#"{"rows": [{}, {}, {}, this is never read"#), "the request has more than 2 rows");
+        assert_eq!(refusal(r#"{"rows": [{"cells": [1, 2, 3"#), "the request has more than 2 cells");
+        assert_eq!(refusal(r#"{"rows": [{"notes": {"a": 1, "b": 2"#), "the request has more than 1 notes");
+        assert!(refusal(r#"{"rows": [{"cells": [1, 2]}, {"cells": [3, 4"#).contains("3 cells, all lists together"));
+    }
+
+    #[test]
+    fn another_spelling_hides_no_list() {
+        assert_eq!(refusal(r#"{"x": 1e999, "r\u006fws": [{}, {}, {}]}"#), "the request has more than 2 rows");
+        assert!(refusal("[[{}, {}, {}]]").contains("a list in the place of an object"));
+    }
+}

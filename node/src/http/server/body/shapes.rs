@@ -1,0 +1,59 @@
+//! The limits on the lists and maps of each request. A test finds a list in the OpenAPI description that has none.
+
+use api::diagnostic::Code::{Invalid, TooLarge, Usage};
+use protocol::state::limits::{
+    MAX_ACCESS_RULES, MAX_AFTER, MAX_BATCH, MAX_KINDS, MAX_LABELS, MAX_STEPS, MAX_TASK_LIMITS, MAX_TREE_STEPS,
+};
+
+use super::shape::Count;
+use super::shape::Shape::{self, List, Map, Object, Plain};
+
+/// Maximum number of tasks in one request.
+pub(crate) const TASKS_MAX: usize = 1_000;
+
+pub(crate) const TASK: Shape = Object(&[
+    ("needs", Map(Count::new(MAX_LABELS, "labels for one task", TooLarge))),
+    ("after", List(Count::new(MAX_AFTER, "tasks to wait for", Invalid).together(MAX_BATCH), &Plain)),
+    ("limits", List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain)),
+]);
+
+pub(crate) const BATCH: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK))]);
+
+pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks", Usage), &Plain))]);
+
+pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK)]);
+
+pub(crate) const TRANSACTION: Shape = Object(&[
+    ("when", List(Count::new(MAX_STEPS, "conditions", TooLarge), &Plain)),
+    ("then", BRANCH),
+    ("or_else", BRANCH),
+]);
+
+pub(crate) const TREE_TRANSACTION: Shape =
+    Object(&[("steps", List(Count::new(MAX_TREE_STEPS, "steps", TooLarge), &WITH_ACCESS))]);
+
+pub(crate) const IMPORT: Shape = Object(&[("keys", List(Count::new(MAX_TREE_STEPS, "keys", TooLarge), &WITH_ACCESS))]);
+
+pub(crate) const WORKER: Shape = Object(&[("kinds", List(Count::new(MAX_KINDS, "kinds of task", Invalid), &Plain))]);
+
+/// A poll or a heartbeat of a worker.
+pub(crate) const HELD: Shape = Object(&[("held", ATTEMPTS), ("progress", ATTEMPTS)]);
+
+pub(crate) const FOUNDING: Shape =
+    Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);
+
+const BRANCH: Shape = List(Count::new(MAX_STEPS, "steps in one branch", TooLarge), &Plain);
+
+const WITH_ACCESS: Shape =
+    Object(&[("access", List(Count::new(MAX_ACCESS_RULES, "rules of access", TooLarge).together(RULES_MAX), &Plain))]);
+
+const ATTEMPTS: Shape = List(Count::new(ATTEMPTS_MAX, "attempts", Invalid), &Plain);
+
+/// Maximum number of rules in one request. More do not fit into a command.
+const RULES_MAX: usize = 32_768;
+
+/// Maximum number of attempts that a worker names. It may have more than its slots while some of them end.
+const ATTEMPTS_MAX: usize = 16_384;
+
+/// Maximum number of addresses, as in a join list.
+const ADDRESSES_MAX: usize = 64;

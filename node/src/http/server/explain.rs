@@ -1,0 +1,45 @@
+//! The time limit for an answer of the cluster, and the explanation if none comes, as far as this node can give it.
+
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use axum::http::HeaderMap;
+use sdk::client::Client;
+use sdk::error::Error;
+
+use super::stale;
+use crate::http::HttpState;
+use crate::http::access::admission;
+
+impl HttpState {
+    /// Returns a client with the permissions of the request and its time limit (`X-Timeout-Ms`). The default is five
+    /// seconds.
+    pub(crate) fn client(&self, headers: &HeaderMap) -> Client {
+        let asked = headers.get("x-timeout-ms").and_then(|value| value.to_str().ok()?.parse().ok());
+        let timeout = asked.map_or(TIMEOUT, Duration::from_millis).min(TIMEOUT_MAX);
+        let client = admission::limited(self.node.client()).timeout(timeout);
+        if stale::is_asked(headers) { client.stale() } else { client }
+    }
+
+    /// Waits for an answer. If there is none, the error explains the problem.
+    pub(crate) async fn answer<T>(&self, call: impl IntoFuture<Output = Result<T, Error>>) -> Result<T, Diagnostic> {
+        match call.await {
+            Ok(answer) => Ok(answer),
+            Err(Error::NoQuorum { maybe_applied, waited, .. }) => {
+                Err(self.no_quorum(waited).await.maybe_applied(maybe_applied))
+            }
+            Err(Error::Busy) => Err(self.node.client().busy()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the reason why there is no working master, as far as this node knows it.
+    pub(crate) async fn no_quorum(&self, waited: Duration) -> Diagnostic {
+        let Some(status) = self.node.status().await else { return crate::http::cluster::status::not_running() };
+        self.node.unled(&status, &format!("no master answered within {waited:.1?}"))
+    }
+}
+
+/// Time limit for the cluster's answer, if the request does not set one.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);

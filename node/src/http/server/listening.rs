@@ -1,0 +1,452 @@
+//! The HTTP connections of a node: their number and their timeouts.
+//!
+//! A request that waits (`wait=`, `watch`) occupies its connection for the whole time. To keep the node reachable, some
+//! connections are reserved. When all others are in use, a new connection comes from this reserve. It serves one short
+//! request, and no wait. So renewals of sessions, releases, `status` and health checks work, even if very many clients
+//! wait.
+//!
+//! # Invariants
+//!
+//! * At most [`Bounds::connections`] and [`Bounds::reserve`] connections are open. A further one gets an error and is
+//!   closed at once.
+//! * Connections take only a part of the node's files ([`open_files::for_http`]). The others are for links, disk and
+//!   commands.
+//! * At least a quarter of the connections is not used by streams.
+//! * A new or idle connection is closed if the complete head of a request does not arrive within [`Bounds::head`].
+//!   Answers have no such limit. Each route limits its streams and long waits.
+//! * Clients without a valid token get fewer HTTPS connections, for a shorter time: see `newcomers`.
+//! * With HTTPS, a new connection first does its handshake, in its own task: see `handshakes`.
+//! * Open connections do not keep the node alive. When it stops, running answers have [`GOODBYE`] to finish.
+//! * A stopping node still answers the next request of each connection, if it arrives within [`NOTICE`]. If the node
+//!   closed the connection at once, a request in flight would be lost, and its client could not know that.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::problem;
+use axum::Router;
+use axum::extract::Request;
+use axum::http::{HeaderValue, header};
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse as _, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use nix::errno::Errno;
+use sdk::os::open_files;
+use security::HttpsServer;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::handshakes::Handshakes;
+use super::streams::{STREAMS_MAX, reconnecting};
+use crate::http::access::newcomers;
+use crate::http::access::newcomers::{Connection, FIRST_MAX, Newcomers};
+
+/// Limits for the connections of a node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// Number of connections without restrictions.
+    pub(crate) connections: usize,
+    /// Number of additional connections when these are in use. Each serves one short request.
+    pub(crate) reserve: usize,
+    /// Number of connections that may be streams.
+    pub(crate) streams: usize,
+    /// Time limit for the head of a request.
+    pub(crate) head: Duration,
+}
+
+impl Bounds {
+    /// Uses the files that this process has for HTTP.
+    pub(crate) fn of_this_process() -> Self {
+        Self::of(usize::try_from(open_files::for_http()).unwrap_or(usize::MAX))
+    }
+
+    /// Divides this number of files. An eighth is the reserve.
+    fn of(files: usize) -> Self {
+        let reserve = (files / 8).min(RESERVE_MAX);
+        let connections = (files - reserve).min(CONNECTIONS_MAX);
+        Self { connections, reserve, streams: (connections * 3 / 4).min(STREAMS_MAX), head: HEAD_MAX }
+    }
+
+    /// Describes the limit that is reached.
+    fn in_words(&self) -> String {
+        format!("all {} HTTP connections of this node are in use", self.connections)
+    }
+
+    /// Returns the cause of the limit, and the way to raise it if there is one.
+    fn cause(&self) -> String {
+        if self.connections < CONNECTIONS_MAX { open_files::advice() } else { "no node serves more".into() }
+    }
+}
+
+/// Serves connections until `stop` is cancelled, and then lets running answers finish. Without `https`, it serves plain
+/// HTTP.
+pub(crate) async fn serve(
+    listener: std::net::TcpListener,
+    https: Option<Arc<HttpsServer>>,
+    app: Router,
+    bounds: Bounds,
+    stop: CancellationToken,
+) {
+    let listener = match TcpListener::from_std(listener) {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!(%error, "cannot serve HTTP"),
+    };
+    let app = parting(app, &stop);
+    let short =
+        app.clone().layer(from_fn(move |request, next| short(bounds, request, next))).layer(from_fn(reconnecting));
+    let (places, reserve) = (Arc::new(Semaphore::new(bounds.connections)), Arc::new(Semaphore::new(bounds.reserve)));
+    // Without encryption, all clients are on this machine, or the operator trusts the network.
+    let most_newcomers = if https.is_some() { (bounds.connections / 4).max(1) } else { usize::MAX };
+    let newcomers = Newcomers::default();
+    let mut warnings = Warnings::default();
+    let handshakes = https.map(|https| Arc::new(Handshakes::new(https, bounds.connections)));
+    let mut served = Served { connections: JoinSet::new(), handshakes, stop: stop.clone() };
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => break,
+            Some(_) = served.connections.join_next() => {}
+            accepted = listener.accept() => match accepted {
+                Ok((stream, from)) => {
+                    let (connection, count) = newcomers.add(from);
+                    if count > most_newcomers {
+                        warnings.say(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
+                    } else if let Ok(place) = places.clone().try_acquire_owned() {
+                        let kept = Kept { _place: place, head: bounds.head, is_short: false };
+                        served.add(stream, connection, &app, kept);
+                        continue;
+                    } else {
+                        warnings.say(&format!("{}; {}", bounds.in_words(), bounds.cause()));
+                    }
+                    if let Ok(place) = reserve.clone().try_acquire_owned() {
+                        let kept = Kept { _place: place, head: bounds.head.min(SHORT_MAX), is_short: true };
+                        served.add(stream, connection, &short, kept);
+                    } else if served.handshakes.is_none() {
+                        // The request itself is not read. Most clients still read this answer.
+                        let _ = stream.try_write(problem::unread(&busy(&bounds)).as_bytes());
+                    }
+                }
+                Err(error) => {
+                    let errno = error.raw_os_error().map(Errno::from_raw);
+                    if matches!(errno, Some(Errno::EMFILE | Errno::ENFILE)) {
+                        let advice = open_files::advice();
+                        warnings.say(&format!("cannot accept an HTTP connection: {error}; {advice}"));
+                    } else {
+                        tracing::debug!(%error, "a connection was not accepted");
+                    }
+                    tokio::time::sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+    // The kernel resets the connections that are still in the queue of a closed listener.
+    if let Ok(listener) = listener.into_std() {
+        while let Ok((stream, from)) = listener.accept() {
+            let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
+            let (Ok(stream), Ok(place)) = (stream, places.clone().try_acquire_owned()) else { break };
+            let kept = Kept { _place: place, head: bounds.head, is_short: false };
+            served.add(stream, newcomers.add(from).0, &app, kept);
+        }
+    }
+    finish(served.connections).await;
+}
+
+/// The open connections of a listener. If this is dropped, they are closed.
+struct Served {
+    connections: JoinSet<()>,
+    handshakes: Option<Arc<Handshakes>>,
+    stop: CancellationToken,
+}
+
+impl Served {
+    fn add(&mut self, stream: TcpStream, connection: Connection, app: &Router, kept: Kept) {
+        let (app, stop, head) = (app.clone(), self.stop.clone(), kept.head);
+        match &self.handshakes {
+            None => self.connections.spawn(connection.serve(head, attend(stream, app, kept, stop))),
+            Some(handshakes) => {
+                let handshakes = handshakes.clone();
+                self.connections.spawn(async move {
+                    match handshakes.accept(stream).await {
+                        Ok(stream) => connection.serve(head.min(FIRST_MAX), attend(stream, app, kept, stop)).await,
+                        Err(error) => tracing::trace!(%error, "a TLS handshake has failed"),
+                    }
+                })
+            }
+        };
+    }
+}
+
+/// Waits for the running answers of a stopping node, and closes the other connections.
+pub(crate) async fn finish(mut connections: JoinSet<()>) {
+    let _ = tokio::time::timeout(GOODBYE, async { while connections.join_next().await.is_some() {} }).await;
+}
+
+/// The permit and the settings of one connection.
+pub(crate) struct Kept {
+    _place: OwnedSemaphorePermit,
+    /// Time limit for the head of a request.
+    head: Duration,
+    /// True if the connection is closed after one answer.
+    is_short: bool,
+}
+
+impl Kept {
+    /// Returns the settings of a connection without restrictions.
+    pub(crate) fn new(place: OwnedSemaphorePermit) -> Self {
+        Self { _place: place, head: HEAD_MAX, is_short: false }
+    }
+}
+
+/// Serves one connection until it is closed.
+pub(crate) async fn attend<S>(stream: S, app: Router, kept: Kept, stop: CancellationToken)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let mut builder = Builder::new(TokioExecutor::new()).http1_only();
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(kept.head).keep_alive(!kept.is_short);
+    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));
+    let mut connection = std::pin::pin!(connection);
+    // An error of a connection matters only to its client, so it is not logged as a problem.
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = stop.cancelled() => match tokio::time::timeout(NOTICE, connection.as_mut()).await {
+            Ok(ended) => ended,
+            Err(_) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        }
+    };
+    if let Err(error) = ended {
+        tracing::trace!(%error, "a connection has ended");
+    }
+}
+
+/// Lets a stopping node close each connection after the answer, and tell the client so.
+pub(crate) fn parting(app: Router, stop: &CancellationToken) -> Router {
+    let stop = stop.clone();
+    app.layer(from_fn(move |request: Request, next: Next| {
+        let stop = stop.clone();
+        async move {
+            newcomers::on_request();
+            let mut response = next.run(request).await;
+            if stop.is_cancelled() {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        }
+    }))
+}
+
+/// Answers a request on a reserved connection. Refuses it if it would wait.
+async fn short(bounds: Bounds, request: Request, next: Next) -> Response {
+    let is_read = request.method().is_safe();
+    let parts = request.uri().query().unwrap_or_default().split('&');
+    let mut names = parts.map(|part| part.split_once('=').map_or(part, |(name, _)| name));
+    if names.any(|name| name == "wait" || name == "watch") {
+        return busy(&bounds).into_response();
+    }
+    match tokio::time::timeout(SHORT_MAX, next.run(request)).await {
+        Ok(response) => response,
+        Err(_) => busy(&bounds).maybe_applied(!is_read).into_response(),
+    }
+}
+
+fn busy(bounds: &Bounds) -> Diagnostic {
+    Diagnostic::new(Code::Busy, format!("{}: no more requests can wait at this node", bounds.in_words()))
+        .hint(format!("use another node, or try again later; {}", bounds.cause()))
+}
+
+/// Logs a warning at most once per [`QUIET`].
+#[derive(Default)]
+struct Warnings {
+    last: Option<Instant>,
+}
+
+impl Warnings {
+    fn say(&mut self, what: &str) {
+        if self.last.is_none_or(|last| last.elapsed() >= QUIET) {
+            self.last = Some(Instant::now());
+            tracing::warn!("{what}");
+        }
+    }
+}
+
+/// Maximum number of connections, even if more files may be open. Each takes 15 to 35 KiB of memory.
+const CONNECTIONS_MAX: usize = 16_384;
+
+/// Maximum size of the reserve. A small one is enough, because its requests are short.
+const RESERVE_MAX: usize = 512;
+
+/// Time limit for the head of a request. Tenure's own clients close a connection after thirty idle seconds, so they
+/// never send a request on one that the node is about to close.
+const HEAD_MAX: Duration = Duration::from_secs(60);
+
+/// Time limit on a reserved connection, for the head of the request and for the answer.
+const SHORT_MAX: Duration = Duration::from_secs(5);
+
+/// Pause after a connection could not be accepted.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Time for which a stopping node waits for the next request on an open connection.
+const NOTICE: Duration = Duration::from_millis(100);
+
+/// Time limit for running answers when the node stops.
+const GOODBYE: Duration = Duration::from_secs(1);
+
+/// Minimum time between two warnings.
+const QUIET: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, Bytes};
+    use axum::routing::get;
+    use futures_util::StreamExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    fn bounds(connections: usize, head: Duration) -> Bounds {
+        Bounds { connections, reserve: 2, streams: 1, head }
+    }
+
+    #[test]
+    fn streams_leave_connections_for_other_requests() {
+        for files in [16, 128, 640, 15_000, usize::MAX] {
+            let Bounds { connections, reserve, streams, .. } = Bounds::of(files);
+            assert!(reserve > 0 && connections <= files - reserve, "{files} files");
+            assert!(streams > 0 && streams <= connections - connections / 4, "{files} files");
+        }
+        assert_eq!(Bounds::of(usize::MAX).streams, STREAMS_MAX);
+    }
+
+    /// Starts a server that runs until the guard is dropped. It has a fast route, and a slow one that answers in two
+    /// parts.
+    async fn serving(bounds: Bounds) -> (std::net::SocketAddr, tokio_util::sync::DropGuard) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
+        let app = Router::new().route("/", get(|| async { "here" })).route(
+            "/slow",
+            get(|| async {
+                tokio::time::sleep(2 * HEAD).await;
+                let parts = futures_util::stream::iter(["soon", "late"]).then(|part| async move {
+                    tokio::time::sleep(2 * HEAD).await;
+                    Ok::<_, std::convert::Infallible>(Bytes::from_static(part.as_bytes()))
+                });
+                Body::from_stream(parts)
+            }),
+        );
+        tokio::spawn(serve(listener, None, app, bounds, stop.clone()));
+        (address, stop.drop_guard())
+    }
+
+    /// Reads until the other side closes the connection.
+    async fn rest(stream: &mut TcpStream) -> String {
+        let mut text = String::new();
+        match stream.read_to_string(&mut text).await {
+            Ok(_) => text,
+            // The server has closed the connection before it read the whole request.
+            Err(error) => format!("{text}{error}"),
+        }
+    }
+
+    async fn ask(stream: &mut TcpStream, path: &str) {
+        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+    }
+
+    async fn until(stream: &mut TcpStream, word: &str) {
+        let (mut text, mut buffer) = (String::new(), [0; 1024]);
+        while !text.contains(word) {
+            let read = stream.read(&mut buffer).await.unwrap();
+            assert_ne!(read, 0, "it ended, and said no {word}: {text}");
+            text.push_str(&String::from_utf8_lossy(&buffer[..read]));
+        }
+    }
+
+    const HEAD: Duration = Duration::from_secs(1);
+    const LONG: Duration = Duration::from_secs(3600);
+
+    #[tokio::test]
+    async fn those_who_wait_leave_room_for_short_requests() {
+        let (address, _serving) = serving(bounds(50, LONG)).await;
+        let connect = || async { TcpStream::connect(address).await.unwrap() };
+        let mut waiting = Vec::new();
+        for _ in 0..49 {
+            waiting.push(connect().await);
+        }
+        let mut last = connect().await;
+        ask(&mut last, "/").await;
+        until(&mut last, "here").await;
+        for _ in 0..20 {
+            let mut short = connect().await;
+            ask(&mut short, "/?prefix=watch").await;
+            assert!(rest(&mut short).await.ends_with("here"), "it is answered, and closed");
+            let mut wait = connect().await;
+            ask(&mut wait, "/?after=7&wait=30s").await;
+            let refused = rest(&mut wait).await;
+            assert!(refused.contains("503") && refused.contains("LimitNOFILE="), "{refused}");
+        }
+        let mut browser = connect().await;
+        let head = "GET /?watch HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n";
+        browser.write_all(head.as_bytes()).await.unwrap();
+        let told = rest(&mut browser).await;
+        assert!(told.contains("200 OK") && told.contains("retry: "), "it tries again: {told}");
+        ask(&mut last, "/?wait=30s").await;
+        until(&mut last, "here").await;
+        drop(waiting);
+        loop {
+            let mut next = connect().await;
+            ask(&mut next, "/?wait=30s").await;
+            let mut status = [0; 12];
+            next.read_exact(&mut status).await.unwrap();
+            if status.ends_with(b"200") {
+                break;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_beyond_the_reserve_is_told_so_and_closed() {
+        let (address, _serving) = serving(bounds(1, LONG)).await;
+        let mut silent = Vec::new();
+        for _ in 0..3 {
+            silent.push(TcpStream::connect(address).await.unwrap());
+        }
+        let refused = rest(&mut TcpStream::connect(address).await.unwrap()).await;
+        assert!(refused.contains("503") && refused.contains("all 1 HTTP connections"), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn silence_is_heard_for_so_long_and_no_longer() {
+        let (address, _serving) = serving(bounds(200, HEAD)).await;
+        let mut silent = Vec::new();
+        for _ in 0..100 {
+            silent.push(TcpStream::connect(address).await.unwrap());
+        }
+        let mut halting = TcpStream::connect(address).await.unwrap();
+        halting.write_all(b"GET / HTTP/1.1\r\nhost: loc").await.unwrap();
+        let mut kept = TcpStream::connect(address).await.unwrap();
+        ask(&mut kept, "/").await;
+        until(&mut kept, "here").await;
+        silent.extend([halting, kept]);
+        for mut stream in silent {
+            let said = rest(&mut stream).await;
+            assert!(!said.contains("200 OK"), "{said}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_answer_may_take_longer_than_a_question() {
+        let (address, _serving) = serving(bounds(2, HEAD)).await;
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        ask(&mut stream, "/slow").await;
+        until(&mut stream, "late").await;
+    }
+}

@@ -1,0 +1,46 @@
+//! The answer to a request whose handler panics.
+//!
+//! A handler has no state of its own, so the node continues. Otherwise one request could stop every node that it is
+//! sent to.
+
+use std::panic::AssertUnwindSafe;
+
+use api::diagnostic::{Code, Diagnostic};
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use futures_util::FutureExt as _;
+
+/// Passes a request on. If that panics, logs the request and answers with an internal error.
+pub(crate) async fn answer(request: Request, next: Next) -> Response {
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| {
+        tracing::error!(%method, path = uri.path(), "the handler of a request has panicked");
+        Diagnostic::new(Code::Internal, "the node has met a bug while it answered this request")
+            .hint("its log has the details; please report them")
+            .maybe_applied(!method.is_safe())
+            .into_response()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::body::{Body, to_bytes};
+    use axum::routing::post;
+    use tower_service::Service as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_write_whose_handler_panics_may_have_been_applied() {
+        async fn broken() {
+            panic!("a bug");
+        }
+        let mut router = Router::new().route("/", post(broken)).layer(axum::middleware::from_fn(answer));
+        let response = router.call(Request::post("/").body(Body::empty()).unwrap()).await.unwrap();
+        let status = response.status().as_u16();
+        let problem = Diagnostic::from_problem(status, &to_bytes(response.into_body(), 4096).await.unwrap());
+        assert_eq!((problem.code, problem.maybe_applied), (Code::Internal, true));
+    }
+}

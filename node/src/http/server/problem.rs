@@ -1,0 +1,18 @@
+//! Converts errors into HTTP answers.
+
+use api::diagnostic::{Code, Diagnostic};
+use axum::response::Response;
+
+/// The return type of all handlers.
+pub(crate) type Answer = Result<Response, Diagnostic>;
+
+/// Names what a request has not found. `kind` is the word for it. Other errors stay as they are.
+pub(crate) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic {
+    if problem.code != Code::NotFound {
+        return problem;
+    }
+    // The name may be a token, which `new` removes.
+    let message = Diagnostic::new(problem.code, format!("there is no {kind} `{}`", name.escape_debug())).message;
+    let verb = if kind == "key" { "kv" } else { kind };
+    Diagnostic { message, ..problem }.hint(format!("`tenure {verb} ls` lists the {kind}s"))
+}

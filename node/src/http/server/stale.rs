@@ -1,0 +1,83 @@
+//! The parameter `?stale`: the asked node answers from its own state, even without a quorum.
+//!
+//! A middleware replaces the parameter by a header of the request, and
+//! [`HttpState::client`](crate::http::HttpState::client) reads this header. So the routes do not need to know the parameter.
+//!
+//! # Invariants
+//!
+//! * An answer that may be old is marked with the header `x-stale`. A JSON document also has the field `stale`.
+
+use api::diagnostic::{Code, Diagnostic};
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Uri, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use serde_json::Value;
+
+/// Returns true if the node may answer from its own state.
+pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
+    headers.contains_key(STALE)
+}
+
+/// Removes `stale` from the query of a read request, and marks the answer. At a node that `is_read_only`, every read is
+/// treated like this, and every write is refused.
+pub(crate) async fn answer(is_read_only: bool, mut request: Request, next: Next) -> Response {
+    request.headers_mut().remove(STALE);
+    let is_read = request.method().is_safe();
+    if is_read_only && !is_read {
+        return Diagnostic::new(Code::Quota, "the disk of this node is full, so it serves only reads")
+            .hint("make room on the disk of its data folder; the node then continues by itself")
+            .into_response();
+    }
+    let rest = is_read.then(|| without_flag(request.uri())).flatten();
+    let Some(uri) = rest.or_else(|| is_read_only.then(|| request.uri().clone())) else {
+        return next.run(request).await;
+    };
+    *request.uri_mut() = uri;
+    request.headers_mut().insert(STALE, HeaderValue::from_static("true"));
+    let response = next.run(request).await;
+    if response.status().is_success() { marked(response).await } else { response }
+}
+
+/// Returns the address without the parameter `stale`, or `None` if the parameter is missing or false.
+fn without_flag(uri: &Uri) -> Option<Uri> {
+    let (flags, rest): (Vec<&str>, Vec<&str>) =
+        uri.query()?.split('&').partition(|pair| ["stale", "stale=", "stale=true", "stale=1"].contains(pair));
+    if flags.is_empty() {
+        return None;
+    }
+    format!("{}?{}", uri.path(), rest.join("&")).parse().ok()
+}
+
+async fn marked(response: Response) -> Response {
+    let (mut head, body) = response.into_parts();
+    head.headers.insert(STALE, HeaderValue::from_static("true"));
+    if head.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
+        return Response::from_parts(head, body);
+    }
+    // The routes limit the size of their answers, so no limit is needed here.
+    let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let document = serde_json::from_slice::<Value>(&bytes).ok().filter(Value::is_object);
+    let Some(mut document) = document else { return Response::from_parts(head, Body::from(bytes)) };
+    document["stale"] = true.into();
+    head.headers.remove(header::CONTENT_LENGTH);
+    Response::from_parts(head, Body::from(document.to_string()))
+}
+
+const STALE: &str = "x-stale";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flag_is_taken_out_of_the_address() {
+        let rest = |uri: &str| without_flag(&uri.parse().unwrap()).map(|uri| uri.to_string());
+        assert_eq!(rest("/v1/tasks?stale"), Some("/v1/tasks?".into()));
+        assert_eq!(rest("/v1/tasks?limit=3&stale=true&after=t1"), Some("/v1/tasks?limit=3&after=t1".into()));
+        for kept in ["/v1/tasks", "/v1/tasks?limit=3", "/v1/tasks?stale=false"] {
+            assert_eq!(rest(kept), None, "{kept}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Server-sent events. The number of streams of a node is limited.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use axum::extract::Request;
+use axum::http::header;
+use axum::middleware::Next;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::{Stream, StreamExt as _};
+use sdk::os::open_files;
+use serde::Serialize;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+/// The limit for the streams of a node. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Streams {
+    places: Arc<Semaphore>,
+    max: usize,
+    stopping: CancellationToken,
+}
+
+/// The permit for one stream. It is returned when the stream has ended or the client has disconnected.
+pub(crate) struct Place {
+    place: OwnedSemaphorePermit,
+    stopping: CancellationToken,
+}
+
+impl Streams {
+    /// Allows at most `max` streams. They end when the node stops.
+    pub(crate) fn new(max: usize, stopping: CancellationToken) -> Self {
+        Self { places: Arc::new(Semaphore::new(max)), max, stopping }
+    }
+
+    /// Returns a permit for one more stream.
+    pub(crate) fn take(&self) -> Result<Place, Diagnostic> {
+        match self.places.clone().try_acquire_owned() {
+            Ok(place) => Ok(Place { place, stopping: self.stopping.clone() }),
+            Err(_) => Err(self.refusal()),
+        }
+    }
+
+    fn refusal(&self) -> Diagnostic {
+        let cause = if self.max < STREAMS_MAX { open_files::advice() } else { "no node serves more".into() };
+        Diagnostic::new(Code::Busy, format!("this node serves at most {} streams, and all are in use", self.max))
+            .hint(format!("use another node, or poll with `wait=30s`; {cause}"))
+    }
+}
+
+impl Place {
+    /// Returns an answer that sends these events.
+    pub(crate) fn respond(self, events: impl Stream<Item = Event> + Send + 'static) -> Response {
+        let Self { place, stopping } = self;
+        let events = events.map(move |event| {
+            let _held = &place;
+            Ok::<_, Infallible>(event)
+        });
+        let events = events.take_until(async move { stopping.cancelled().await });
+        Sse::new(events).keep_alive(KeepAlive::default()).into_response()
+    }
+}
+
+/// Lets a browser retry later. An `EventSource` gives up for good if the status is not 200. So a node that cannot serve
+/// a stream at the moment sends a stream with one event, which contains the problem.
+pub(crate) async fn reconnecting(request: Request, next: Next) -> Response {
+    let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    let is_event_source = accept.is_some_and(|accept| accept.contains("text/event-stream"));
+    let response = next.run(request).await;
+    if !is_event_source || !response.headers().contains_key(header::RETRY_AFTER) {
+        return response;
+    }
+    // A problem document is short.
+    let problem = axum::body::to_bytes(response.into_body(), PROBLEM_MAX).await.unwrap_or_default();
+    let event = Event::default().event("problem").retry(RETRY).data(String::from_utf8_lossy(&problem));
+    Sse::new(futures_util::stream::iter([Ok::<_, Infallible>(event)])).into_response()
+}
+
+/// Creates an event with a JSON document.
+pub(crate) fn named(name: &str, document: &impl Serialize) -> Event {
+    Event::default().event(name).data(serde_json::to_string(document).expect("documents are plain data"))
+}
+
+/// Maximum number of streams, even if more files may be open. An idle stream takes about 15 KiB of memory, and one
+/// waiting query in the replica. One thread serves all HTTP clients, and needs about 60 µs to send one change to one
+/// stream. So if all streams watch the same key, other requests wait for less than a second after each change.
+pub(crate) const STREAMS_MAX: usize = 12_288;
+
+/// Time after which a browser retries.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// Maximum size of a problem document, in bytes.
+const PROBLEM_MAX: usize = 1024 * 1024;

@@ -1,0 +1,64 @@
+//! The routes `/v1/nodes/{node}/drain` and `undrain`: the worker of a node gets no attempts, or gets them again.
+
+use std::time::Duration;
+
+use api::types::{DrainedNode, Schema};
+use axum::Json;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
+use protocol::state::PauseView;
+
+use super::task::WAIT_MAX;
+use crate::cluster::node_access::name_of;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::cluster::roster::{Aim, Found};
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+
+/// Drains the worker of a node. With `?wait=30s`, answers when its attempts have ended or the wait has expired.
+pub(crate) async fn drain(
+    State(state): State<HttpState>,
+    Path(node): Path<String>,
+    headers: HeaderMap,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let wait = Query::parse(query.as_deref(), &["wait"])?.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+    let found = state.find(&node, Aim::Living, &headers).await?;
+    let client = state.client(&headers);
+    let running = tokio::select! {
+        running = state.answer(client.drain_worker(found.node, wait)) => running?,
+        // A stopping node answers at once, so that the client can continue at another node.
+        () = state.stopping.cancelled() => state.answer(client.drain_worker(found.node, Duration::ZERO)).await?,
+    };
+    Ok(answer(&state, found, true, running))
+}
+
+/// Gives the worker of a node attempts again.
+pub(crate) async fn undrain(State(state): State<HttpState>, Path(node): Path<String>, headers: HeaderMap) -> Answer {
+    let found = state.find(&node, Aim::Living, &headers).await?;
+    let client = state.client(&headers);
+    state.answer(client.resume_worker(found.node)).await?;
+    let nodes = state.answer(client.nodes()).await?;
+    let running = nodes.iter().find(|view| view.node == found.node).map_or(0, |view| view.assigned);
+    Ok(answer(&state, found, false, running))
+}
+
+impl HttpState {
+    /// Returns the orders to start no attempts, as this node knows them and the request may see them. There are none if
+    /// the node cannot know them.
+    pub(crate) async fn pauses(&self) -> PauseView {
+        let mut pauses = self.node.client().timeout(PATIENCE).stale().pauses().await.unwrap_or_default();
+        pauses.kinds.retain(|kind, _| admission::covers(kind));
+        pauses
+    }
+}
+
+fn answer(state: &HttpState, Found { node, note }: Found, is_drained: bool, running: u32) -> axum::response::Response {
+    let label = name_of(&state.node.members(), node);
+    Json(DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, note }).into_response()
+}
+
+/// Time limit for the orders in an answer that is useful without them.
+const PATIENCE: Duration = Duration::from_millis(500);

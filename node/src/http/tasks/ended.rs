@@ -1,0 +1,109 @@
+//! `GET /v1/tasks?ended=t1,t2&wait=30s`: returns those of the given tasks that have ended.
+//!
+//! A client that waits for hundreds of tasks needs only a few connections for this, instead of one for each task.
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{EndedTasks, Schema};
+use axum::Json;
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use protocol::TaskId;
+use protocol::state::{TaskState, TaskView};
+use sdk::client::Client;
+use sdk::error::Error;
+
+use super::task;
+use crate::http::HttpState;
+use crate::http::server::problem::Answer;
+
+/// Answers as soon as one of the tasks has ended or the wait has expired, with all tasks that have ended by then.
+pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> Answer {
+    let ids: Vec<TaskId> = parse::list(ids).map(parse::task).collect::<Result<_, _>>().map_err(wrong)?;
+    if ids.len() > IDS_MAX {
+        return Err(wrong(format!("a request can name at most {IDS_MAX} tasks, not {}", ids.len())));
+    }
+    let (client, begin) = (state.client(headers), Instant::now());
+    // The query lasts longer than the wait of this function, so the wait ends first.
+    let patience = if wait.is_zero() { wait } else { wait + MARGIN };
+    let look = |id| client.wait(id, patience).map(move |task| (id, task));
+    let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| look(id)).collect();
+    let mut found = Found::default();
+    if wait.is_zero() {
+        while !found.is_full()
+            && let Some((id, task)) = tasks.next().await
+        {
+            found.add(id, task)?;
+        }
+        return Ok(found.respond(state, &client, begin).await);
+    }
+    tokio::select! {
+        first = tasks.next() => first.into_iter().try_for_each(|(id, task)| found.add(id, task))?,
+        // Without an answer, the cluster may have no quorum. This query finds out.
+        () = tokio::time::sleep(wait) => {
+            state.answer(client.status()).await?;
+        },
+        () = state.stopping.cancelled() => {}
+    }
+    // Includes the other tasks that have ended by now.
+    while !found.is_full()
+        && let Some(Some((id, task))) = tasks.next().now_or_never()
+    {
+        found.add(id, task)?;
+    }
+    Ok(found.respond(state, &client, begin).await)
+}
+
+/// The tasks that have ended, and those that do not exist.
+#[derive(Default)]
+struct Found {
+    ended: Vec<TaskView>,
+    missing: Vec<String>,
+    /// Total size of the outputs, in bytes.
+    size: usize,
+}
+
+impl Found {
+    fn add(&mut self, id: TaskId, task: Result<TaskView, Error>) -> Result<(), Diagnostic> {
+        match task.map_err(Diagnostic::from) {
+            Ok(task) if task.state.is_final() => {
+                if let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &task.state {
+                    self.size += output.len();
+                }
+                self.ended.push(task);
+            }
+            Ok(_) => {}
+            Err(error) if error.code == Code::NotFound => self.missing.push(id.to_string()),
+            // The found tasks are more useful than the error. If the problem persists, the next request reports it.
+            Err(error) if self.ended.is_empty() => return Err(error),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.size >= OUTPUTS_MAX
+    }
+
+    async fn respond(self, state: &HttpState, client: &Client, begin: Instant) -> axum::response::Response {
+        let tasks = join_all(self.ended.iter().map(|task| task::with_output(state, client, task, begin))).await;
+        Json(EndedTasks { schema: Schema, tasks, missing: self.missing }).into_response()
+    }
+}
+
+fn wrong(why: String) -> Diagnostic {
+    Diagnostic::new(Code::Usage, why)
+}
+
+/// Maximum number of tasks in one request.
+const IDS_MAX: usize = 1_000;
+
+/// Size of the outputs after which no more tasks are added to an answer, in bytes. The last output may exceed it.
+const OUTPUTS_MAX: usize = 4 * 1024 * 1024;
+
+const MARGIN: Duration = Duration::from_secs(1);

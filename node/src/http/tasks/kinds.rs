@@ -1,0 +1,80 @@
+//! Check of the task kind at a submission over HTTP.
+//!
+//! The cluster accepts every kind, because a worker for it may start later. But if no live node has a handler, the name
+//! is nearly always wrong. So a submission over HTTP is then refused, unless the request says `"queue": true`.
+//!
+//! # Invariants
+//!
+//! * The kinds of the last check are remembered, so the check costs nothing in the common case.
+//! * If the check cannot be done, the task is accepted. The check is only a help for users.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::state::{Answer, Query};
+use sdk::error::Error;
+
+use crate::cluster::node_access::NodeAccess;
+use crate::http::access::admission;
+
+/// The known kinds.
+#[derive(Default)]
+pub(crate) struct Known(Mutex<BTreeSet<String>>);
+
+impl Known {
+    /// Returns an error if no live node runs this kind.
+    pub(crate) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
+        // The submission of another team's kind is refused later, with the same answer whether a node runs it or not.
+        if !admission::covers(kind) || node.identity().kinds.contains(kind) || self.lock().contains(kind) {
+            return Ok(());
+        }
+        // The state of this node is nearly always sufficient, and is read at once. The master is asked only if the kind
+        // is missing there.
+        let client = node.client().timeout(PATIENCE);
+        let mut live = kinds(client.read_stale(Query::Nodes).await);
+        if !live.contains(kind) {
+            match client.read(Query::Nodes).await {
+                Ok(answer) => live = kinds(Ok(answer)),
+                Err(_) => return Ok(()),
+            }
+        }
+        live.extend(node.identity().kinds.iter().cloned());
+        let is_known = live.contains(kind);
+        let shown: Vec<&str> =
+            live.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN).collect();
+        let list = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
+        let mut known = self.lock();
+        *known = live;
+        if is_known {
+            return Ok(());
+        }
+        let diagnostic = Diagnostic::new(
+            Code::UnknownKind,
+            format!("no live node has a handler for kind `{}`; known: {list}", kind.escape_debug()),
+        );
+        Err(match kind {
+            sdk::handler::exec::KIND => diagnostic.hint("start a node with --allow-exec"),
+            _ => diagnostic
+                .hint("start a node that has a handler for it, or wait for one with `--queue` (`\"queue\": true`)"),
+        })
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
+        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+}
+
+fn kinds(answer: Result<Answer, Error>) -> BTreeSet<String> {
+    match answer {
+        Ok(Answer::Nodes(nodes)) => nodes.into_iter().flat_map(|node| node.offer.kinds).collect(),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// Time limit for the check. It is long enough for an election.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Maximum number of kinds in the error message.
+const SHOWN: usize = 20;

@@ -1,0 +1,14 @@
+//! Tasks: their submission, their rules and their workers.
+
+pub(crate) mod dead_tasks;
+pub(crate) mod drains;
+pub(crate) mod ended;
+pub(crate) mod kinds;
+pub(crate) mod limits;
+pub(crate) mod pauses;
+pub(crate) mod payloads;
+pub(crate) mod schedules;
+pub(crate) mod task;
+pub(crate) mod task_answer;
+pub(crate) mod task_logs;
+pub(crate) mod workers;

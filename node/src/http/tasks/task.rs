@@ -1,0 +1,389 @@
+//! The routes under `/v1/tasks`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{
+    Budget, CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask,
+    RecordedTasks, Schema, Task, TaskState, Tasks, encoded, from_base64,
+};
+use api::{parse, trace_context, types};
+use axum::Json;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse as _;
+use protocol::TaskId;
+use protocol::state::{
+    Delivery, Operation, PlanView, Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage,
+    TaskView, When,
+};
+use protocol::version::Version;
+use sdk::client::Client;
+use sdk::error::Error;
+use sdk::handler::{reports, traces};
+use sdk::tasks::explanation::Facts;
+use sdk::tasks::search::{Found, Purge, Purged};
+use sdk::tasks::{attached, dead_tasks, explanation, search};
+use serde_json::value::RawValue;
+
+use super::task_answer;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body::{Body, shapes};
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+use crate::http::server::{body, stale};
+
+pub(crate) async fn submit(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
+    task.once_key = body::idempotency_key(&headers).or(task.once_key);
+    let once_key = task.once_key.clone();
+    let plans = plan(&task)?.map(|plan| (0, plan)).into_iter().collect();
+    let spec = state.spec(task).await?;
+    let payload = spec.payload.clone();
+    let submitted = state.record(&headers, vec![spec], plans).await?;
+    let first = submitted.first().ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster recorded no task"))?;
+    let status = if first.fresh { StatusCode::CREATED } else { StatusCode::OK };
+    let id = first.task.to_string();
+    let location = [("location", format!("/v1/tasks/{id}"))];
+    let is_other = state.payloads.differ(*first, &payload);
+    let note = is_other.then(|| format!("task {id} has this once key: its first payload counts, this one is ignored"));
+    let recorded = Recorded { schema: Schema, id, fresh: first.fresh, once_key, note };
+    Ok((status, location, Json(recorded)).into_response())
+}
+
+pub(crate) async fn submit_batch(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
+    if tasks.is_empty() {
+        let why = format!("a batch has 1 to {} tasks, not 0", shapes::TASKS_MAX);
+        return Err(Diagnostic::new(Code::Invalid, why));
+    }
+    let (mut specs, mut plans) = (Vec::with_capacity(tasks.len()), BTreeMap::new());
+    for (place, task) in (0..).zip(tasks) {
+        let named =
+            |why: Diagnostic| Diagnostic { message: format!("task {place} of the batch: {}", why.message), ..why };
+        plans.extend(plan(&task).map_err(named)?.map(|plan| (place, plan)));
+        specs.push(state.spec(task).await.map_err(named)?);
+    }
+    let bytes: usize = specs.iter().map(|spec| spec.payload.len()).sum();
+    if bytes > protocol::wire::MAX_VALUE {
+        return Err(too_large("the payloads of the batch together", bytes).hint("send smaller batches"));
+    }
+    let submitted = state.record(&headers, specs, plans).await?;
+    let tasks = submitted.iter().map(|one| RecordedTask { id: one.task.to_string(), fresh: one.fresh }).collect();
+    let status = if submitted.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(RecordedTasks { schema: Schema, tasks })).into_response())
+}
+
+pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
+    let known = ["after", "before", "newest", "limit", "state", "kind", "since", "ended", "wait", "dead"];
+    let query = Query::parse(query.as_deref(), &known)?;
+    if let Some(ids) = query.text("ended") {
+        let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+        return super::ended::show(&state, &headers, ids, wait).await;
+    }
+    let (after, before) = (query.task("after")?, query.task("before")?);
+    let is_newest_first = query.flag("newest") || before.is_some();
+    if after.is_some() && is_newest_first {
+        return Err(Diagnostic::new(Code::Usage, "`after` cannot be combined with `before` or `newest`"));
+    }
+    let limit = query.number("limit")?.unwrap_or(100).clamp(1, LIST_MAX);
+    let states = parse::list(query.text("state").unwrap_or_default()).map(TaskState::from);
+    // A set, because a state may be named twice.
+    let mut stages: BTreeSet<TaskStage> = states.map(|state| stage(&state)).collect::<Result<_, _>>()?;
+    let is_dead = query.flag("dead");
+    if is_dead && stages.is_empty() {
+        stages = TaskStage::ALL.into_iter().filter(|stage| stage.is_dead()).collect();
+    } else if is_dead && !stages.iter().all(|stage| stage.is_dead()) {
+        return Err(Diagnostic::new(Code::Usage, "dead tasks are `failed` or `lost`, and have no other state"));
+    }
+    let kind = query.text("kind").filter(|kind| !kind.is_empty()).map(str::to_owned);
+    let client = state.client(&headers);
+    let since = state.answer(search::begin_of(&client, query.duration("since")?)).await?;
+    let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
+    let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
+    if is_dead {
+        state.answer(client.require(Version::LARGE_BACKLOG)).await?;
+    }
+    let Found { mut tasks, mut tenants, next } =
+        state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?;
+    if is_dead {
+        tasks = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
+    }
+    let members = state.node.members();
+    let tasks = tasks.iter().map(|task| Task { tenant: tenants.remove(&task.id), ..task_answer::task(task, &members) });
+    let mut tasks: Vec<Task> = tasks.collect();
+    if tasks.iter().any(|task| task.attempt.is_some()) {
+        let mut known = reports::all_progress(&state.progress_reader(&headers)).await;
+        for task in &mut tasks {
+            task.progress = task.attempt.as_ref().and_then(|attempt| known.remove(attempt));
+        }
+    }
+    Ok(Json(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }).into_response())
+}
+
+pub(crate) async fn show(
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    Path(id): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let id = task_id(&id)?;
+    let query = Query::parse(query.as_deref(), &["wait"])?;
+    let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+    let client = state.client(&headers);
+    let begin = Instant::now();
+    let task = tokio::select! {
+        task = state.answer(client.wait(id, wait)) => task,
+        // A stopping node answers with the current state, so that the client can continue at another node.
+        () = state.stopping.cancelled() => state.answer(client.wait(id, Duration::ZERO)).await,
+    }
+    .map_err(|error| about(id, error))?;
+    let mut task = with_output(&state, &client, &task, begin).await;
+    if (wait.is_zero() || !task.is_final) && client.has_reached(Version::LARGE_BACKLOG).await {
+        // The rest of the answer is useful without this.
+        if wait.is_zero() {
+            let known = client.describe(&[id]).await.ok().and_then(|mut known| known.pop()?);
+            task.budget = known.as_ref().map(Budget::from);
+            task.tenant = known.as_ref().and_then(|known| known.spec.tenant()).map(str::to_owned);
+            task.replay = known.and_then(|known| known.replay).map(|replay| replay.to_string());
+        }
+        if !task.is_final
+            && let Ok(Some(plan)) = client.plan_of(id).await
+        {
+            add_plan(&mut task, plan);
+        }
+    }
+    if let Some(attempt) = &task.attempt {
+        task.progress = reports::progress_of(&state.progress_reader(&headers), id, attempt).await;
+    }
+    Ok(Json(task).into_response())
+}
+
+/// Adds the plan of a task that has not ended to the answer about it.
+fn add_plan(task: &mut Task, PlanView { start, deadline, after, .. }: PlanView) {
+    task.not_before_ms = start.map(|start| start.0).or(task.not_before_ms);
+    task.deadline_ms = deadline.map(|deadline| deadline.0);
+    task.after = after.into_iter().map(|task| task.to_string()).collect();
+}
+
+pub(crate) async fn explain(State(state): State<HttpState>, headers: HeaderMap, Path(id): Path<String>) -> Answer {
+    let id = task_id(&id)?;
+    let client = state.client(&headers);
+    let mut facts = state.answer(Facts::read(&client, id)).await.map_err(|error| about(id, error))?;
+    let members = state.node.members().into_iter().filter(|member| !member.name.is_empty());
+    facts.names.extend(members.map(|member| (member.node, member.name)));
+    if let Some(why) = &mut facts.unled {
+        *why = state.no_quorum(client.patience().min(explanation::PATIENCE)).await.message;
+    }
+    Ok(Json(ExplainedTask { schema: Schema, explanation: facts.explanation() }).into_response())
+}
+
+/// Returns the answer for a task. If the task was cancelled, its output so far is included. The request for it began at
+/// `begin`.
+pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
+    let mut task = task_answer::task(view, &state.node.members());
+    if let Some(output) = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await {
+        (task.output, task.output_encoding) = encoded(&output);
+    }
+    task
+}
+
+pub(crate) async fn cancel(
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    Path(id): Path<String>,
+    body: Body,
+) -> Answer {
+    let id = task_id(&id)?;
+    let body = body::whole(body)?;
+    let CancelTask { reason } = if body.is_empty() { CancelTask::default() } else { from_json(&body)? };
+    let client = state.client(&headers);
+    let answer =
+        state.answer(client.write(Operation::Cancel { task: id, reason })).await.map_err(|error| about(id, error))?;
+    let task = match answer {
+        protocol::state::Answer::Task(task) => *task,
+        _ => state.answer(client.wait(id, Duration::ZERO)).await?,
+    };
+    Ok(Json(task_answer::task(&task, &state.node.members())).into_response())
+}
+
+/// Removes waiting tasks, for a limited time. The field `next` of the answer is the start of the next request.
+pub(crate) async fn purge(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let PurgeTasks { kind, since_ms, after, before, all, reason } =
+        parsed(body).map_err(|why| why.hint(r#"send for example {"kind": "tenure.echo"}, or {"all": true}"#))?;
+    let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
+    let before = before.as_deref().map(task_id).transpose()?;
+    if !all && kind.is_none() && since_ms.is_none() && after.is_none() && before.is_none() {
+        return Err(Diagnostic::new(Code::Usage, "there is no condition, so all waiting tasks would be removed")
+            .hint("if you want that, add `--all` (`\"all\": true`)"));
+    }
+    admission::allow_purging(kind.as_deref())?;
+    let client = state.client(&headers);
+    let wanted = Purge { kind, since: since_ms.map(Duration::from_millis), after, before, reason };
+    // The answer must be there before the client gives up.
+    let patience = SEARCH_MAX.min(client.patience() / 2);
+    let Purged { count, next } = state.answer(search::purge(&client, &wanted, patience)).await?;
+    Ok(Json(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) }).into_response())
+}
+
+impl HttpState {
+    /// Returns a client that reads the progress of tasks. The request may read these tasks, but perhaps no such keys.
+    fn progress_reader(&self, headers: &HeaderMap) -> Client {
+        let client = self.node.client().timeout(PROGRESS_PATIENCE);
+        if stale::is_asked(headers) { client.stale() } else { client }
+    }
+
+    /// Records tasks, all or none. If the cluster is full, the error has the figures.
+    async fn record(
+        &self,
+        headers: &HeaderMap,
+        specs: Vec<TaskSpec>,
+        plans: BTreeMap<u32, TaskPlan>,
+    ) -> Result<Vec<Submitted>, Diagnostic> {
+        let client = self.client(headers);
+        let traceparent = headers.get(trace_context::HEADER).and_then(|value| value.to_str().ok());
+        match traces::within(traceparent, client.submit_planned_part(specs, plans)).await {
+            Err(Error::Busy) => Err(client.explain(Error::Busy).await),
+            result => self.answer(std::future::ready(result)).await,
+        }
+    }
+
+    /// Checks the description of a task and adds the defaults.
+    pub(crate) async fn spec(&self, task: NewTask) -> Result<TaskSpec, Diagnostic> {
+        if !task.queue {
+            self.kinds.check(&*self.node, &task.kind).await?;
+        }
+        let payload = payload(&task)?;
+        if payload.len() > protocol::wire::MAX_VALUE {
+            return Err(too_large("the payload", payload.len()));
+        }
+        let mut spec = TaskSpec::new(task.kind, payload);
+        spec.delivery = match task.delivery {
+            None | Some(types::Delivery::AtLeastOnce) => Delivery::AtLeastOnce,
+            Some(types::Delivery::AtMostOnce) => {
+                spec.retries = 0;
+                Delivery::AtMostOnce
+            }
+            Some(types::Delivery::Other(other)) => {
+                return Err(Diagnostic::new(Code::Invalid, format!("unknown delivery `{}`", other.escape_debug()))
+                    .hint("use `at-least-once` or `at-most-once`"));
+            }
+        };
+        spec.retries = task.retries.unwrap_or(spec.retries);
+        spec.backoff = task.backoff_ms.map_or(spec.backoff, Duration::from_millis);
+        spec.timeout = task.timeout_ms.map_or(spec.timeout, Duration::from_millis);
+        spec.keep = task.keep_ms.map_or(spec.keep, Duration::from_millis);
+        spec.priority = task.priority.unwrap_or(spec.priority);
+        spec.once_key = task.once_key;
+        spec.needs = task.needs;
+        if let Some(tenant) = task.tenant {
+            spec.set_tenant(tenant);
+        }
+        Ok(spec)
+    }
+}
+
+/// Returns the time, the tasks and the limits that a new task waits for, and its deadline, if it has any of them.
+pub(crate) fn plan(task: &NewTask) -> Result<Option<TaskPlan>, Diagnostic> {
+    let start = when("start", task.start_in_ms, task.start_at.as_deref())?;
+    let deadline = when("deadline", task.deadline_in_ms, task.deadline_at.as_deref())?;
+    let after: BTreeSet<TaskId> = task.after.iter().map(|id| task_id(id)).collect::<Result<_, _>>()?;
+    let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
+    let is_planned = start.is_some() || deadline.is_some() || !after.is_empty() || !limits.is_empty();
+    Ok(is_planned.then_some(TaskPlan { start, deadline, after, any_end: task.any_end, limits }))
+}
+
+fn when(name: &str, span_ms: Option<u64>, date: Option<&str>) -> Result<Option<When>, Diagnostic> {
+    let invalid = |why: String| Diagnostic::new(Code::Invalid, why);
+    match (span_ms, date) {
+        (Some(_), Some(_)) => Err(invalid(format!("give only one of `{name}_in_ms` and `{name}_at`"))),
+        (Some(span_ms), None) => Ok(Some(When::In(Duration::from_millis(span_ms)))),
+        // A date without an offset would be in the time zone of the node.
+        (None, Some(date)) if date.parse::<jiff::Timestamp>().is_err() => {
+            let why = format!("`{name}_at`: `{}` is not a date with an offset", date.escape_debug());
+            Err(invalid(why).hint("use for example 2026-12-24T02:00:00+01:00"))
+        }
+        (None, Some(date)) => parse::date(date).map(|date| Some(When::At(date))).map_err(invalid),
+        (None, None) => Ok(None),
+    }
+}
+
+fn payload(task: &NewTask) -> Result<Vec<u8>, Diagnostic> {
+    match (&task.payload, &task.payload_text, &task.payload_base64) {
+        (None, None, None) => Ok(Vec::new()),
+        (Some(json), None, None) => Ok(json.get().as_bytes().to_vec()),
+        // Clients that always send every field use `null` for an empty one.
+        (payload, Some(text), None) if is_nothing(payload) => Ok(text.clone().into_bytes()),
+        (payload, None, Some(text)) if is_nothing(payload) => {
+            from_base64(text).map_err(|why| Diagnostic::new(Code::Invalid, format!("`payload_base64` is {why}")))
+        }
+        _ => Err(Diagnostic::new(Code::Invalid, "give only one of `payload`, `payload_text` and `payload_base64`")),
+    }
+}
+
+fn is_nothing(payload: &Option<Box<RawValue>>) -> bool {
+    payload.as_ref().is_none_or(|json| json.get() == "null")
+}
+
+pub(crate) fn parsed<T: serde::de::DeserializeOwned>(body: Body) -> Result<T, Diagnostic> {
+    from_json(&body::whole(body)?)
+}
+
+fn from_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Diagnostic> {
+    body::from_json(body).map_err(|error| {
+        let what = if error.is_data() { "invalid request" } else { "the body is not valid JSON" };
+        let code = if error.is_data() { Code::Invalid } else { Code::MalformedJson };
+        Diagnostic::new(code, format!("{what}: {error}"))
+            .hint(r#"a new task looks like {"kind": "tenure.echo", "payload": 1}"#)
+    })
+}
+
+fn too_large(what: &str, len: usize) -> Diagnostic {
+    Diagnostic::new(Code::TooLarge, format!("{what}: {len} bytes exceed the limit of {}", protocol::wire::MAX_VALUE))
+        .hint("store it elsewhere and pass a reference")
+}
+
+fn stage(state: &TaskState) -> Result<TaskStage, Diagnostic> {
+    Ok(match state {
+        TaskState::Pending => TaskStage::Pending,
+        TaskState::Assigned => TaskStage::Assigned,
+        TaskState::Done => TaskStage::Done,
+        TaskState::Failed => TaskStage::Failed,
+        TaskState::Cancelled => TaskStage::Cancelled,
+        TaskState::Lost => TaskStage::Lost,
+        TaskState::Other(unknown) => {
+            return Err(Diagnostic::new(Code::Usage, format!("unknown state `{}`", unknown.escape_debug()))
+                .hint(format!("the states are {}", TaskState::WORDS.join(", "))));
+        }
+    })
+}
+
+pub(crate) fn task_id(text: &str) -> Result<TaskId, Diagnostic> {
+    parse::task(text).map_err(|why| Diagnostic::new(Code::Usage, why))
+}
+
+pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
+    if diagnostic.code != Code::NotFound {
+        return diagnostic;
+    }
+    Diagnostic { message: format!("no task {id}"), ..diagnostic }
+        .hint("it was never recorded, or its record has expired")
+}
+
+/// A request that takes longer than this has waited for the end of its task.
+const AT_ONCE: Duration = Duration::from_millis(20);
+
+/// Time limit for reading the progress of tasks, which is only an addition to an answer.
+const PROGRESS_PATIENCE: Duration = Duration::from_secs(1);
+
+const LIST_MAX: u32 = 1000;
+
+/// Time limit for the search or the removal of one request. The field `next` of its answer is the start of the next
+/// one.
+const SEARCH_MAX: Duration = Duration::from_secs(2);
+
+/// The longest wait of one request. For longer waits, clients repeat the request, because proxies often close
+/// connections that are silent for longer.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,96 @@
+//! Conversion of a task from the form of the cluster into its answer.
+
+use api::types::{Task, TaskEvent, TaskEventKind, encoded};
+use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, TaskState, TaskView, replayed_task};
+use protocol::{ClusterTime, TaskId};
+
+use crate::cluster::node_access::{Member, name_of};
+
+/// Returns the answer for a task, with its history.
+pub(crate) fn task(view: &TaskView, members: &[Member]) -> Task {
+    let mut task = Task {
+        id: view.id.to_string(),
+        kind: view.kind.clone(),
+        state: (&view.state).into(),
+        is_final: view.state.is_final(),
+        attempts: view.attempts,
+        once_key: view.once_key.clone(),
+        submitted_ms: view.submitted.0,
+        replay_of: replayed_task(&view.kind, view.once_key.as_deref()).map(|dead| dead.to_string()),
+        history: view.history.iter().map(|line| event(view.id, line, members)).collect(),
+        ..Task::default()
+    };
+    match &view.state {
+        // The time is not known while the last attempt is being undone.
+        TaskState::Pending { not_before: ClusterTime::NEVER } => {}
+        TaskState::Pending { not_before } => task.not_before_ms = Some(not_before.0),
+        TaskState::Assigned { number, fence, node, session, since } => {
+            task.attempt = Some(format!("{}#{number}", view.id));
+            task.fence = Some(fence.0);
+            task.node = Some(node.to_string());
+            task.label = Some(name_of(members, *node));
+            task.session = Some(session.to_string());
+            task.since_ms = Some(since.0);
+        }
+        TaskState::Done { output, at } => {
+            (task.output, task.output_encoding) = encoded(output);
+            task.ended_ms = Some(at.0);
+        }
+        TaskState::Failed { message, output, at } => {
+            (task.output, task.output_encoding) = encoded(output);
+            task.message = Some(message.clone());
+            task.ended_ms = Some(at.0);
+        }
+        TaskState::Cancelled { reason, at } => {
+            task.message = Some(reason.clone());
+            task.ended_ms = Some(at.0);
+        }
+        TaskState::Lost { at } => {
+            task.message = Some("it may or may not have run: its worker was lost, and it must not run twice".into());
+            task.ended_ms = Some(at.0);
+        }
+    }
+    task
+}
+
+/// Returns an event of a task's history, with fields for programs and a sentence for users.
+fn event(task: TaskId, line: &HistoryLine, members: &[Member]) -> TaskEvent {
+    let attempt = format!("{task}#{}", line.attempt);
+    let (event, text) = match &line.what {
+        HistoryEvent::Assigned(node) => {
+            (TaskEventKind::Assigned, format!("{attempt} assigned to {}", name_of(members, *node)))
+        }
+        HistoryEvent::Released(cause) => {
+            (TaskEventKind::Released, format!("{attempt} taken back: {}", explanation(*cause)))
+        }
+        HistoryEvent::Done => (TaskEventKind::Done, format!("{attempt} done: its result is recorded")),
+        // The task ended between two attempts.
+        HistoryEvent::Failed(message) if line.attempt == 0 => (TaskEventKind::Failed, format!("failed: {message}")),
+        HistoryEvent::Failed(message) => (TaskEventKind::Failed, format!("{attempt} failed: {message}")),
+        HistoryEvent::LateResultRefused(fence) => {
+            (TaskEventKind::LateResultRefused, format!("a late result of {attempt} (fence {fence}) was refused"))
+        }
+        HistoryEvent::Cancelled => (TaskEventKind::Cancelled, "cancelled".to_owned()),
+    };
+    let mut event = TaskEvent { at_ms: line.at.0, attempt: line.attempt, event, text, ..TaskEvent::default() };
+    match &line.what {
+        HistoryEvent::Assigned(node) => {
+            event.node = Some(node.to_string());
+            event.label = Some(name_of(members, *node));
+        }
+        HistoryEvent::Released(cause) => event.cause = Some((*cause).into()),
+        HistoryEvent::LateResultRefused(fence) => event.fence = Some(fence.0),
+        HistoryEvent::Done | HistoryEvent::Failed(_) | HistoryEvent::Cancelled => {}
+    }
+    event
+}
+
+fn explanation(cause: ReleaseCause) -> &'static str {
+    match cause {
+        ReleaseCause::Evidence => "the worker is dead (its connection closed and a new one was refused)",
+        ReleaseCause::SessionEnded => "the worker's session ended",
+        ReleaseCause::NotHeld => "the worker no longer holds it",
+        ReleaseCause::TimedOut => "it exceeded its time limit",
+        ReleaseCause::HandedBack => "the worker handed it back",
+    }
+}

@@ -1,0 +1,228 @@
+//! The route `/v1/tasks/{id}/logs`: the output of an attempt, also while it runs.
+//!
+//! The output is on the node that ran the attempt. Any other node reads it there through the port for links, part by part, and passes it on.
+//!
+//! | parameter | answer |
+//! |---|---|
+//! | none | all output so far, as a stream |
+//! | `follow` | the same, and then all further output until the attempt has ended |
+//! | `wait=30s` | the next part of limited size, as soon as there is any; `x-last` if the attempt has ended and nothing follows |
+//! | `attempt=2`, `offset=100` | another attempt than the last one; a position in its output |
+//!
+//! # Invariants
+//!
+//! * A client that may read the task may read its output.
+//! * A node holds one part per client in memory.
+//! * The output of an attempt does not end before the attempt has begun.
+
+use std::io;
+use std::time::Duration;
+
+use actors::links::cluster::OutputQuestion;
+use api::diagnostic::{Code, Diagnostic};
+use axum::body::Body;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use futures_util::stream;
+use protocol::state::{HistoryEvent, TaskState, TaskView};
+use protocol::{Attempt, NodeId};
+use sdk::client::Client;
+use sdk::handler::task_logs::Part;
+
+use super::task::{WAIT_MAX, about, task_id};
+use crate::cluster::node_access::{Presence, name_of};
+use crate::http::HttpState;
+use crate::http::server::problem::Answer;
+use crate::http::server::query::Query;
+use crate::http::server::streams::Place;
+
+pub(crate) async fn show(
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    Path(id): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let id = task_id(&id)?;
+    let query = Query::parse(query.as_deref(), &["attempt", "offset", "follow", "wait"])?;
+    let (offset, wait) = (query.position("offset")?.unwrap_or_default(), query.duration("wait")?);
+    // This read also checks that the request may see the task.
+    let client = state.client(&headers);
+    let task = state.answer(client.wait(id, Duration::ZERO)).await.map_err(|error| about(id, error))?;
+    let attempt = attempt_of(&task, query.number("attempt")?)?;
+    let source = Source { state, client, attempt, node: node_of(&task, attempt)? };
+    if let Some(wait) = wait {
+        let part = source.part(offset, wait.min(WAIT_MAX)).await?;
+        let is_last = part.is_last;
+        let mut response = (about_output(attempt, part.offset), part.bytes).into_response();
+        if is_last {
+            response.headers_mut().insert(LAST, HeaderValue::from_static("true"));
+        }
+        return Ok(response);
+    }
+    let place = source.state.streams.take()?;
+    let first = source.part(offset, Duration::ZERO).await?;
+    let head = about_output(attempt, first.offset);
+    let sending = Sending { source, part: first, is_followed: query.flag("follow"), _place: place };
+    Ok((head, Body::from_stream(stream::try_unfold(sending, Sending::step))).into_response())
+}
+
+/// Returns the attempt with this number, or the last one.
+fn attempt_of(task: &TaskView, number: Option<u32>) -> Result<Attempt, Diagnostic> {
+    let (id, last) = (task.id, task.attempts);
+    match number.unwrap_or(last) {
+        _ if last == 0 => Err(Diagnostic::new(Code::NotFound, format!("{id} has not run yet"))
+            .hint(format!("`tenure explain {id}` says why it waits"))),
+        number if number == 0 || number > last => {
+            Err(Diagnostic::new(Code::NotFound, format!("{id} has no attempt {number}; the last one is {last}")))
+        }
+        number => Ok(Attempt { task: id, number }),
+    }
+}
+
+/// Returns the node that ran the attempt.
+fn node_of(task: &TaskView, attempt: Attempt) -> Result<NodeId, Diagnostic> {
+    if let TaskState::Assigned { number, node, .. } = task.state
+        && number == attempt.number
+    {
+        return Ok(node);
+    }
+    let assigned = task.history.iter().rev().filter(|line| line.attempt == attempt.number);
+    let mut nodes = assigned.filter_map(|line| match line.what {
+        HistoryEvent::Assigned(node) => Some(node),
+        _ => None,
+    });
+    nodes.next().ok_or_else(|| {
+        Diagnostic::new(Code::NotFound, format!("the history of the task does not show any more where {attempt} ran"))
+    })
+}
+
+/// Returns the headers for output that begins at this position.
+fn about_output(attempt: Attempt, offset: u64) -> [(&'static str, String); 4] {
+    [
+        ("content-type", "text/plain; charset=utf-8".to_owned()),
+        // Output that looks like a web page must not run in a user's browser.
+        ("x-content-type-options", "nosniff".to_owned()),
+        (ATTEMPT, attempt.to_string()),
+        (OFFSET, offset.to_string()),
+    ]
+}
+
+/// The output of one attempt.
+struct Source {
+    state: HttpState,
+    client: Client,
+    attempt: Attempt,
+    /// The node that ran the attempt.
+    node: NodeId,
+}
+
+impl Source {
+    /// Returns the next part from this position on, as soon as there is any, or the attempt has ended, or the wait has
+    /// expired.
+    async fn part(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
+        let Self { state, attempt, node, .. } = self;
+        // A read that does not wait is completed, because an empty answer would look like the end of the output so far.
+        let stopping = async {
+            if wait.is_zero() {
+                std::future::pending::<()>().await;
+            }
+            state.stopping.cancelled().await;
+        };
+        let read = async {
+            if *node == state.node.identity().node {
+                return Ok(state.node.task_logs().read(*attempt, offset, wait).await);
+            }
+            self.read_there(OutputQuestion { attempt: *attempt, offset, wait }).await
+        };
+        let part = tokio::select! {
+            part = read => part?,
+            () = stopping => return Ok(Part { offset, ..Part::default() }),
+        };
+        let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
+        if has_none && self.is_granted().await? {
+            // The node has not begun the attempt, or its end is not recorded yet.
+            tokio::time::sleep(LOOK.min(wait)).await;
+            return Ok(Part::default());
+        }
+        Ok(part)
+    }
+
+    /// Asks the node that ran the attempt. The client need not ask further nodes after an error, because they would ask the
+    /// same one.
+    async fn read_there(&self, question: OutputQuestion) -> Result<Part, Diagnostic> {
+        let members = self.state.node.members();
+        let (attempt, name) = (self.attempt, name_of(&members, self.node));
+        let gone = |why| {
+            Diagnostic::new(Code::NotFound, format!("the output of {attempt} cannot be read: the node {name} {why}"))
+        };
+        let member = members.iter().find(|member| member.node == self.node);
+        let member = member.ok_or_else(|| gone("is not in the cluster any more"))?;
+        match (member.presence, self.state.node.output()) {
+            (Presence::Left, _) => Err(gone("has left the cluster")),
+            (Presence::Unreachable, _) | (_, None) => Err(gone("does not answer")),
+            (Presence::Alive | Presence::Suspect, Some(output)) => {
+                let part = output.read(self.node, member.link, question).await;
+                part.map_err(|why| gone("does not answer").cause(why).hint("try again when it is back"))
+            }
+        }
+    }
+
+    /// Returns true if the grant of the attempt is live.
+    async fn is_granted(&self) -> Result<bool, Diagnostic> {
+        let Attempt { task, number } = self.attempt;
+        let task = self.state.answer(self.client.wait(task, Duration::ZERO)).await?;
+        Ok(matches!(task.state, TaskState::Assigned { number: live, .. } if live == number))
+    }
+}
+
+/// Output that is being sent.
+struct Sending {
+    source: Source,
+    /// The part to send next.
+    part: Part,
+    is_followed: bool,
+    /// The permit for a long answer.
+    _place: Place,
+}
+
+impl Sending {
+    /// Returns the next output, and the rest of the answer. `None` at the end.
+    async fn step(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        loop {
+            let Part { offset, bytes, is_last } = std::mem::take(&mut self.part);
+            if !bytes.is_empty() {
+                self.part = Part { offset: offset + bytes.len() as u64, bytes: Bytes::new(), is_last };
+                return Ok(Some((bytes, self)));
+            }
+            if is_last {
+                return Ok(None);
+            }
+            let wait = if self.is_followed { TURN } else { Duration::ZERO };
+            // An error breaks the connection. The client has all output before it.
+            self.part = self.source.part(offset, wait).await.map_err(|error| io::Error::other(error.message))?;
+            if self.source.state.stopping.is_cancelled() {
+                return Err(io::Error::other("this node is stopping"));
+            }
+            if self.part.bytes.is_empty() && !self.is_followed {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+/// The attempt, such as `t42#1`.
+const ATTEMPT: &str = "x-attempt";
+
+/// The position of the first byte of the answer in the output of the attempt.
+const OFFSET: &str = "x-offset";
+
+/// Present if the attempt has ended and nothing follows.
+const LAST: &str = "x-last";
+
+/// Time of one wait for further output.
+const TURN: Duration = Duration::from_secs(20);
+
+/// Pause before the next look at an attempt that has not begun.
+const LOOK: Duration = Duration::from_millis(200);

@@ -1,0 +1,386 @@
+//! The routes under `/v1/workers`, for programs outside of the node that run tasks.
+//!
+//! A result is answered when the log has judged it. If it came too late, the answer is 409 with the reason. A repeated
+//! result gets the same answer as the first one, from any node.
+//!
+//! A report that the node cannot read changes nothing, so the worker may send another one. If it polls instead, the
+//! attempt fails with the reason.
+//!
+//! A worker needs a token that may submit tasks of its kinds, and that may make the changes of its effects.
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{
+    ChangedWorker, FailAttempt, NewCheckpoint, NewOutput, NewUndo, NewWorker, PollTasks, PolledTask, PolledTasks,
+    RecordedAttempt, RegisteredWorker, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders, encoded,
+    given, millis,
+};
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse as _;
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use protocol::state::{HistoryEvent, TaskSpec, TaskState, TaskView};
+use protocol::version::Version;
+use protocol::{Attempt, Fence};
+use sdk::handler::effects::Effects;
+use sdk::handler::exec::EffectLine;
+use sdk::handler::reports::CHECKPOINT_MAX;
+use sdk::handler::task_error::TaskError;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use super::task_answer;
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body;
+use crate::http::server::body::{Body, Completion, shapes};
+use crate::http::server::problem::Answer;
+use crate::tasks::http_workers::{Outside, Poll, Registration};
+
+pub(crate) async fn register(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::WORKER)?;
+    let NewWorker { kinds, slots, ttl_ms } = read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
+    for kind in &kinds {
+        admission::allow_running(kind)?;
+    }
+    if state.node.is_leaving() {
+        return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
+    }
+    let client = state.client(&headers);
+    // An older master would not know which slots belong to the worker.
+    state.answer(client.require(Version::LARGE_BACKLOG)).await?;
+    let workers = state.node.http_workers();
+    let ttl = ttl_ms.map_or(TTL, Duration::from_millis);
+    let (kinds, token) = (kinds.into_iter().collect(), admission::token());
+    let (slots, revocation) = (slots.unwrap_or(1), admission::revocation().boxed());
+    let worker = workers.register(Registration { kinds, slots, ttl, token, revocation })?;
+    let ttl_ms = millis(workers.touch(&worker, token)?);
+    let node = state.node.identity().node.to_string();
+    Ok((StatusCode::CREATED, Json(RegisteredWorker { schema: Schema, worker, ttl_ms, node })).into_response())
+}
+
+pub(crate) async fn poll(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
+    let body = body::counted(body, &shapes::HELD)?;
+    let PollTasks { max, wait_ms, held } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
+    let workers = state.node.http_workers();
+    let ttl = workers.touch(&id, admission::token())?;
+    let is_leaving = state.node.is_leaving();
+    let wait = if is_leaving { Duration::ZERO } else { wait_of(wait_ms, ttl) };
+    let held: Option<Vec<Fence>> = held.map(fences);
+    let key = body::idempotency_key(&headers);
+    if key.as_ref().is_some_and(|key| key.len() > KEY_MAX) {
+        return Err(invalid(format!("the Idempotency-Key of a poll has at most {KEY_MAX} bytes")));
+    }
+    let poll = Poll { held: held.as_deref(), key: key.as_deref(), max: max.unwrap_or(1) as usize };
+    let fetched = tokio::select! {
+        fetched = workers.fetch(&id, poll, wait, || state.answer(admission::confirm())) => fetched?,
+        () = state.stopping.cancelled() => Vec::new(),
+    };
+    workers.touch(&id, admission::token())?;
+    // Without a master, each checkpoint takes its whole time limit, so they are read together.
+    let tasks = join_all(fetched.into_iter().map(polled)).await;
+    Ok(Json(PolledTasks { schema: Schema, tasks, is_leaving }).into_response())
+}
+
+pub(crate) async fn heartbeat(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+    let body = body::counted(body, &shapes::HELD)?;
+    let WorkerHeartbeat { held, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
+    let workers = state.node.http_workers();
+    let ttl = workers.touch(&id, admission::token())?;
+    for now in progress {
+        if let Some(attempt) = workers.held(&id, Fence(now.fence)) {
+            attempt.cx.report_progress(TaskProgress::new(now.fraction, now.text));
+        }
+    }
+    let held = fences(held);
+    let stop = tokio::select! {
+        stop = workers.stopped(&id, &held, wait_of(wait_ms, ttl)) => stop,
+        () = state.stopping.cancelled() => Vec::new(),
+    };
+    let stop = stop.into_iter().map(|fence| fence.0).collect();
+    Ok(Json(WorkerOrders { schema: Schema, stop }).into_response())
+}
+
+pub(crate) async fn complete(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
+    let refuse = state.refusing(&id, &body);
+    let Completion { attempt, fence, output, output_encoding, effects } =
+        read(body, r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
+    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
+    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
+    let is_new = state.held(&id, attempt, fence).is_some_and(|held| {
+        let result = add_effects(&held, &effects).map(|()| output);
+        state.node.http_workers().finish(&id, fence, result)
+    });
+    let view = state.judged(&headers, attempt, fence, is_new.then_some(UNTIL_DONE)).await?;
+    state.node.http_workers().before_answer(&id).await;
+    state.recorded(&view, attempt, |event| *event == HistoryEvent::Done)
+}
+
+pub(crate) async fn fail(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
+    let refuse = state.refusing(&id, &body);
+    let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
+    let FailAttempt { attempt, fence, message, retry, output, output_encoding } =
+        read(body, example).inspect_err(&refuse)?;
+    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
+    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
+    let error = if retry.unwrap_or(true) { TaskError::retry(message) } else { TaskError::fatal(message) };
+    let is_new = state.held(&id, attempt, fence).is_some()
+        && state.node.http_workers().finish(&id, fence, Err(error.with_output(output)));
+    let view = state.judged(&headers, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
+    state.node.http_workers().before_answer(&id).await;
+    state.recorded(&view, attempt, |event| matches!(event, HistoryEvent::Failed(_)))
+}
+
+/// Stores a checkpoint as a key. The key is removed together with the result, or when it has expired.
+pub(crate) async fn checkpoint(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+    let NewCheckpoint { fence, checkpoint, checkpoint_encoding } =
+        read(body, r#"{"fence": 7, "checkpoint": "row 64"}"#)?;
+    let workers = state.node.http_workers();
+    workers.touch(&id, admission::token())?;
+    let data = given(checkpoint, checkpoint_encoding.as_ref()).map_err(invalid)?;
+    if data.len() > CHECKPOINT_MAX {
+        let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", data.len());
+        return Err(Diagnostic::new(Code::TooLarge, why).hint("store it elsewhere and pass a reference"));
+    }
+    let held = state.live(&id, Fence(fence), "checkpoint")?;
+    state.answer(held.cx.store_checkpoint(data)).await?;
+    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+}
+
+/// Records a task that undoes a side effect if the attempt ends without a result. The token of the worker must allow to
+/// submit the task.
+pub(crate) async fn undo(
+    State(state): State<HttpState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
+    let NewUndo { fence, kind, payload, payload_encoding } =
+        read(body, r#"{"fence": 7, "kind": "refund", "payload": "payment 42"}"#)?;
+    state.node.http_workers().touch(&id, admission::token())?;
+    let payload = given(payload, payload_encoding.as_ref()).map_err(invalid)?;
+    let held = state.live(&id, Fence(fence), "undo task")?;
+    let client = state.client(&headers);
+    state.answer(client.undo_attempt(held.cx.task(), Fence(fence), TaskSpec::new(kind, payload))).await?;
+    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+}
+
+/// Adds output to the log of an attempt that runs.
+pub(crate) async fn log(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+    let NewOutput { fence, offset, output, output_encoding } =
+        read(body, r#"{"fence": 7, "output": "42 of 64 rows\n"}"#)?;
+    let workers = state.node.http_workers();
+    workers.touch(&id, admission::token())?;
+    let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
+    if offset.is_some_and(|offset| offset > OFFSET_MAX) {
+        return Err(invalid(format!("`offset` is at most {OFFSET_MAX}")));
+    }
+    workers.held(&id, Fence(fence)).ok_or_else(|| not_held("output", fence))?.log(offset, &output);
+    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+}
+
+pub(crate) async fn drain(State(state): State<HttpState>, Path(id): Path<String>) -> Answer {
+    let workers = state.node.http_workers();
+    workers.touch(&id, admission::token())?;
+    workers.drain(&id);
+    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+}
+
+pub(crate) async fn leave(State(state): State<HttpState>, Path(id): Path<String>) -> Answer {
+    let workers = state.node.http_workers();
+    workers.touch(&id, admission::token())?;
+    workers.remove(&id);
+    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+}
+
+/// The only field that the node needs of a report that it refuses.
+#[derive(Deserialize)]
+struct Refused {
+    fence: u64,
+}
+
+impl HttpState {
+    /// Returns a function that notes the refusal of this report at its attempt.
+    fn refusing<'a>(&'a self, id: &'a str, body: &Body) -> impl Fn(&Diagnostic) + use<'a> {
+        let report = body.as_ref().ok().cloned().unwrap_or_default();
+        move |why| {
+            let workers = self.node.http_workers();
+            if workers.touch(id, admission::token()).is_ok() {
+                let fence = body::from_json(&report).ok().map(|Refused { fence }| Fence(fence));
+                workers.refuse(id, fence, &why.message);
+            }
+        }
+    }
+
+    /// Returns an attempt if the worker has it and the request may speak for the worker.
+    fn held(&self, id: &str, attempt: Attempt, fence: Fence) -> Option<Outside> {
+        let workers = self.node.http_workers();
+        workers.touch(id, admission::token()).ok()?;
+        workers.held(id, fence).filter(|held| held.cx.attempt() == attempt)
+    }
+
+    /// Returns an attempt if the worker has it and may continue with it. `what` is for the error.
+    fn live(&self, id: &str, fence: Fence, what: &str) -> Result<Outside, Diagnostic> {
+        let held = self.node.http_workers().held(id, fence).filter(|held| !held.cx.is_cancelled());
+        held.ok_or_else(|| not_held(what, fence.0))
+    }
+
+    /// Returns the task when the log has judged the result of an attempt, or at once if no result is on its way.
+    ///
+    /// `pause` is the first time to wait for the end of the task, if the result is new. A failure rarely ends the task,
+    /// so then the task is read again soon.
+    async fn judged(
+        &self,
+        headers: &HeaderMap,
+        attempt: Attempt,
+        fence: Fence,
+        pause: Option<Duration>,
+    ) -> Result<TaskView, Diagnostic> {
+        let (client, begin) = (self.client(headers), Instant::now());
+        let (own, mut pause) = (self.node.identity().node, pause.unwrap_or_default());
+        loop {
+            let view = self.answer(client.wait(attempt.task, pause)).await?;
+            // An attempt that this node has, and that no worker runs, waits for the judgement of its result or of its
+            // loss.
+            let is_open = matches!(
+                view.state,
+                TaskState::Assigned { fence: present, node, .. } if present == fence && node == own
+            );
+            if !is_open || self.node.http_workers().runs(fence) {
+                return Ok(view);
+            }
+            if begin.elapsed() >= client.patience() {
+                let why = format!("the result of {attempt} was not recorded in time");
+                return Err(Diagnostic::new(Code::Deadline, why).hint("send it again").maybe_applied(true));
+            }
+            pause = (pause * 2).clamp(UNTIL_FAILED, UNTIL_DONE);
+        }
+    }
+
+    /// Returns the answer to a result: an error if the history of the task has no such event for the attempt.
+    fn recorded(&self, view: &TaskView, attempt: Attempt, is_meant: impl Fn(&HistoryEvent) -> bool) -> Answer {
+        let task = task_answer::task(view, &self.node.members());
+        if view.history.iter().any(|line| line.attempt == attempt.number && is_meant(&line.what)) {
+            let recorded = RecordedAttempt { schema: Schema, attempt: attempt.to_string(), state: task.state };
+            return Ok(Json(recorded).into_response());
+        }
+        let is_reason =
+            |kind: &TaskEventKind| !matches!(kind, TaskEventKind::Assigned | TaskEventKind::LateResultRefused);
+        let own = task.history.iter().rev().find(|event| event.attempt == attempt.number && is_reason(&event.event));
+        let why = match (&view.state, own) {
+            (TaskState::Cancelled { reason, .. }, _) => format!("the task was cancelled: {reason}"),
+            (_, Some(event)) => event.text.clone(),
+            (_, None) => "this worker does not have the attempt any more".to_owned(),
+        };
+        Err(Diagnostic::new(Code::Fenced, format!("the result of {attempt} was refused: {why}")))
+    }
+}
+
+/// Returns the answer for an attempt, with the end and the checkpoint of the previous one.
+async fn polled(attempt: Outside) -> PolledTask {
+    let Outside { cx, kind, payload, timeout, .. } = attempt;
+    let (payload, payload_encoding) = encoded(&payload);
+    let mut polled = PolledTask {
+        id: cx.task().to_string(),
+        attempt: cx.attempt().to_string(),
+        fence: cx.fence().0,
+        kind,
+        payload,
+        payload_encoding,
+        once_key: cx.once_key().to_owned(),
+        timeout_ms: millis(timeout),
+        traceparent: cx.traceparent().map(str::to_owned),
+        ..PolledTask::default()
+    };
+    if let Some(previous) = cx.previous().await {
+        polled.previous = Some((&previous).into());
+        // If the checkpoint cannot be read in time, the attempt repeats work, but its result is the same.
+        if let Some(checkpoint) = previous.checkpoint {
+            (polled.checkpoint, polled.checkpoint_encoding) = encoded(&checkpoint);
+        }
+    }
+    polled
+}
+
+/// Adds the effects of a worker to its attempt, if its token allows all of them.
+fn add_effects(held: &Outside, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
+    let asked = Effects::default();
+    gather(effects, &asked)?;
+    admission::allow_effects(&asked.take()).map_err(|why| TaskError::fatal(format!("an effect was refused: {why}")))?;
+    gather(effects, held.cx.effects())
+}
+
+fn gather(effects: &[Box<RawValue>], into: &Effects) -> Result<(), TaskError> {
+    for (place, effect) in effects.iter().enumerate() {
+        let wrong = |why: String| TaskError::fatal(format!("effect {place}: {why}"));
+        let line: EffectLine = serde_json::from_str(effect.get()).map_err(|error| wrong(error.to_string()))?;
+        line.add_to(into).map_err(wrong)?;
+    }
+    Ok(())
+}
+
+fn not_held(what: &str, fence: u64) -> Diagnostic {
+    Diagnostic::new(Code::Fenced, format!("the {what} was refused: this worker has no attempt with fence {fence}"))
+}
+
+fn read<T: DeserializeOwned>(body: Body, example: &str) -> Result<T, Diagnostic> {
+    let body = body::whole(body)?;
+    body::from_json(&body)
+        .map_err(|error| invalid(format!("invalid request: {error}")).hint(format!("send for example {example}")))
+}
+
+fn invalid(why: String) -> Diagnostic {
+    Diagnostic::new(Code::Invalid, why)
+}
+
+fn attempt_of(text: &str) -> Result<Attempt, Diagnostic> {
+    let parts = text.split_once('#').and_then(|(task, number)| Some((parse::task(task).ok()?, number.parse().ok()?)));
+    let (task, number) = parts.ok_or_else(|| {
+        Diagnostic::new(Code::Usage, format!("`{}` is not an attempt; use for example t42#1", text.escape_debug()))
+    })?;
+    Ok(Attempt { task, number })
+}
+
+fn fences(numbers: Vec<u64>) -> Vec<Fence> {
+    numbers.into_iter().map(Fence).collect()
+}
+
+/// Returns the time for which a request of a worker may wait. The worker must be able to send another one in time.
+fn wait_of(asked_ms: Option<u64>, ttl: Duration) -> Duration {
+    Duration::from_millis(asked_ms.unwrap_or_default()).min(ttl / 2)
+}
+
+/// Time for which a worker may be silent by default.
+const TTL: Duration = Duration::from_secs(10);
+
+/// The highest position of output. Every reader of JSON keeps such a number exact.
+const OFFSET_MAX: u64 = 1 << 53;
+
+/// Maximum length of the key of a poll, in bytes.
+const KEY_MAX: usize = 256;
+
+/// Time of one request for the end of a task whose result was sent.
+const UNTIL_DONE: Duration = Duration::from_secs(1);
+
+/// First pause before a task is read again whose attempt has failed.
+const UNTIL_FAILED: Duration = Duration::from_millis(5);

@@ -1,0 +1,356 @@
+//! The checks that turn the settings of a builder into the plan of a start.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::Path;
+use std::sync::Arc;
+
+use actors::Storage;
+use actors::store::spare;
+use api::address::WRITE_ADDRESS;
+use api::diagnostic::{Code, Diagnostic};
+use api::parse::NAME_MAX;
+use api::{parse, paths, secret_files};
+use protocol::state::Offer;
+use protocol::state::limits::{MAX_KIND, MAX_KINDS, MAX_LABELS};
+use sdk::handler::exec;
+use sdk::handler::exec::ExecHandler;
+use sdk::start;
+use security::Keyring;
+
+use super::{Builder, SNAPSHOT_EVERY_MIN, Wrapping};
+use crate::cluster::joining;
+use crate::http::access::protection;
+use crate::node::{Plan, start_errors};
+use crate::zookeeper::{self, ZooKeeperPort};
+
+/// The values that follow from valid settings.
+pub(super) struct Checked {
+    pub(super) listen: SocketAddr,
+    pub(super) http: Option<SocketAddr>,
+    pub(super) zookeeper: Option<SocketAddr>,
+    /// True if links and gossip may leave this machine.
+    pub(super) may_leave: bool,
+    advertise: Option<SocketAddr>,
+    advertise_http: Option<SocketAddr>,
+    keyring: Option<Arc<Keyring>>,
+    offer: Offer,
+}
+
+impl Builder {
+    /// Checks the settings, and binds the ports for clients.
+    pub(super) fn plan(mut self) -> Result<Plan, Diagnostic> {
+        let Checked { listen, http, zookeeper, advertise, advertise_http, keyring, offer, .. } = self.check()?;
+        let http = http.map(|address| self.http_settings(address)).transpose()?;
+        let zookeeper = self.zookeeper.take().zip(zookeeper);
+        let zookeeper = zookeeper.map(|(port, address)| self.bind_zookeeper(port, address)).transpose()?;
+        if let Some(wrapping) = &self.exec {
+            let own = http.as_ref().and_then(protection::Settings::reached_at);
+            let folder = self.folder().map(|data| data.join(spare::REPORTS));
+            let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, folder)
+                .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
+            self.handlers.insert(exec::KIND.to_owned(), Arc::new(handler));
+        }
+        Ok(Plan {
+            cluster: self.cluster,
+            storage: self.storage,
+            listen,
+            advertise,
+            http,
+            advertise_http,
+            zookeeper,
+            join: self.join,
+            voters: self.voters,
+            offer,
+            profile: self.profile,
+            handlers: self.handlers,
+            keyring,
+            join_token: self.join_token,
+            is_insecure: self.is_insecure,
+            replace_after: self.replace_after,
+            compaction: self.compaction,
+            build: self.build,
+            task_logs: self.task_logs,
+            is_tracing: self.is_tracing,
+        })
+    }
+
+    /// Checks the settings without starting anything. A refusal belongs here, so that `tenure doctor` knows it, too.
+    pub(super) fn check(&mut self) -> Result<Checked, Diagnostic> {
+        self.check_limits()?;
+        self.expand_paths()?;
+        let is_worker = self.is_worker()?;
+        let keyring = secret_files::open(&self.cluster, self.secret.clone(), self.certificates.clone())?;
+        let may_leave = keyring.is_some() || is_worker || self.is_insecure;
+        let listen = resolve("listen", &self.listen)?;
+        let advertise = self.advertise.as_deref().map(|address| resolve("advertise", address)).transpose()?;
+        let reached = advertise.unwrap_or(listen);
+        if !may_leave {
+            self.check_unprotected(listen, reached)?;
+        }
+        // Without this check, the node would first write its data folder.
+        if reached.ip().is_unspecified() {
+            return Err(start_errors::not_reachable(reached));
+        }
+        self.check_join_list(reached)?;
+        let advertise_http =
+            self.advertise_http.as_deref().map(|address| resolve("advertise-http", address)).transpose()?;
+        let http = self.http_address()?;
+        let zookeeper = self.zookeeper.as_ref().map(|port| resolve("zookeeper", port.address())).transpose()?;
+        check_distinct(&[("listen", Some(listen)), ("http", http), ("zookeeper", zookeeper)])?;
+        Ok(Checked { listen, http, zookeeper, may_leave, advertise, advertise_http, keyring, offer: self.offer()? })
+    }
+
+    fn check_limits(&self) -> Result<(), Diagnostic> {
+        parse::cluster(&self.cluster).map_err(wrong)?;
+        if self.slots > SLOTS_MAX {
+            return Err(wrong(format!("{} slots are more than the {SLOTS_MAX} allowed", self.slots)));
+        }
+        if self.join.len() > JOIN_MAX {
+            return Err(wrong(format!(
+                "the join list has {} addresses; at most {JOIN_MAX} are allowed",
+                self.join.len()
+            ))
+            .hint("list only the first nodes; later ones can join through any of them"));
+        }
+        if let Some((address, why)) = self.join.iter().find_map(|at| Some((at, api::address::check(at).err()?))) {
+            return Err(
+                wrong(format!("the address `{address}` of the join list cannot be used: {why}")).hint(WRITE_ADDRESS)
+            );
+        }
+        if self.compaction.entries < SNAPSHOT_EVERY_MIN {
+            return Err(wrong(format!(
+                "a snapshot after every {} entries is too frequent; the minimum is {SNAPSHOT_EVERY_MIN}",
+                self.compaction.entries
+            )));
+        }
+        self.profile.validate().map_err(|why| wrong(format!("inconsistent profile: {why}")))
+    }
+
+    fn expand_paths(&mut self) -> Result<(), Diagnostic> {
+        let folder = if let Storage::Folder(folder) = &mut self.storage { Some(folder) } else { None };
+        let tls = self.certificates.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key, &mut tls.authority]);
+        let others = [folder, self.secret.as_mut(), self.join_token.as_mut(), self.http_socket.as_mut()];
+        for path in others.into_iter().flatten().chain(tls) {
+            *path = paths::meant(&path).map_err(|why| wrong(format!("cannot use {}: {why}", path.display())))?;
+        }
+        Ok(())
+    }
+
+    /// Checks the settings of a node whose links and gossip must stay on this machine.
+    fn check_unprotected(&self, listen: SocketAddr, reached: SocketAddr) -> Result<(), Diagnostic> {
+        if !listen.ip().is_loopback() {
+            let why = format!("{listen} is not a loopback address, and traffic is not encrypted without a secret");
+            return Err(start::not_loopback(&why));
+        }
+        if self.needs_token {
+            return Err(wrong("tokens do not protect a node without a secret".to_owned())
+                .cause(format!("every user of this machine could connect to {listen}, like another node"))
+                .hint("create a secret with `tenure secret new > FILE`, and name the file with --secret"));
+        }
+        unprotected("advertised", reached)?;
+        self.join.iter().filter_map(|address| address.parse().ok()).try_for_each(|seed| unprotected("seed", seed))
+    }
+
+    /// Refuses a list that names a node twice, if this node would create a cluster from it.
+    fn check_join_list(&self, reached: SocketAddr) -> Result<(), Diagnostic> {
+        let own = [self.advertise.clone().unwrap_or_else(|| self.listen.clone()), reached.to_string()];
+        let is_listed = self.join.iter().any(|address| own.contains(address));
+        let twice = self.join.iter().enumerate().find(|(place, address)| self.join[..*place].contains(address));
+        match twice {
+            Some((_, address)) if is_listed && !self.folder().is_some_and(actors::store::has_log) => {
+                Err(wrong(format!("the join list names one node twice: {address}")).hint("list each node once"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn offer(&self) -> Result<Offer, Diagnostic> {
+        let mut labels = self.labels.clone();
+        let label = labels.remove("name").unwrap_or_default();
+        if label.len() > NAME_MAX {
+            return Err(wrong(format!("the name `{label}` is longer than {NAME_MAX} bytes")));
+        }
+        let kinds = self.handlers.keys().cloned().chain(self.exec.is_some().then(|| exec::KIND.to_owned())).collect();
+        let offer = Offer { label, slots: self.slots, kinds, labels };
+        check_words(&offer).map_err(wrong)?;
+        Ok(offer)
+    }
+
+    /// Returns the data folder, unless the node is ephemeral.
+    pub(super) fn folder(&self) -> Option<&Path> {
+        match &self.storage {
+            Storage::Folder(folder) => Some(folder),
+            Storage::Memory => None,
+        }
+    }
+
+    /// Returns true if this node joins with a token, or has done so before.
+    fn is_worker(&self) -> Result<bool, Diagnostic> {
+        let folder = self.folder().filter(|folder| joining::is_worker(folder));
+        match (&self.secret, folder, &self.join_token) {
+            (Some(_), _, Some(_)) => {
+                Err(Diagnostic::new(Code::Config, "a node joins with the secret of the cluster or with a join token")
+                    .hint("leave out --secret, or --join-token"))
+            }
+            (Some(_), Some(folder), None) => {
+                let why = format!("the data folder {} belongs to a worker without the secret", folder.display());
+                Err(Diagnostic::new(Code::DataFolder, why)
+                    .hint("choose another folder with --data, or leave out --secret"))
+            }
+            (None, folder, token) => Ok(folder.is_some() || token.is_some()),
+            (Some(_), None, None) => Ok(false),
+        }
+    }
+
+    pub(super) fn bind_zookeeper(
+        &self,
+        port: ZooKeeperPort,
+        address: SocketAddr,
+    ) -> Result<zookeeper::Bound, Diagnostic> {
+        port.bind(address, self.needs_token || !(address.ip().is_loopback() || self.is_insecure))
+    }
+
+    /// Returns the HTTP address, if the node serves HTTP.
+    fn http_address(&self) -> Result<Option<SocketAddr>, Diagnostic> {
+        let Some(address) = &self.http else {
+            return match self.http_socket {
+                Some(_) => Err(Diagnostic::new(Code::Config, "a node with a Unix socket also needs an HTTP address")
+                    .hint("add a loopback address with --http")),
+                None => Ok(None),
+            };
+        };
+        if self.is_https && self.secret.is_none() {
+            return Err(protection::no_certificate());
+        }
+        resolve("http", address).map(Some)
+    }
+
+    /// Returns true if other machines may reach the HTTP port.
+    pub(super) fn may_open_http(&self) -> bool {
+        self.is_insecure || self.secret.is_some()
+    }
+
+    /// Binds the HTTP port, and checks that the node can protect it.
+    fn http_settings(&self, address: SocketAddr) -> Result<protection::Settings, Diagnostic> {
+        let listener = protection::bind(address, self.may_open_http())?;
+        let own = [Some(&self.listen), self.advertise.as_ref(), self.http.as_ref(), self.advertise_http.as_ref()];
+        Ok(protection::Settings {
+            socket: self.http_socket.clone(),
+            default_socket: protection::default_socket(self.folder()),
+            addresses: own.into_iter().flatten().chain(&self.join).cloned().collect(),
+            is_https: self.is_https,
+            needs_token: self.needs_token,
+            is_insecure: self.is_insecure,
+            ..protection::Settings::new(listener)
+        })
+    }
+}
+
+fn wrong(message: String) -> Diagnostic {
+    Diagnostic::new(Code::Config, message)
+}
+
+/// Refuses an address outside this machine for gossip that is not encrypted. `what` names the setting.
+pub(super) fn unprotected(what: &'static str, addr: SocketAddr) -> Result<(), Diagnostic> {
+    if addr.ip().is_loopback() {
+        return Ok(());
+    }
+    Err(start::not_loopback(&membership::StartError::NotLoopback { what, addr }.to_string()))
+}
+
+/// Refuses two settings with one TCP port.
+fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnostic> {
+    let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
+    let fixed = settings.iter().filter_map(|(name, address)| Some((*name, address.filter(|at| at.port() != 0)?)));
+    for (place, (name, at)) in fixed.clone().enumerate() {
+        let is_same =
+            |other: SocketAddr| other.port() == at.port() && (other == at || covers(at, other) || covers(other, at));
+        if let Some((other, _)) = fixed.clone().take(place).find(|(_, other)| is_same(*other)) {
+            return Err(wrong(format!("the {other} address and the {name} address have the same port, {}", at.port()))
+                .hint("choose a port of its own for each"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns an error message if the cluster would refuse this offer.
+fn check_words(offer: &Offer) -> Result<(), String> {
+    let (labels, kinds) = (offer.labels.len(), offer.kinds.len());
+    // The node adds a label that announces its build.
+    let most = MAX_LABELS - 1;
+    if labels > most {
+        return Err(format!("{labels} labels are more than the {most} allowed"));
+    }
+    if kinds > MAX_KINDS {
+        return Err(format!("{kinds} kinds of task are more than the {MAX_KINDS} allowed"));
+    }
+    let mut words = offer.labels.iter().flat_map(|(name, value)| [(name, name), (name, value)]);
+    if let Some((name, text)) = words.find(|(_, text)| text.len() > MAX_KIND) {
+        return Err(format!(
+            "the label `{}` has {} bytes; a label's name and its value may have {MAX_KIND} each",
+            excerpt(name),
+            text.len()
+        ));
+    }
+    if let Some(kind) = offer.kinds.iter().find(|kind| kind.len() > MAX_KIND) {
+        return Err(format!(
+            "the kind of task `{}` has {} bytes; at most {MAX_KIND} are allowed",
+            excerpt(kind),
+            kind.len()
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the beginning of a long string, for messages.
+fn excerpt(word: &str) -> String {
+    if word.chars().count() <= NAME_MAX {
+        word.to_owned()
+    } else {
+        word.chars().take(NAME_MAX).chain(['…']).collect()
+    }
+}
+
+/// Resolves `host:port` to the first address of the name.
+fn resolve(what: &str, text: &str) -> Result<SocketAddr, Diagnostic> {
+    let wrong = |why: String, hint: &str| {
+        Diagnostic::new(Code::Config, format!("the {what} address `{text}` cannot be used: {why}")).hint(hint)
+    };
+    parse::address(text).map_err(|why| wrong(why, WRITE_ADDRESS))?;
+    let mut found = text.to_socket_addrs().map_err(|error| wrong(error.to_string(), CORRECT_NAME))?;
+    found.next().ok_or_else(|| wrong("the name has no address".to_owned(), CORRECT_NAME))
+}
+
+/// Hint for a name without an address.
+const CORRECT_NAME: &str = "correct the name, or add it to DNS or /etc/hosts";
+
+/// A larger number is a mistake.
+const SLOTS_MAX: u32 = 4096;
+
+/// Maximum length of the join list. All its addresses are asked before a cluster is created.
+const JOIN_MAX: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_of_the_library_are_read_like_those_of_the_command_line() {
+        let mut builder = Builder::new("photos".into()).data_dir("~/photos").certificates("a.pem", "~/a.key", "ca.pem");
+        builder.expand_paths().unwrap();
+        let home = std::env::home_dir().unwrap();
+        assert_eq!(builder.folder(), Some(&*home.join("photos")));
+        assert_eq!(builder.certificates.unwrap().key, home.join("a.key"));
+        let refused = Builder::new("photos".into()).data_dir("$HOME/photos").check().map(drop).unwrap_err();
+        assert_eq!(refused.code, Code::Config);
+    }
+
+    #[test]
+    fn two_addresses_may_have_one_port_only_on_different_hosts() {
+        let is_valid =
+            |one: &str, other: &str| check_distinct(&[("a", one.parse().ok()), ("b", other.parse().ok())]).is_ok();
+        assert!(is_valid("127.0.0.1:7", "127.0.0.2:7") && is_valid("0.0.0.0:7", "[::1]:7"));
+        assert!(is_valid("127.0.0.1:0", "127.0.0.1:0"));
+        assert!(!is_valid("127.0.0.1:7", "0.0.0.0:7") && !is_valid("[::]:7", "[::1]:7"));
+    }
+}

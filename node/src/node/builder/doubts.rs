@@ -1,0 +1,65 @@
+//! Warnings about settings with which a node starts, but which do not do what they seem to.
+
+use std::net::SocketAddr;
+
+use actors::Storage;
+use api::diagnostic::{Code, Diagnostic};
+use sdk::handler::task_logs;
+
+use super::Builder;
+
+impl Builder {
+    /// Returns the warnings that the start would log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn doubts(&self) -> Vec<Diagnostic> {
+        let mut doubts = Vec::new();
+        let mut doubt = |message: String, hint: &str| doubts.push(Diagnostic::new(Code::Config, message).hint(hint));
+        if let (Storage::Memory, Some(folder)) = (&self.storage, &self.named_folder) {
+            let why = format!("the data folder {} has no effect: `ephemeral()` was called later", folder.display());
+            doubt(why, "remove that call to keep the data");
+        }
+        if self.http.is_none() && (self.is_https || self.advertise_http.is_some()) {
+            doubt("settings for HTTP have no effect: the node has no HTTP address".into(), "add one with `http(..)`");
+        }
+        let advertised: Option<SocketAddr> = self.advertise_http.as_ref().and_then(|address| address.parse().ok());
+        if let Some(address) = advertised.filter(|address| address.ip().is_unspecified()) {
+            let why = format!("other machines cannot connect to the advertised HTTP address {address}");
+            doubt(why, "advertise an address of this machine that they can reach");
+        }
+        if let Some(voters) = self.voters.filter(|voters| ![1, 3, 5, 7].contains(voters)) {
+            doubt(format!("no cluster is created with {voters} voters: the number is rounded"), "choose 1, 3, 5 or 7");
+        }
+        let task_logs::Limits { attempt, node } = self.task_logs;
+        if attempt > node && attempt != task_logs::Limits::default().attempt {
+            let why = format!("one attempt cannot keep {attempt} bytes of output: all attempts together keep {node}");
+            doubt(why, "raise the limit for all attempts");
+        }
+        doubts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_without_its_effect_is_named() {
+        let plain = || Builder::new("photos".into());
+        for (builder, said) in [
+            (plain().data_dir("kept").ephemeral(), "the data folder kept has no effect"),
+            (plain().https(), "no HTTP address"),
+            (plain().http("127.0.0.1:0").advertise_http("0.0.0.0:80"), "cannot connect"),
+            (plain().voters(4), "4 voters"),
+            (plain().task_logs(2 << 30, 1 << 30), "cannot keep"),
+        ] {
+            let doubts = builder.doubts();
+            assert!(doubts.len() == 1 && doubts[0].message.contains(said), "{said}: {doubts:?}");
+        }
+        let durable = plain().ephemeral().data_dir("kept");
+        assert!(matches!(durable.storage, Storage::Folder(_)));
+        for builder in [plain(), plain().ephemeral(), plain().voters(3), durable] {
+            assert_eq!(builder.doubts(), []);
+        }
+    }
+}

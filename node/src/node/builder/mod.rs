@@ -1,0 +1,661 @@
+//! Settings of a node before it starts.
+
+mod checks;
+mod doubts;
+mod rehearsal;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::Storage;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use protocol::Profile;
+use protocol::replica::{Compaction, REPLACE_AFTER};
+use protocol::version::{Build, Version};
+use sdk::error::StartError;
+use sdk::handler::task::{RawHandler, TaskHandler, Typed};
+use sdk::handler::task_logs;
+use security::TlsFiles;
+
+use crate::node::Node;
+use crate::zookeeper::ZooKeeperPort;
+
+/// Settings of a node that is about to start. Created by [`Node::builder`].
+///
+/// ```no_run
+/// # use tenure::prelude::*;
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let list = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"]; // the same on every node
+/// let node = Node::builder("orders")
+///     .data_dir("./data-1")       // acknowledged writes survive a crash
+///     .listen("127.0.0.1:7001")   // for the other nodes
+///     .http("127.0.0.1:8001")     // for users, scripts and `tenure`
+///     .join(list)
+///     .label("name", "n1")
+///     .slots(8)                   // number of attempts that may run at once
+///     .profile(Profile::LAN)      // selects all timers
+///     .start()
+///     .await?;
+/// # drop(node);
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a node starts with `start()`"]
+pub struct Builder {
+    cluster: String,
+    storage: Storage,
+    /// The argument of [`Builder::data_dir`], even if a later call has replaced it.
+    named_folder: Option<PathBuf>,
+    listen: String,
+    advertise: Option<String>,
+    http: Option<String>,
+    advertise_http: Option<String>,
+    join: Vec<String>,
+    voters: Option<u8>,
+    labels: BTreeMap<String, String>,
+    slots: u32,
+    profile: Profile,
+    handlers: BTreeMap<String, Arc<dyn RawHandler>>,
+    exec: Option<Wrapping>,
+    secret: Option<PathBuf>,
+    certificates: Option<TlsFiles>,
+    join_token: Option<PathBuf>,
+    is_insecure: bool,
+    replace_after: Duration,
+    compaction: Compaction,
+    build: Build,
+    is_https: bool,
+    needs_token: bool,
+    http_socket: Option<PathBuf>,
+    zookeeper: Option<ZooKeeperPort>,
+    task_logs: task_logs::Limits,
+    is_tracing: bool,
+}
+
+/// The way in which commands are started. A wrapped command ends with this process.
+enum Wrapping {
+    /// Wrapped: this process is the binary `tenure`, which can also be the wrapper.
+    Own,
+    /// Not wrapped: this process is another program.
+    None,
+}
+
+impl Node {
+    /// Returns a builder for a node of the cluster with this name.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").ephemeral().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn builder(cluster: impl Into<String>) -> Builder {
+        Builder::new(cluster.into())
+    }
+}
+
+impl Builder {
+    pub(crate) fn new(cluster: String) -> Self {
+        let builtin = crate::tasks::builtin::always().into_iter().map(|(kind, handler)| (kind.to_owned(), handler));
+        let slots = std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(1));
+        Self {
+            cluster,
+            storage: Storage::Folder("tenure-data".into()),
+            named_folder: None,
+            listen: "127.0.0.1:0".into(),
+            advertise: None,
+            http: None,
+            advertise_http: None,
+            join: Vec::new(),
+            voters: None,
+            labels: BTreeMap::new(),
+            slots,
+            profile: Profile::LAN,
+            handlers: builtin.collect(),
+            exec: None,
+            secret: None,
+            certificates: None,
+            join_token: None,
+            is_insecure: false,
+            replace_after: REPLACE_AFTER,
+            compaction: Compaction::default(),
+            build: build(),
+            is_https: false,
+            needs_token: false,
+            http_socket: None,
+            zookeeper: None,
+            task_logs: task_logs::Limits::default(),
+            is_tracing: false,
+        }
+    }
+
+    /// Lets the node speak another newest cluster version than this build does. Only for tests of upgrades.
+    #[doc(hidden)]
+    pub fn speaks(mut self, version: Version) -> Self {
+        self.build.speaks = version;
+        self
+    }
+
+    /// Stores the node's data in this folder. The default is `tenure-data`. Of this call and [`Builder::ephemeral`], the
+    /// later one counts.
+    ///
+    /// In all paths of the builder, `~` at the beginning stands for the home folder.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").data_dir("/var/lib/orders").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn data_dir(mut self, folder: impl Into<PathBuf>) -> Self {
+        let folder = folder.into();
+        self.named_folder = Some(folder.clone());
+        self.storage = Storage::Folder(folder);
+        self
+    }
+
+    /// Stores nothing on disk. After a restart, the node has a new identity. Data that only such nodes held is lost
+    /// when they stop. After [`Builder::data_dir`], this call replaces the folder, and the node logs a warning.
+    ///
+    /// If all voters store their data on disk, an ephemeral node becomes a voter only if an operator promotes it by
+    /// name.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").ephemeral().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn ephemeral(mut self) -> Self {
+        self.storage = Storage::Memory;
+        self
+    }
+
+    /// Sets the address at which other nodes reach this node, over TCP and UDP. Port 0, the default, picks a free port.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("127.0.0.1:7001").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.listen = address.into();
+        self
+    }
+
+    /// Tells the other nodes to reach this one at this address, over TCP and UDP, if it is not the one of
+    /// [`Builder::listen`]. A node in a container or behind NAT needs this. Port 0 stands for the port of `listen`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("0.0.0.0:7001").advertise("10.0.0.7:7001").insecure().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.advertise = Some(address.into());
+        self
+    }
+
+    /// Serves HTTP at this address. Port 0 picks a free port. By default, the node does not serve HTTP.
+    ///
+    /// Every process of this machine can use a loopback address. At other addresses, the node speaks HTTPS, and clients
+    /// need a token ([`Client::create_token`](crate::Client::create_token)). This needs [`Builder::secret_file`].
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").http("127.0.0.1:8001").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn http(mut self, address: impl Into<String>) -> Self {
+        self.http = Some(address.into());
+        self
+    }
+
+    /// Tells the other nodes that this one serves HTTP at this address. The default is the address of
+    /// [`Builder::http`], or the host of [`Builder::advertise`] if the server listens at all addresses of the machine.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").http("127.0.0.1:8001").advertise_http("10.0.0.7:80").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn advertise_http(mut self, address: impl Into<String>) -> Self {
+        self.advertise_http = Some(address.into());
+        self
+    }
+
+    /// Sets the join list: the addresses of the first nodes, including this one. Every node gets the same list in the
+    /// same order. Without a list, the node forms a cluster of its own.
+    ///
+    /// One string may hold several addresses, separated by commas or blanks, as in an environment variable.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let list = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"];
+    /// let node = Node::builder("orders").listen(list[0]).join(list).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn join<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
+        self.join = parse::addresses(addresses.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets the number of listed nodes that are voters. The default is all, up to seven. The value is used only when
+    /// the cluster is created.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let list = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003", "127.0.0.1:7004"];
+    /// let node = Node::builder("orders").listen(list[3]).join(list).voters(3).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn voters(mut self, voters: u8) -> Self {
+        self.voters = Some(voters);
+        self
+    }
+
+    /// Adds a label to this node. Tasks can require a label. The label `name` is the node's name, for display.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").label("name", "n1").label("gpu", "yes").start().await?;
+    /// # drop(node);
+    /// let client = Client::connect("orders", ["127.0.0.1:7001"]).await?;
+    /// client.submit_raw("render", "42").needs("gpu", "yes").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.labels.insert(key.into(), value.into());
+        self
+    }
+
+    /// Sets the number of attempts that may run on this node at once. The default is one per processor.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").slots(8).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn slots(mut self, slots: u32) -> Self {
+        self.slots = slots;
+        self
+    }
+
+    /// Selects all timers: `Profile::DEV`, `Profile::LAN` (the default) or `Profile::WAN`.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").profile(Profile::WAN).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn profile(mut self, profile: Profile) -> Self {
+        self.profile = profile;
+        self
+    }
+
+    /// Runs tasks of this kind. `H` is the name of a function with [`#[task]`](macro@sdk::handler::task).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// #[task]
+    /// async fn greet(name: String) -> Result<String, TaskError> {
+    ///     Ok(format!("hello, {name}"))
+    /// }
+    ///
+    /// let node = Node::builder("orders").task::<greet>().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn task<H: TaskHandler + Default>(self) -> Self {
+        self.register(H::default())
+    }
+
+    /// Runs tasks of this handler's kind.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// struct Shout(&'static str);
+    ///
+    /// impl TaskHandler for Shout {
+    ///     const NAME: &'static str = "shout";
+    ///     type Input = String;
+    ///     type Output = String;
+    ///
+    ///     async fn run(&self, _cx: &TaskCx, word: String) -> Result<String, TaskError> {
+    ///         Ok(word + self.0)
+    ///     }
+    /// }
+    ///
+    /// let node = Node::builder("orders").register(Shout("!")).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn register<H: TaskHandler>(mut self, handler: H) -> Self {
+        self.handlers.insert(H::NAME.to_owned(), Arc::new(Typed(handler)));
+        self
+    }
+
+    /// Runs tasks of this kind, whose input and output are bytes.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use bytes::Bytes;
+    /// # use futures_util::future::BoxFuture;
+    /// struct Count;
+    ///
+    /// impl RawHandler for Count {
+    ///     fn run<'a>(&'a self, _cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+    ///         Box::pin(async move { Ok(payload.len().to_string().into()) })
+    ///     }
+    /// }
+    ///
+    /// let node = Node::builder("orders").register_raw("count", Count).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn register_raw(mut self, kind: impl Into<String>, handler: impl RawHandler) -> Self {
+        self.handlers.insert(kind.into(), Arc::new(handler));
+        self
+    }
+
+    /// Allows tasks of kind `exec`, which run commands on this machine. Every client that can submit a task can then
+    /// run any command here.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").allow_exec().start().await?;
+    /// # drop(node);
+    /// let client = Client::connect("orders", ["127.0.0.1:7001"]).await?;
+    /// client.submit_raw("exec", r#"{"command":["date"]}"#).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn allow_exec(mut self) -> Self {
+        self.exec = Some(Wrapping::None);
+        self
+    }
+
+    /// Allows commands in the binary `tenure`. They end with the node, even if it crashes.
+    #[doc(hidden)]
+    pub fn allow_exec_wrapped(mut self) -> Self {
+        self.exec = Some(Wrapping::Own);
+        self
+    }
+
+    /// Encrypts all traffic between nodes, with the secret in this file. Only processes with the same secret can join.
+    /// `tenure secret new > orders.secret` creates the file. Copy it to every machine.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("10.0.0.7:7001").secret_file("orders.secret").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// [`Node::reload_secret`] reads the file again. Clients in other processes use [`Client::connect_with_secret`].
+    ///
+    /// [`Client::connect_with_secret`]: crate::Client::connect_with_secret
+    pub fn secret_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.secret = Some(file.into());
+        self
+    }
+
+    /// Uses certificates of your organisation for the connections between nodes, instead of those that follow from the
+    /// secret. The files are in PEM format. Gossip still needs [`Builder::secret_file`].
+    ///
+    /// Every certificate of the authority is accepted, so the authority must serve this cluster only. A certificate with
+    /// the URI `tenure://CLUSTER/NODE?role=member` is accepted only from that node.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = Node::builder("orders").listen("10.0.0.7:7001").secret_file("orders.secret");
+    /// let node = builder.certificates("node.pem", "node.key", "authority.pem").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn certificates(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+        authority: impl Into<PathBuf>,
+    ) -> Self {
+        let (certificate, key, authority) = (certificate.into(), key.into(), authority.into());
+        self.certificates = Some(TlsFiles { certificate, key, authority });
+        self
+    }
+
+    /// Joins a cluster as a worker, without its secret. The file has the line that `tenure join-token new` prints on a
+    /// member. The worker stores its credentials in the data folder, so a restart needs no token.
+    ///
+    /// A worker runs tasks and can use the cluster, but it holds no log and never votes. `tenure node remove` ends it
+    /// at once.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("10.0.0.9:7001").join_token_file("worker.token").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn join_token_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.join_token = Some(file.into());
+        self
+    }
+
+    /// Allows addresses outside this machine although traffic is not encrypted, and accepts HTTP requests for every host
+    /// name. With a secret, this concerns only HTTP.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").listen("10.0.0.7:7001").insecure().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn insecure(mut self) -> Self {
+        self.is_insecure = true;
+        self
+    }
+
+    /// Sets the time after which another member replaces a voter that does not answer. The default is five minutes.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// let node = Node::builder("orders").replace_after(Duration::from_secs(3600)).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn replace_after(mut self, silence: Duration) -> Self {
+        self.replace_after = silence;
+        self
+    }
+
+    /// Sets the number of log entries after which the node writes a snapshot. The default is 10,000, the minimum is 10.
+    /// A snapshot also follows after 4 MiB of entries. Both limits are higher if the state is large.
+    ///
+    /// The node then deletes most of the log before the snapshot. A node that was away for longer receives the snapshot
+    /// instead of the entries. A small number causes more writes. A large number needs more disk space, and more time
+    /// at the next start.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").snapshot_every(100_000).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn snapshot_every(mut self, entries: u64) -> Self {
+        self.compaction = Compaction::every(entries);
+        self
+    }
+
+    /// Sets how much output of tasks this node keeps, in bytes: of one attempt, and of all attempts together. The defaults
+    /// are 64 MiB and 1 GiB. The oldest output is removed first. With 0, the node keeps none.
+    ///
+    /// The output is in the data folder. An ephemeral node keeps at most 4 MiB and 64 MiB, in memory. See
+    /// [`TaskCx::log`](crate::TaskCx::log).
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").task_logs(16 << 20, 256 << 20).start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn task_logs(mut self, attempt: u64, all: u64) -> Self {
+        self.task_logs = task_logs::Limits { attempt, node: all };
+        self
+    }
+
+    /// Adds the attempts on this node to the OpenTelemetry traces of their tasks. This costs one read per attempt.
+    ///
+    /// The spans go to the global tracer provider, which the application installs. A submission joins the current span of
+    /// its caller, with or without this setting. In a handler, the current span is that of the attempt.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").traces().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "otel")]
+    pub fn traces(mut self) -> Self {
+        self.is_tracing = true;
+        self
+    }
+
+    /// Makes clients of [`Builder::http`] use a token on loopback, too. So other users of this machine have no access. This
+    /// needs [`Builder::secret_file`], because these users could otherwise connect like another node.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = Node::builder("orders").http("127.0.0.1:8001").secret_file("orders.secret");
+    /// let node = builder.require_token().start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn require_token(mut self) -> Self {
+        self.needs_token = true;
+        self
+    }
+
+    /// Serves HTTPS instead of HTTP at a loopback address, too. This needs [`Builder::secret_file`].
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").http("127.0.0.1:8001").https().secret_file("orders.secret").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn https(mut self) -> Self {
+        self.is_https = true;
+        self
+    }
+
+    /// Serves HTTP at a Unix socket, too. Only root and the user of this process can use it. They need no token, and may
+    /// do everything. This needs [`Builder::http`]. A node with HTTPS or tokens has such a socket by default: `http.sock` in
+    /// its data folder.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = Node::builder("orders").http("127.0.0.1:8001").secret_file("orders.secret");
+    /// let node = builder.require_token().http_socket("/run/orders/http.sock").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn http_socket(mut self, path: impl Into<PathBuf>) -> Self {
+        self.http_socket = Some(path.into());
+        self
+    }
+
+    /// Answers the clients of ZooKeeper at this address. They see the keys of the cluster as their tree. Only a node that
+    /// holds the log serves them. [`ZooKeeperPort`] has further settings.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").zookeeper("127.0.0.1:2181").start().await?;
+    /// # drop(node);
+    /// # Ok(()) }
+    /// ```
+    pub fn zookeeper(mut self, port: impl Into<ZooKeeperPort>) -> Self {
+        self.zookeeper = Some(port.into());
+        self
+    }
+
+    /// Starts the node. The node is running when this returns, but may not be in a cluster yet. [`Node::ready`] waits
+    /// for that.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("orders").ephemeral().start().await?;
+    /// node.ready().await; // waits until the node is in a cluster with a master
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the node did not start. Nothing is left running.
+    pub async fn start(self) -> Result<Node, StartError> {
+        for Diagnostic { message, hint, .. } in self.doubts() {
+            tracing::warn!(remedy = hint, "{message}");
+        }
+        let plan = self.plan().map_err(StartError::new)?;
+        Node::start(plan).await
+    }
+}
+
+impl std::fmt::Debug for Builder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Builder")
+            .field("cluster", &self.cluster)
+            .field("listen", &self.listen)
+            .field("kinds", &self.handlers.keys())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns the build of this crate.
+pub(crate) fn build() -> Build {
+    Build { speaks: Version::NEWEST, release: env!("CARGO_PKG_VERSION").to_owned() }
+}
+
+/// Minimum for [`Builder::snapshot_every`]. A snapshot writes the whole state, so with fewer entries a node would do
+/// little else.
+#[doc(hidden)]
+pub const SNAPSHOT_EVERY_MIN: u64 = 10;

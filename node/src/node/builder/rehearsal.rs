@@ -1,0 +1,98 @@
+//! The refusals of a start, without the start. `tenure doctor` and `tenure config show` report them.
+//!
+//! The settings pass the same function as in a start. Where a start then binds a port or creates a file, this module
+//! asks the system if that can succeed.
+//!
+//! # Invariants
+//!
+//! * No file is written or locked, and no port of the node is bound. A node with these settings may run or start meanwhile.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
+
+use actors::links::cluster;
+use actors::store::StoreError;
+use api::diagnostic::{Code, Diagnostic};
+use nix::unistd::{AccessFlags, eaccess};
+use sdk::start;
+
+use super::Builder;
+use super::checks::{Checked, unprotected};
+use crate::cluster::folder::NameFile;
+use crate::cluster::joining;
+use crate::http::access::protection;
+
+impl Builder {
+    /// Returns the error that a start would return, except for ports in use and for the data in the folder.
+    #[doc(hidden)]
+    pub fn rehearse(mut self) -> Result<(), Diagnostic> {
+        let Checked { listen, http, zookeeper, may_leave, .. } = self.check()?;
+        if let Some(address) = http {
+            at_any_port(address, |address| protection::bind(address, self.may_open_http()))?;
+        }
+        if let Some((port, address)) = self.zookeeper.as_ref().zip(zookeeper) {
+            at_any_port(address, |address| self.bind_zookeeper(port.clone(), address))?;
+        }
+        if let Some(folder) = self.folder() {
+            check_folder(folder)?;
+            NameFile::new(folder).check(&self.cluster)?;
+        }
+        if self.secret.is_none() {
+            joining::rehearse(self.folder(), self.join_token.as_deref())?;
+        }
+        at_any_port(listen, bind_link)?;
+        if !may_leave {
+            let mut seeds = self.join.iter().filter_map(|name| name.to_socket_addrs().ok()?.next());
+            seeds.try_for_each(|seed| unprotected("seed", seed))?;
+        }
+        self.http_socket.as_deref().map_or(Ok(()), |socket| check_socket(socket, self.folder()))
+    }
+}
+
+/// Binds a free port at the host of an address. If that fails, the address itself fails for the same reason, and gives the
+/// error that names it.
+fn at_any_port<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> Result<T, Diagnostic>) -> Result<(), Diagnostic> {
+    let mut free = address;
+    free.set_port(0);
+    bind(free).or_else(|_| bind(address)).map(drop)
+}
+
+fn bind_link(addr: SocketAddr) -> Result<TcpListener, Diagnostic> {
+    let refused = |source| actors::StartError::Links(cluster::StartError::Listen { addr, source });
+    TcpListener::bind(addr).map_err(|source| start::node_runtime(refused(source)).diagnostic().clone())
+}
+
+/// Refuses a data folder that the node can neither write nor create.
+fn check_folder(folder: &Path) -> Result<(), Diagnostic> {
+    let existing = folder.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    check_writable(existing).map_err(|cause| {
+        let error = StoreError::Io { doing: "write", path: folder.to_owned(), cause };
+        start::node_runtime(error.into()).diagnostic().clone()
+    })
+}
+
+/// Refuses a path at which the node cannot create its socket. The node creates its data folder before the socket.
+fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
+    let check = || {
+        std::os::unix::net::SocketAddr::from_pathname(socket)?;
+        if socket.symlink_metadata().is_ok_and(|file| !file.file_type().is_socket()) {
+            return Err(io::Error::other("the path is in use"));
+        }
+        let socket = std::path::absolute(socket)?;
+        let folder = socket.parent().unwrap_or(&socket);
+        let is_created = data.map(std::path::absolute).transpose()?.is_some_and(|data| data.starts_with(folder));
+        if is_created && !folder.exists() { Ok(()) } else { check_writable(folder) }
+    };
+    check().map_err(|error| {
+        Diagnostic::new(Code::Config, format!("cannot create the socket {}: {error}", socket.display()))
+            .hint("choose a short path in a folder that exists with --http-socket")
+    })
+}
+
+/// Returns an error if this process cannot create a file in a folder.
+fn check_writable(folder: &Path) -> io::Result<()> {
+    // With the dot, the system refuses a file that is not a folder.
+    Ok(eaccess(&folder.join("."), AccessFlags::W_OK | AccessFlags::X_OK)?)
+}

@@ -1,0 +1,564 @@
+//! Runs the attempts that the worker was granted, on the application's runtime.
+//!
+//! The worker state machine decides which attempt runs and when it loses its right to run. This file only starts and
+//! stops handlers.
+//!
+//! # Invariants
+//!
+//! * Every attempt that ends by itself is reported exactly once. A panic is a failure like any other.
+//! * An attempt that lost its right to run is first cancelled and dropped a moment later. If it still succeeds, the
+//!   success is reported, and the log decides on it. A failure is not reported, because the cancellation caused it.
+//! * A command gets more time, unless another node may begin the task by then. During a graceful shutdown no other node
+//!   may begin it, because the worker keeps the attempt until it has ended here.
+//! * An attempt that exceeds its time limit is stopped in the same way and counts as failed. Its return value is stored
+//!   as its output.
+//! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
+//! * No function here blocks the caller, which is the control plane.
+
+use std::collections::{BTreeMap, HashMap};
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use protocol::Fence;
+use protocol::access::attached_to;
+use protocol::state::Outcome;
+use protocol::wire::MAX_VALUE;
+use protocol::worker::{AbortCause, GRACE, Run};
+use sdk::client::Client;
+use sdk::handler::reports::Reports;
+use sdk::handler::task::RawHandler;
+use sdk::handler::task_cx::{Ending, TaskCx};
+use sdk::handler::task_error::TaskError;
+use sdk::handler::task_logs::TaskLogs;
+use sdk::handler::traces::AttemptSpan;
+use sdk::tasks::attached::Attachments;
+use tokio::runtime::Handle;
+use tokio::sync::SetOnce;
+use tokio_util::sync::CancellationToken;
+
+use crate::tasks::http_workers::HttpWorkers;
+
+/// The handlers of a node and its running attempts.
+pub(crate) struct Handlers {
+    cluster: String,
+    by_kind: BTreeMap<String, Arc<dyn RawHandler>>,
+    runtime: Handle,
+    running: Arc<Running>,
+    /// The parent of the cancellation tokens of all attempts.
+    cancel: CancellationToken,
+    client: ClientPlace,
+    /// Watches the clients of attached tasks.
+    attachments: Option<Arc<Attachments>>,
+    /// The programs that run all other kinds.
+    http_workers: Option<Arc<HttpWorkers>>,
+    /// Stores the output of the attempts.
+    logs: Option<TaskLogs>,
+    /// True if attempts are added to the traces of their tasks.
+    is_tracing: bool,
+}
+
+/// The client for the handlers. It is set when the node is running, and attempts wait for it.
+pub(crate) type ClientPlace = Arc<SetOnce<Client>>;
+
+type Running = Mutex<HashMap<Fence, Stop>>;
+
+/// The signals that stop an attempt.
+#[derive(Clone)]
+struct Stop {
+    ending: Ending,
+    /// Cancelled if another node may begin the task. The attempt then ends within [`GRACE`], even if it was given more
+    /// time before.
+    at_once: CancellationToken,
+}
+
+impl Handlers {
+    /// Creates the executor. Handlers run on `runtime`.
+    pub(crate) fn new(cluster: String, by_kind: BTreeMap<String, Arc<dyn RawHandler>>, runtime: Handle) -> Self {
+        let (running, cancel, client) = (Arc::default(), CancellationToken::new(), Arc::new(SetOnce::new()));
+        Self {
+            cluster,
+            by_kind,
+            runtime,
+            running,
+            cancel,
+            client,
+            attachments: None,
+            http_workers: None,
+            logs: None,
+            is_tracing: false,
+        }
+    }
+
+    /// Enables tasks that end with their client.
+    pub(crate) fn attached(mut self, attachments: Attachments) -> Self {
+        self.attachments = Some(Arc::new(attachments));
+        self
+    }
+
+    /// Passes attempts of other kinds on to these programs.
+    pub(crate) fn relaying_to(mut self, http_workers: Arc<HttpWorkers>) -> Self {
+        self.http_workers = Some(http_workers);
+        self
+    }
+
+    /// Stores the output of the attempts here.
+    pub(crate) fn logging_to(mut self, logs: TaskLogs) -> Self {
+        self.logs = Some(logs);
+        self
+    }
+
+    /// Adds attempts to the traces of their tasks, or not.
+    pub(crate) fn tracing(mut self, is_tracing: bool) -> Self {
+        self.is_tracing = is_tracing;
+        self
+    }
+
+    /// Returns the place into which the node puts its client.
+    pub(crate) fn client(&self) -> ClientPlace {
+        Arc::clone(&self.client)
+    }
+
+    /// Starts an attempt. `finish` is called when the attempt ends by itself.
+    pub(crate) fn start(&self, run: Run, finish: impl FnOnce(Outcome) + Send + 'static) {
+        let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant));
+        let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relay) else {
+            // This should not happen, because the worker offers exactly these kinds.
+            finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
+            return;
+        };
+        let fence = run.grant.fence;
+        let cancel = self.cancel.child_token();
+        let ending = Ending::from(cancel.clone());
+        let stop = Stop { ending: ending.clone(), at_once: self.cancel.child_token() };
+        let at_once = stop.at_once.clone();
+        lock(&self.running).insert(fence, stop);
+        let entry = Entry { fence, running: self.running.clone() };
+        let attachments = self.attachments.clone();
+        let owner = run.grant.once_key.as_deref().and_then(attached_to).zip(attachments.clone());
+        let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
+        let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
+        let reports = Reports::new(log.unwrap_or_default());
+        let until_end = reports.until_end();
+        self.runtime.spawn(async move {
+            // The client is missing only if the node has stopped. Then the outcome cannot be reported.
+            let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
+            let span = if is_tracing {
+                // An attempt that loses its right meanwhile must not begin.
+                let Some(span) = cancel.run_until_cancelled(Box::pin(AttemptSpan::begin(&client, &run))).await else {
+                    return;
+                };
+                span
+            } else {
+                AttemptSpan::default()
+            };
+            let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports).in_trace(span.traceparent());
+            let work = span.around(attend(handler, &cx, run.grant.payload, run.grant.timeout, at_once));
+            let end = match owner {
+                Some((session, attachments)) => attachments.run((session, cx.task()), cx.cancelled(), work).await,
+                None => Some(work.await),
+            };
+            drop(entry);
+            // The log is complete when the cluster learns of the end.
+            drop(until_end);
+            span.end(cx.client(), end.as_ref().and_then(End::outcome));
+            match (end, attachments) {
+                (Some(End::Reported(outcome)), _) => finish(outcome),
+                (Some(End::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), output),
+                _ => {}
+            }
+        });
+    }
+
+    /// Stops an attempt that has lost its right to run.
+    pub(crate) fn abort(&self, fence: Fence, why: AbortCause) {
+        if let Some(Stop { ending, at_once }) = lock(&self.running).get(&fence) {
+            let has_time = match why {
+                AbortCause::Cancelled | AbortCause::TimedOut | AbortCause::Leaving => true,
+                AbortCause::SessionLost => false,
+            };
+            ending.begin(has_time);
+            if !has_time {
+                at_once.cancel();
+            }
+        }
+    }
+}
+
+impl Drop for Handlers {
+    fn drop(&mut self) {
+        self.cancel.cancel();
+    }
+}
+
+/// Runs the handler until it returns, or until shortly after it lost its right to run or exceeded its time limit.
+async fn attend(
+    handler: Arc<dyn RawHandler>,
+    cx: &TaskCx,
+    payload: Bytes,
+    limit: Duration,
+    at_once: CancellationToken,
+) -> End {
+    let work = AssertUnwindSafe(async { handler.run(cx, payload).await }).catch_unwind();
+    let deadline = async {
+        cx.cancelled().await;
+        let hurry = async {
+            at_once.cancelled().await;
+            tokio::time::sleep(GRACE).await;
+        };
+        tokio::select! {
+            () = tokio::time::sleep(cx.grace()) => {}
+            () = hurry => {}
+        }
+    };
+    let late = async {
+        tokio::time::sleep(limit).await;
+        // An attempt that was cancelled before is not late.
+        let is_late = !cx.is_cancelled();
+        if is_late {
+            cx.ending().begin(true);
+        }
+        is_late
+    };
+    let (mut has_limit, mut is_late) = (!limit.is_zero(), false);
+    let (mut work, mut deadline, mut late) = (pin!(work), pin!(deadline), pin!(late));
+    let result = loop {
+        tokio::select! {
+            biased;
+            result = &mut work => break Some(result),
+            () = &mut deadline => break None,
+            late = &mut late, if has_limit => (has_limit, is_late) = (false, late),
+        }
+    };
+    if is_late {
+        let output = match result {
+            Some(Ok(Ok(output))) => output,
+            Some(Ok(Err(error))) => error.into_output(),
+            _ => Bytes::new(),
+        };
+        return End::Reported(failed(TaskError::retry(format!("timed out after {limit:?}")).with_output(output)));
+    }
+    End::Reported(match result {
+        None => return End::Stopped(Bytes::new()),
+        Some(Ok(Err(error))) if cx.is_cancelled() => return End::Stopped(error.into_output()),
+        Some(Err(_)) if cx.is_cancelled() => return End::Stopped(Bytes::new()),
+        Some(Ok(Ok(output))) if output.len() > MAX_VALUE => failed(TaskError::fatal(format!(
+            "the output has {} bytes, more than the {MAX_VALUE} allowed; store it elsewhere and return a reference",
+            output.len()
+        ))),
+        Some(Ok(Ok(output))) => Outcome::Done { output, effects: cx.take_effects() },
+        Some(Ok(Err(error))) => failed(error),
+        Some(Err(panic)) => {
+            failed(TaskError::retry(format!("the handler panicked: {}", actors::panic_message(&*panic))))
+        }
+    })
+}
+
+/// The end of an attempt.
+enum End {
+    /// The attempt ended by itself. The log decides on this outcome.
+    Reported(Outcome),
+    /// The attempt lost its right to run before. This is its output so far.
+    Stopped(Bytes),
+}
+
+impl End {
+    fn outcome(&self) -> Option<&Outcome> {
+        match self {
+            Self::Reported(outcome) => Some(outcome),
+            Self::Stopped(_) => None,
+        }
+    }
+}
+
+/// Removes the attempt from the table when it is dropped.
+struct Entry {
+    fence: Fence,
+    running: Arc<Running>,
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        lock(&self.running).remove(&self.fence);
+    }
+}
+
+fn lock(running: &Running) -> MutexGuard<'_, HashMap<Fence, Stop>> {
+    // No code can panic while it holds this lock. Even then, the table would be consistent.
+    running.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+impl actors::Executor for Handlers {
+    fn start(&self, run: Run, done: actors::Done) {
+        Self::start(self, run, move |outcome| done.finish(outcome));
+    }
+
+    fn abort(&self, fence: Fence, why: AbortCause) {
+        Self::abort(self, fence, why);
+    }
+}
+
+fn failed(error: TaskError) -> Outcome {
+    let message = error.message().chars().take(MESSAGE_MAX).collect();
+    let retry = error.is_retryable();
+    let mut output = error.into_output();
+    output.truncate(MAX_VALUE);
+    Outcome::Failed { message, retry, output }
+}
+
+/// Maximum length of a failure's message, in characters.
+const MESSAGE_MAX: usize = 8 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use futures_util::future::BoxFuture;
+    use protocol::master::Grant;
+    use protocol::state::{Delivery, TaskEffect};
+    use protocol::worker::LAST_WORDS;
+    use protocol::{Attempt, Epoch, SessionId, TaskId};
+    use tokio::sync::{Notify, oneshot};
+
+    use super::*;
+
+    /// A handler that calls a closure.
+    struct Closure<F>(F);
+
+    impl<F> RawHandler for Closure<F>
+    where
+        F: Fn(TaskCx, Bytes) -> BoxFuture<'static, Result<Bytes, TaskError>> + Send + Sync + 'static,
+    {
+        fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+            (self.0)(cx.clone(), payload)
+        }
+    }
+
+    fn handlers<F>(handler: F) -> Handlers
+    where
+        F: Fn(TaskCx, Bytes) -> BoxFuture<'static, Result<Bytes, TaskError>> + Send + Sync + 'static,
+    {
+        let handler: Arc<dyn RawHandler> = Arc::new(Closure(handler));
+        let handlers = Handlers::new("test".into(), [("job".to_owned(), handler)].into(), Handle::current());
+        handlers.client.set(crate::fixtures::idle_client()).expect("it is set once");
+        handlers
+    }
+
+    fn run(kind: &str) -> Run {
+        Run {
+            grant: Grant {
+                attempt: Attempt { task: TaskId(42), number: 2 },
+                fence: Fence(7),
+                session: SessionId(3),
+                kind: kind.into(),
+                payload: Bytes::from_static(b"in"),
+                delivery: Delivery::AtLeastOnce,
+                timeout: Duration::ZERO,
+                once_key: None,
+            },
+            epoch: Epoch(1),
+        }
+    }
+
+    /// Starts an attempt and waits until its handler has notified `begun`.
+    async fn begin(handlers: &Handlers, begun: &Notify) -> oneshot::Receiver<Outcome> {
+        let outcome = start(handlers, "job");
+        begun.notified().await;
+        outcome
+    }
+
+    /// Creates a handler from a closure, and a bell that rings when an attempt has begun.
+    fn ringing<F>(work: F) -> (Handlers, Arc<Notify>)
+    where
+        F: Fn(TaskCx) -> BoxFuture<'static, Result<Bytes, TaskError>> + Send + Sync + 'static,
+    {
+        let begun = Arc::new(Notify::new());
+        let bell = begun.clone();
+        let handlers = handlers(move |cx, _| {
+            let (bell, work) = (bell.clone(), work(cx));
+            async move {
+                bell.notify_one();
+                work.await
+            }
+            .boxed()
+        });
+        (handlers, begun)
+    }
+
+    fn start(handlers: &Handlers, kind: &str) -> oneshot::Receiver<Outcome> {
+        start_run(handlers, run(kind))
+    }
+
+    /// Starts an attempt that may run for this long.
+    fn start_limited(handlers: &Handlers, limit: Duration) -> oneshot::Receiver<Outcome> {
+        let mut run = run("job");
+        run.grant.timeout = limit;
+        start_run(handlers, run)
+    }
+
+    fn start_run(handlers: &Handlers, run: Run) -> oneshot::Receiver<Outcome> {
+        let (sender, receiver) = oneshot::channel();
+        handlers.start(run, move |outcome| drop(sender.send(outcome)));
+        receiver
+    }
+
+    #[tokio::test]
+    async fn an_attempt_reports_what_its_handler_returned() {
+        let handlers = handlers(|cx, payload| {
+            async move {
+                assert_eq!(cx.once_key(), "test/t42");
+                Ok(payload)
+            }
+            .boxed()
+        });
+        assert_eq!(start(&handlers, "job").await, Ok(Outcome::done(Bytes::from_static(b"in"))));
+        assert!(lock(&handlers.running).is_empty());
+    }
+
+    #[tokio::test]
+    async fn effects_go_with_a_success_and_with_nothing_else() {
+        let handlers = handlers(|cx, _| {
+            async move {
+                cx.effects().add("n", 1)?;
+                Ok(Bytes::new())
+            }
+            .boxed()
+        });
+        let effects = vec![TaskEffect::Add { counter: "n".into(), by: 1 }];
+        assert_eq!(start(&handlers, "job").await, Ok(Outcome::Done { output: Bytes::new(), effects }));
+        let handlers = self::handlers(|cx, _| {
+            async move {
+                cx.effects().add("n", 1)?.add("", 1)?;
+                Ok(Bytes::new())
+            }
+            .boxed()
+        });
+        let Ok(Outcome::Failed { message, retry, .. }) = start(&handlers, "job").await else { panic!("not failed") };
+        assert_eq!((message.as_str(), retry), ("the name of a key or counter must not be empty", false));
+    }
+
+    #[tokio::test]
+    async fn a_panicking_handler_is_a_failed_attempt() {
+        let handlers = handlers(|_, _| async { panic!("no {}", "luck") }.boxed());
+        let Ok(Outcome::Failed { message, retry, .. }) = start(&handlers, "job").await else { panic!("not failed") };
+        assert_eq!((message.as_str(), retry), ("the handler panicked: no luck", true));
+    }
+
+    #[tokio::test]
+    async fn an_unknown_kind_is_a_final_failure() {
+        let handlers = handlers(|_, payload| async { Ok(payload) }.boxed());
+        assert!(matches!(start(&handlers, "else").await, Ok(Outcome::Failed { retry: false, .. })));
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_attempt_is_told_then_dropped_and_reports_nothing() {
+        struct Told(Arc<AtomicBool>);
+        impl Drop for Told {
+            fn drop(&mut self) {
+                self.0.store(true, Ordering::SeqCst);
+            }
+        }
+        let (dropped, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(Notify::new()));
+        let (flag, bell) = (dropped.clone(), begun.clone());
+        let handlers = handlers(move |_, _| {
+            let (told, bell) = (Told(flag.clone()), bell.clone());
+            async move {
+                let _told = told;
+                bell.notify_one();
+                std::future::pending::<()>().await; // ignores its cancellation
+                Ok(Bytes::new())
+            }
+            .boxed()
+        });
+        let outcome = begin(&handlers, &begun).await;
+        handlers.abort(Fence(7), AbortCause::SessionLost);
+        assert!(outcome.await.is_err(), "nothing is reported");
+        assert!(dropped.load(Ordering::SeqCst));
+    }
+
+    #[tokio::test]
+    async fn a_command_has_time_to_end_with_its_node_but_not_when_another_node_may_begin() {
+        let (handlers, begun) = ringing(|cx| {
+            cx.need_time(); // as commands do
+            std::future::pending().boxed()
+        });
+        for (causes, has_time) in [
+            (&[AbortCause::Leaving][..], true),
+            (&[AbortCause::SessionLost], false),
+            (&[AbortCause::Leaving, AbortCause::SessionLost], false),
+        ] {
+            let outcome = begin(&handlers, &begun).await;
+            let start = std::time::Instant::now();
+            causes.iter().for_each(|why| handlers.abort(Fence(7), *why));
+            assert!(outcome.await.is_err(), "nothing is reported");
+            assert_eq!(start.elapsed() >= LAST_WORDS, has_time, "{causes:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_attempt_that_runs_too_long_is_told_so_and_keeps_its_output() {
+        let handlers = handlers(|cx, _| {
+            async move {
+                cx.cancelled().await;
+                Err(TaskError::fatal("stopped").with_output("half"))
+            }
+            .boxed()
+        });
+        let outcome = start_limited(&handlers, Duration::from_millis(20));
+        let (message, output) = ("timed out after 20ms".to_owned(), Bytes::from_static(b"half"));
+        assert_eq!(outcome.await, Ok(Outcome::Failed { message, retry: true, output }));
+    }
+
+    #[tokio::test]
+    async fn the_time_limit_of_a_cancelled_attempt_is_no_failure() {
+        let (handlers, begun) = ringing(|cx| {
+            async move {
+                cx.cancelled().await;
+                tokio::time::sleep(Duration::from_millis(1200)).await;
+                Err(TaskError::fatal("stopped"))
+            }
+            .boxed()
+        });
+        let outcome = start_limited(&handlers, Duration::from_secs(1));
+        begun.notified().await;
+        handlers.abort(Fence(7), AbortCause::Cancelled);
+        assert!(outcome.await.is_err(), "nothing is reported");
+    }
+
+    #[tokio::test]
+    async fn no_attempt_outlives_what_started_it() {
+        let (handlers, begun) = ringing(|cx| {
+            async move {
+                cx.cancelled().await;
+                std::future::pending().await // ignores it
+            }
+            .boxed()
+        });
+        let outcome = begin(&handlers, &begun).await;
+        drop(handlers);
+        assert!(outcome.await.is_err(), "the handler is dropped, and nothing is reported");
+    }
+
+    #[tokio::test]
+    async fn a_success_reached_in_spite_of_the_cancellation_is_still_reported() {
+        let (handlers, begun) = ringing(|cx| {
+            async move {
+                cx.cancelled().await;
+                Ok(Bytes::from_static(b"done"))
+            }
+            .boxed()
+        });
+        let outcome = begin(&handlers, &begun).await;
+        handlers.abort(Fence(7), AbortCause::Cancelled);
+        assert_eq!(outcome.await, Ok(Outcome::done(Bytes::from_static(b"done"))));
+    }
+
+    #[tokio::test]
+    async fn an_output_larger_than_allowed_is_a_final_failure() {
+        let handlers = handlers(|_, _| async { Ok(Bytes::from(vec![0; MAX_VALUE + 1])) }.boxed());
+        assert!(matches!(start(&handlers, "job").await, Ok(Outcome::Failed { retry: false, .. })));
+    }
+}

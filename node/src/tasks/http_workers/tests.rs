@@ -1,0 +1,253 @@
+//! Tests of the table of HTTP workers, without a cluster and without HTTP.
+
+use protocol::worker::Run;
+use protocol::{Attempt, Epoch, SessionId, TaskId};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+
+struct Fixture {
+    workers: Arc<HttpWorkers>,
+    told: Arc<Mutex<Vec<Input>>>,
+    revoked: CancellationToken,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let own = Offer { slots: 1, kinds: ["exec".to_owned()].into(), ..Offer::default() };
+        let (workers, told) = (Arc::new(HttpWorkers::new(&own)), Arc::new(Mutex::new(Vec::new())));
+        let heard = told.clone();
+        workers.connect(move |input| heard.lock().unwrap().push(input));
+        Self { workers, told, revoked: CancellationToken::new() }
+    }
+
+    fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
+        let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
+        let revocation = self.revoked.clone().cancelled_owned().boxed();
+        self.workers.register(Registration { kinds, slots, ttl, token: None, revocation })
+    }
+
+    /// Starts an attempt of this kind.
+    fn start(&self, fence: u64, cancel: CancellationToken) -> JoinHandle<Result<Bytes, TaskError>> {
+        self.start_again(fence, 1, cancel)
+    }
+
+    fn start_again(&self, fence: u64, number: u32, cancel: CancellationToken) -> JoinHandle<Result<Bytes, TaskError>> {
+        let grant = Grant {
+            attempt: Attempt { task: TaskId(fence), number },
+            fence: Fence(fence),
+            session: SessionId(3),
+            kind: "resize".into(),
+            payload: Bytes::from_static(b"in"),
+            delivery: Delivery::AtLeastOnce,
+            timeout: Duration::ZERO,
+            once_key: None,
+        };
+        let handler = self.workers.handler(&grant);
+        let payload = grant.payload.clone();
+        let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "test", cancel, crate::fixtures::idle_client());
+        tokio::spawn(async move { handler.run(&cx, payload).await })
+    }
+
+    async fn fetch(&self, id: &str, held: &[Fence]) -> Vec<Fence> {
+        self.poll(id, Some(held), None, LONG).await
+    }
+
+    async fn poll(&self, id: &str, held: Option<&[Fence]>, key: Option<&str>, wait: Duration) -> Vec<Fence> {
+        let fetched = self.workers.fetch(id, Poll { held, key, max: 9 }, wait, allow).await.unwrap();
+        fetched.iter().map(|attempt| attempt.cx.fence()).collect()
+    }
+
+    fn lost(&self) -> Vec<Input> {
+        let told = self.told.lock().unwrap();
+        told.iter().filter(|input| matches!(input, Input::Lost { .. })).cloned().collect()
+    }
+}
+
+const LONG: Duration = Duration::from_secs(60);
+
+async fn allow() -> Result<(), Diagnostic> {
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_waiting_worker_whose_token_is_revoked_takes_nothing() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let refuse = || async { Err(Diagnostic::new(Code::Unauthorized, "the token was revoked")) };
+    let attempt = fixture.start(1, CancellationToken::new());
+    let refused = fixture.workers.fetch(&id, Poll { held: None, key: None, max: 1 }, LONG, refuse).await;
+    assert_eq!(refused.err().map(|error| error.code), Some(Code::Unauthorized));
+    fixture.revoked.cancel();
+    assert!(attempt.await.unwrap().is_err());
+    assert_eq!(fixture.lost(), [Input::Lost { fence: Fence(1), may_have_started: false }]);
+}
+
+#[tokio::test]
+async fn a_worker_fetches_an_attempt_and_its_result_counts_once() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 2, LONG).unwrap();
+    let share = Share { kinds: ["resize".to_owned()].into(), slots: 2 };
+    assert_eq!(*fixture.told.lock().unwrap(), [Input::Shares(vec![share])]);
+    let attempt = fixture.start(1, CancellationToken::new());
+    assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
+    assert!(!fixture.workers.finish("another", Fence(1), Ok(Bytes::new())));
+    assert!(fixture.workers.finish(&id, Fence(1), Ok("out".into())));
+    assert!(!fixture.workers.finish(&id, Fence(1), Ok("again".into())));
+    assert_eq!(attempt.await.unwrap(), Ok("out".into()));
+}
+
+#[tokio::test]
+async fn an_attempt_that_the_next_poll_does_not_name_is_handed_back_and_not_out() {
+    for (first, second) in [(None, None), (Some("a"), Some("b")), (Some("a"), None)] {
+        let fixture = Fixture::new();
+        let id = fixture.register(&["resize"], 2, LONG).unwrap();
+        let attempt = fixture.start(1, CancellationToken::new());
+        assert_eq!(fixture.poll(&id, Some(&[]), first, LONG).await, [Fence(1)]);
+        assert_eq!(fixture.poll(&id, Some(&[]), second, Duration::ZERO).await, []);
+        assert_eq!(fixture.lost(), [Input::Lost { fence: Fence(1), may_have_started: true }]);
+        assert!(attempt.await.unwrap().is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_poll_gets_its_attempt_again_until_that_has_begun() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let attempt = fixture.start(1, CancellationToken::new());
+    for _ in 0..2 {
+        assert_eq!(fixture.poll(&id, Some(&[]), Some("a"), LONG).await, [Fence(1)]);
+    }
+    assert_eq!(fixture.workers.stopped(&id, &[Fence(1)], Duration::ZERO).await, []);
+    assert_eq!(fixture.poll(&id, Some(&[]), Some("a"), Duration::ZERO).await, []);
+    assert!(attempt.await.unwrap().unwrap_err().message().contains("has dropped the attempt"));
+    assert_eq!(fixture.lost(), [], "it counts as a failure");
+}
+
+#[tokio::test]
+async fn a_poll_that_the_worker_has_given_up_takes_and_ends_nothing() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 2, LONG).unwrap();
+    let mut old = pin!(fixture.fetch(&id, &[]));
+    assert!(old.as_mut().now_or_never().is_none());
+    let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
+    let poll = Poll { held: Some(&[]), key: None, max: 1 };
+    assert_eq!(fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap().len(), 1);
+    assert_eq!(old.await, []);
+    assert_eq!(fixture.fetch(&id, &[Fence(1)]).await, [Fence(2)]);
+    assert_eq!(fixture.lost(), []);
+    attempts.iter().for_each(JoinHandle::abort);
+}
+
+#[tokio::test]
+async fn a_poll_without_a_key_gets_and_ends_nothing_while_it_names_a_reported_attempt() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 2, LONG).unwrap();
+    let _first = fixture.start(1, CancellationToken::new());
+    let held = fixture.fetch(&id, &[]).await;
+    assert!(fixture.workers.finish(&id, Fence(1), Ok(Bytes::new())));
+    let second = fixture.start(2, CancellationToken::new());
+    assert_eq!(fixture.fetch(&id, &held).await, []);
+    assert_eq!(fixture.poll(&id, Some(&held), Some("a"), LONG).await, [Fence(2)]);
+    assert_eq!(fixture.poll(&id, Some(&held), None, Duration::ZERO).await, []);
+    assert_eq!(fixture.lost(), [], "it may have been overtaken");
+    second.abort();
+}
+
+#[tokio::test]
+async fn a_worker_gets_no_more_than_its_slots() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
+    let first = fixture.fetch(&id, &[]).await;
+    assert_eq!(first.len(), 1);
+    assert!(fixture.poll(&id, Some(&first), None, Duration::ZERO).await.is_empty());
+    assert!(fixture.workers.finish(&id, first[0], Ok(Bytes::new())));
+    let second = fixture.fetch(&id, &[]).await;
+    assert!(second.len() == 1 && second != first);
+    attempts.iter().for_each(JoinHandle::abort);
+}
+
+#[tokio::test]
+async fn the_attempts_of_a_silent_worker_are_handed_back_and_its_result_is_refused() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, Duration::ZERO).unwrap();
+    let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
+    let fetched = fixture.fetch(&id, &[]).await[0];
+    for attempt in attempts {
+        assert!(attempt.await.unwrap().is_err());
+    }
+    assert_eq!(
+        fixture.lost(),
+        [1, 2].map(|fence| {
+            let fence = Fence(fence);
+            Input::Lost { fence, may_have_started: fence == fetched }
+        })
+    );
+    assert_eq!(fixture.told.lock().unwrap().last(), Some(&Input::Shares(Vec::new())));
+    assert!(!fixture.workers.finish(&id, fetched, Ok(Bytes::new())));
+    assert_eq!(fixture.workers.touch(&id, None).unwrap_err().code, Code::NotFound);
+}
+
+#[tokio::test]
+async fn a_task_that_lost_many_workers_fails() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let attempt = fixture.start_again(1, FREE_LOSSES, CancellationToken::new());
+    fixture.fetch(&id, &[]).await;
+    fixture.workers.remove(&id);
+    assert!(attempt.await.unwrap().unwrap_err().is_retryable());
+    assert_eq!(fixture.lost(), [], "the failure is reported instead");
+}
+
+#[tokio::test]
+async fn a_worker_learns_that_an_attempt_must_stop() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let cancel = CancellationToken::new();
+    let attempt = fixture.start(1, cancel.clone());
+    let held = fixture.fetch(&id, &[]).await;
+    assert_eq!(fixture.workers.stopped(&id, &held, Duration::ZERO).await, []);
+    cancel.cancel();
+    assert_eq!(fixture.workers.stopped(&id, &held, LONG).await, held);
+    assert_eq!(fixture.workers.stopped(&id, &[Fence(9)], LONG).await, [Fence(9)], "it never had this one");
+    attempt.abort();
+}
+
+#[tokio::test]
+async fn a_worker_that_drains_keeps_what_it_has_and_the_rest_is_handed_back() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let first = fixture.start(1, CancellationToken::new());
+    assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
+    fixture.workers.drain(&id);
+    assert!(fixture.start(2, CancellationToken::new()).await.unwrap().is_err());
+    assert_eq!(fixture.lost(), [Input::Lost { fence: Fence(2), may_have_started: false }]);
+    assert!(fixture.workers.finish(&id, Fence(1), Ok(Bytes::new())));
+    assert!(first.await.unwrap().is_ok());
+}
+
+#[tokio::test]
+async fn what_the_node_runs_itself_or_has_no_room_for_is_refused() {
+    let fixture = Fixture::new();
+    let refusal = |kinds: &[&str], slots| fixture.register(kinds, slots, LONG).unwrap_err();
+    assert!(refusal(&["exec"], 1).message.contains("runs the kind `exec` itself"));
+    for (kinds, slots) in [(&[][..], 1), (&["a"][..], 0), (&["a"][..], SLOTS_MAX + 1), (&[""][..], 1)] {
+        assert_eq!(refusal(kinds, slots).code, Code::Invalid, "{kinds:?} {slots}");
+    }
+    let many: Vec<String> = (0..=KINDS_MAX).map(|kind| kind.to_string()).collect();
+    let many: Vec<&str> = many.iter().map(String::as_str).collect();
+    assert_eq!(refusal(&many, 1).code, Code::Quota);
+}
+
+#[tokio::test]
+async fn workers_with_a_kind_in_common_share_their_slots() {
+    let fixture = Fixture::new();
+    for (kinds, slots) in [(&["a", "b"][..], 1), (&["c"][..], 2), (&["b"][..], 4)] {
+        fixture.register(kinds, slots, LONG).unwrap();
+    }
+    let share = |kinds: &[&str], slots| Share { kinds: kinds.iter().map(|&kind| kind.to_owned()).collect(), slots };
+    let last = fixture.told.lock().unwrap().last().cloned();
+    assert_eq!(last, Some(Input::Shares(vec![share(&["a", "b"], 5), share(&["c"], 2)])));
+}

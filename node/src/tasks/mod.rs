@@ -1,0 +1,6 @@
+//! Tasks: their submission, their rules and their workers.
+
+pub mod builtin;
+pub(crate) mod executor;
+pub(crate) mod http_workers;
+pub(crate) mod timekeeper;

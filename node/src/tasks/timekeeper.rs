@@ -1,0 +1,113 @@
+//! Dates for the cluster: the node of the master tells the state which date it is, and proposes the ticks of schedules.
+//!
+//! The clock of the cluster counts only while there is a master, so it does not know the date. This node knows it from its
+//! wall clock, and tells it if a task waits for a date.
+//!
+//! # Invariants
+//!
+//! * Two nodes that both take themselves for the master's do no harm: the state accepts each tick once.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant, SystemTime};
+
+use actors::Mastership;
+use api::cron;
+use protocol::state::{Agenda, Answer, Operation, Query};
+use protocol::version::Version;
+use protocol::{NodeId, UnixTime};
+use sdk::client::{Client, unexpected};
+use sdk::error::Error;
+use sdk::tasks::schedules::unix_time;
+use tokio::sync::watch;
+
+/// Does this work while `node` is the master's, until the node has ended.
+pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Receiver<Mastership>) {
+    while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
+        let mut keeper = Timekeeper { client: client.clone(), told: None, refused: HashMap::new() };
+        // The clock of the cluster may stand still between two terms of this node, so each term tells the date again.
+        let epoch = mastership.borrow().epoch;
+        let is_same_term = |now: &Mastership| now.epoch == epoch && now.is_master(node);
+        while is_same_term(&mastership.borrow()) {
+            let pause = keeper.work().await.unwrap_or(LOOK);
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+/// The work during one term as master.
+struct Timekeeper {
+    client: Client,
+    /// The date that was told last, and when.
+    told: Option<(UnixTime, Instant)>,
+    /// Schedules whose ticks were refused, for example because the cluster is full, and when.
+    refused: HashMap<String, Instant>,
+}
+
+impl Timekeeper {
+    /// Does everything that is due. Returns the time until the next look.
+    async fn work(&mut self) -> Result<Duration, Error> {
+        if !self.client.has_reached(Version::LARGE_BACKLOG).await {
+            return Ok(LOOK);
+        }
+        let Agenda { has_dates, ticks } = match self.client.read(Query::Agenda).await? {
+            Answer::Agenda(agenda) => agenda,
+            other => return Err(unexpected(&other)),
+        };
+        if has_dates {
+            self.tell_date().await?;
+        }
+        self.refused.retain(|_, at| at.elapsed() < REFUSED_PAUSE);
+        let now = unix_time(SystemTime::now());
+        for tick in &ticks {
+            if self.refused.contains_key(&tick.name) {
+                continue;
+            }
+            let Some(operation) = tick.due(now, cron::next) else {
+                if tick.next <= now {
+                    tracing::warn!(schedule = %tick.name, "no next date was found; is the time zone known here?");
+                    self.refused.insert(tick.name.clone(), Instant::now());
+                }
+                continue;
+            };
+            match self.client.write(Operation::Schedule(operation)).await {
+                // Another node was faster, or the schedule was changed.
+                Ok(_) | Err(Error::Conflict { .. } | Error::NotFound) => {}
+                Err(error) if error.is_retryable() => return Err(error),
+                Err(error) => {
+                    tracing::warn!(schedule = %tick.name, %error, "a schedule could not submit its task; this is tried again");
+                    self.refused.insert(tick.name.clone(), Instant::now());
+                }
+            }
+        }
+        let now = unix_time(SystemTime::now());
+        let next = ticks.iter().map(|tick| tick.next).find(|next| *next > now);
+        Ok(next.map_or(LOOK, |next| Duration::from_millis(next.0 - now.0).min(LOOK)))
+    }
+
+    /// Tells the date, unless the cluster can compute it from what it was told last.
+    async fn tell_date(&mut self) -> Result<(), Error> {
+        let date = unix_time(SystemTime::now());
+        if let Some((told, at)) = self.told {
+            let computed = told.0.saturating_add(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX));
+            if computed.abs_diff(date.0) <= ERROR_MS && at.elapsed() < TELL_AGAIN {
+                return Ok(());
+            }
+        }
+        let at = Instant::now();
+        self.client.write(Operation::SetDate(date)).await?;
+        self.told = Some((date, at));
+        Ok(())
+    }
+}
+
+/// The longest time between two looks at the schedules. A new schedule or date is noticed after this time.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// The error of the stored date that is corrected, in milliseconds.
+const ERROR_MS: u64 = 100;
+
+/// The time after which the date is told again, because clocks drift.
+const TELL_AGAIN: Duration = Duration::from_secs(60);
+
+/// The time after which a refused tick is proposed again.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
