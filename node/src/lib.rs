@@ -90,6 +90,7 @@ mod forms;
 #[doc(hidden)]
 pub mod http;
 mod node;
+mod start_errors;
 mod tasks;
 pub mod testing;
 mod zookeeper;

@@ -25,7 +25,7 @@ use crate::cluster::member_tags::{CLUSTER, FORGETFUL, HTTP, NAME, PART, foreign_
 use crate::cluster::members::Sightings;
 use crate::cluster::node_access::{Identity, Member};
 use crate::cluster::secrets;
-use crate::node::start_errors;
+use crate::start_errors;
 
 /// The settings of a node that membership needs.
 pub(crate) struct Settings<'a> {

@@ -34,7 +34,6 @@ pub(crate) mod builder;
 mod inside;
 mod launch;
 mod local;
-pub(crate) mod start_errors;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,6 +59,7 @@ use crate::cluster::node_access::NodeAccess;
 use crate::cluster::readiness;
 use crate::cluster::readiness_state::DISK_MAX;
 use crate::http::Server;
+pub(crate) use crate::start_errors;
 use crate::zookeeper;
 
 /// A running node.

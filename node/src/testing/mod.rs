@@ -33,7 +33,8 @@ use sdk::start;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::node::{Local, builder, start_errors};
+use crate::node::{Local, builder};
+use crate::start_errors;
 use crate::tasks::executor::Handlers;
 
 /// A cluster in this process. Its nodes are numbered from zero.

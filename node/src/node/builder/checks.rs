@@ -20,7 +20,8 @@ use security::Keyring;
 use super::{Builder, SNAPSHOT_EVERY_MIN, Wrapping};
 use crate::cluster::joining;
 use crate::http::access::protection;
-use crate::node::{Plan, start_errors};
+use crate::node::Plan;
+use crate::start_errors;
 use crate::zookeeper::{self, ZooKeeperPort};
 
 /// The values that follow from valid settings.
