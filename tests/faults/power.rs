@@ -1,43 +1,40 @@
 //! Test of a power failure on all nodes at once. All data that was not synced is lost, both in files and in folders.
 //!
-//! The nodes keep their data on a file system that loses data in this way: `losefs.py`, a program next to this
-//! repository, or at the path in `TENURE_LOSEFS`. It needs root, `/dev/fuse` and Python 3. Without them, the test
-//! prints that it was skipped. If the variable is set, the test fails instead, so that no machine skips it by mistake.
-//! `TENURE_LOSEFS=skip` always skips it. `TENURE_POWER_SEEDS` selects the seeds: their number, or a range like
-//! `100..200`.
+//! The nodes keep their data on a file system that loses data in this way: the program in `losefs/`. It needs Python
+//! 3.11, root and `/dev/fuse`. Without root and the device, the tests report that they are left out, or fail if
+//! `TENURE_NETNS=require`. `TENURE_POWER_SEEDS` selects the seeds: their number, or a range like `100..200`.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read as _, Write as _};
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::ops::Range;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{PATIENCE, Running, TestCluster, put, skipped};
+use crate::support::{TestCluster, put, skipped};
 
 #[test]
 fn a_cluster_whose_power_fails_at_any_moment_comes_back_with_every_acknowledged_write() {
-    let Some(tool) = tool() else { return };
+    if !can_mount() {
+        return;
+    }
     let (mut cuts, mut acknowledged) = (0, 0);
     for seed in seeds() {
         println!("seed {seed}");
-        let disk = ForgetfulDisk::mount(&tool);
-        let mut cluster =
-            TestCluster::unready(|settings| settings.folder = Some(disk.folder.path().join("disk/cluster")));
+        let mut disk = LossyDisk::mount();
+        fs::create_dir(disk.path("cluster")).expect("the disk works");
+        disk.sync("");
+        let mut cluster = TestCluster::unready(|settings| settings.folder = Some(disk.path("cluster")));
         let writers = Writers::start(&cluster);
         let mut dice = seed;
         for _ in 0..CUTS {
             std::thread::sleep(Duration::from_micros(roll(&mut dice) % MOMENT_MAX_US));
             cluster.processes.kill_all();
             // A disk may have written any of the unsynced data, even half of a page.
-            disk.tell(&if roll(&mut dice).is_multiple_of(2) {
-                "crash".to_owned()
-            } else {
-                format!("crash-some {seed}")
-            });
+            disk.cut_power(roll(&mut dice).is_multiple_of(2).then_some(seed));
             cuts += 1;
             start_again(&mut cluster, writers.count());
         }
@@ -52,11 +49,57 @@ fn a_cluster_whose_power_fails_at_any_moment_comes_back_with_every_acknowledged_
     assert!(acknowledged > 0, "something was acknowledged");
 }
 
+#[test]
+fn the_disk_keeps_only_what_was_synced() {
+    if !can_mount() {
+        return;
+    }
+    let mut disk = LossyDisk::mount();
+    for name in ["overwritten", "removed", "renamed"] {
+        disk.write(name, "old");
+        disk.sync(name);
+    }
+    disk.write("empty", "new");
+    disk.sync("");
+    disk.write("overwritten", "new");
+    disk.write("nameless", "new");
+    disk.sync("nameless");
+    fs::remove_file(disk.path("removed")).expect("it is there");
+    fs::rename(disk.path("renamed"), disk.path("moved")).expect("it is there");
+    assert_eq!(disk.files(), ["empty=new", "moved=old", "nameless=new", "overwritten=new"]);
+    disk.cut_power(None);
+    assert_eq!(disk.files(), ["empty=", "overwritten=old", "removed=old", "renamed=old"]);
+
+    fs::remove_file(disk.path("removed")).expect("it is there");
+    fs::rename(disk.path("renamed"), disk.path("empty")).expect("it is there");
+    disk.sync("");
+    disk.cut_power(None);
+    assert_eq!(disk.files(), ["empty=old", "overwritten=old"]);
+}
+
+#[test]
+fn the_disk_may_keep_a_part_of_a_page() {
+    if !can_mount() {
+        return;
+    }
+    let mut disk = LossyDisk::mount();
+    let mut outcomes = BTreeSet::new();
+    for seed in 0..40 {
+        disk.write("page", &"o".repeat(4096));
+        disk.sync("page");
+        disk.sync("");
+        disk.write("page", &"n".repeat(4096));
+        disk.cut_power(Some(seed));
+        let mut letters = fs::read(disk.path("page")).expect("its name was synced");
+        letters.dedup();
+        outcomes.insert(String::from_utf8(letters).expect("only letters were written"));
+    }
+    assert_eq!(Vec::from_iter(outcomes), ["n", "no", "o"]);
+}
+
 /// Starts all nodes without a join list. A node that died before it could save the list has done nothing yet, and gets
 /// the list again.
 fn start_again(cluster: &mut TestCluster, acknowledged: usize) {
-    // The folder also holds the logs of the nodes. It is lost if no node has synced anything.
-    std::fs::create_dir_all(cluster.processes.folder()).expect("the disk works");
     let mut without_list = 0;
     for place in 0..cluster.processes.len() {
         let folder = cluster.processes.folder().join(cluster.processes.label(place));
@@ -121,73 +164,80 @@ fn lock(keys: &Mutex<BTreeSet<String>>) -> std::sync::MutexGuard<'_, BTreeSet<St
     keys.lock().expect("nobody panics while it is held")
 }
 
-/// A mounted file system that loses its unsynced data on command.
-struct ForgetfulDisk {
-    /// Contains the durable data (`durable`), the mount point (`disk`) and the socket for commands.
+/// A mounted file system that loses its unsynced data on command. It is unmounted when this is dropped.
+struct LossyDisk {
+    server: Child,
+    replies: BufReader<ChildStdout>,
     folder: tempfile::TempDir,
-    _server: Running,
 }
 
-impl ForgetfulDisk {
-    fn mount(tool: &Path) -> Self {
+impl LossyDisk {
+    fn mount() -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let [durable, disk, socket] = ["durable", "disk", "socket"].map(|name| folder.path().join(name));
-        std::fs::create_dir(&durable).and_then(|()| std::fs::create_dir(&disk)).expect("the folder is ours");
-        let server = Command::new("python3").arg(tool).args([&durable, &disk, &socket]).stdin(Stdio::null()).spawn();
-        let mounted = Self { folder, _server: Running(server.expect("python3 is there")) };
-        let begin = Instant::now();
-        // In this mode, names in a folder are lost too, unless the folder was synced.
-        while mounted.ask("strict 1").is_err() {
-            assert!(begin.elapsed() < PATIENCE, "it is not mounted");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        mounted
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/faults/losefs");
+        let mut command = Command::new("python3");
+        command.arg("-B").arg(program).arg(folder.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut server = command.spawn().expect("python3 is there");
+        let replies = BufReader::new(server.stdout.take().expect("it is piped"));
+        let mut disk = Self { server, replies, folder };
+        disk.await_reply();
+        disk
     }
 
-    /// Sends a command and waits until it has been carried out.
-    fn tell(&self, command: &str) {
-        let answer = self.ask(command).expect("it listens");
-        assert_eq!(answer, "ok", "{command}");
+    /// Loses all that was not synced. With a seed, a random part of the unsynced data is kept.
+    fn cut_power(&mut self, seed: Option<u64>) {
+        let command = seed.map_or("cut".to_owned(), |seed| format!("cut {seed}"));
+        writeln!(self.server.stdin.as_ref().expect("it is piped"), "{command}").expect("the file system runs");
+        self.await_reply();
     }
 
-    fn ask(&self, command: &str) -> io::Result<String> {
-        let mut socket = UnixStream::connect(self.folder.path().join("socket"))?;
-        socket.write_all(command.as_bytes())?;
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer)?;
-        Ok(answer)
+    fn await_reply(&mut self) {
+        let mut reply = String::new();
+        self.replies.read_line(&mut reply).expect("the reply is text");
+        assert_eq!(reply, "ok\n", "the file system has ended");
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.path(name), text).expect("the disk works");
+    }
+
+    /// Syncs a file, or the top folder if the name is empty.
+    fn sync(&self, name: &str) {
+        File::open(self.path(name)).and_then(|file| file.sync_all()).expect("the disk works");
+    }
+
+    /// Returns the files of the top folder as `NAME=CONTENT`, sorted.
+    fn files(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.path("")).expect("the disk works").map(|entry| entry.expect("the disk works"));
+        let describe = |entry: fs::DirEntry| {
+            format!("{}={}", entry.file_name().display(), fs::read_to_string(entry.path()).expect("it is text"))
+        };
+        let mut files: Vec<String> = entries.map(describe).collect();
+        files.sort();
+        files
     }
 }
 
-impl Drop for ForgetfulDisk {
+impl Drop for LossyDisk {
     fn drop(&mut self) {
-        // A lazy unmount works even if a process is still ending. The server ends when nothing is mounted.
-        let unmounted = Command::new("umount").arg("-l").arg(self.folder.path().join("disk")).status();
-        if !unmounted.is_ok_and(|status| status.success()) {
-            eprintln!("{} stays mounted", self.folder.path().join("disk").display());
-        }
+        // `wait` closes the server's input, which ends it. An error means that it has already ended.
+        let _ = self.server.wait();
     }
 }
 
-/// Returns the path of the file system's program, if it can be used here.
-fn tool() -> Option<PathBuf> {
-    let told = std::env::var_os("TENURE_LOSEFS").map(PathBuf::from);
-    if told.as_ref().is_some_and(|told| told.as_os_str() == "skip") {
-        skipped("TENURE_LOSEFS=skip");
-        return None;
+/// Returns true if this process can mount a file system. Otherwise reports that the test is left out.
+fn can_mount() -> bool {
+    let can_mount = nix::unistd::geteuid().is_root() && Path::new("/dev/fuse").exists();
+    if !can_mount {
+        let why = "mounting a file system needs root and /dev/fuse";
+        assert!(!std::env::var("TENURE_NETNS").is_ok_and(|word| word == "require"), "{why}");
+        skipped(why);
     }
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/tools/losefs.py");
-    let tool = told.clone().unwrap_or(beside);
-    let lacks = if !tool.is_file() {
-        format!("there is no {}", tool.display())
-    } else if !nix::unistd::geteuid().is_root() || !Path::new("/dev/fuse").exists() {
-        "mounting a file system needs root and /dev/fuse".to_owned()
-    } else {
-        return Some(tool);
-    };
-    assert!(told.is_none(), "{lacks}");
-    skipped(&lacks);
-    None
+    can_mount
 }
 
 fn seeds() -> Range<u64> {
