@@ -1,7 +1,6 @@
 //! Data of earlier releases. Every later release must open it whole.
 //!
-//! `tests/data` has one data folder of a single voter for each format since 7. `docs/operating/operations.md` names the releases.
-//! The data of format 6 is not a part of this repository; `.ci/run` checks it.
+//! `tests/data` has one data folder of a single voter for each format since 6. `docs/operating/operations.md` names the releases.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,6 +11,21 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{TestCluster, command};
+
+#[test]
+fn data_of_format_6_opens_whole() {
+    check(&Opened::from("format-6.tar.gz").cluster);
+}
+
+#[test]
+fn data_of_format_6_opens_whole_after_a_kill() {
+    check(&Opened::from("format-6-killed.tar.gz").cluster);
+}
+
+#[test]
+fn data_of_format_6_opens_whole_with_a_snapshot() {
+    check(&Opened::from("format-6-snapshot.tar.gz").cluster);
+}
 
 #[test]
 fn data_of_format_7_opens_whole() {
