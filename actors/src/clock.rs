@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use protocol::Nanos;
 
-use crate::os;
-
 /// The clock of one node: the machine's clock, or for tests a clock with another rate. Cheap to clone; all clones show
 /// the same time.
 #[derive(Clone, Debug, Default)]
@@ -71,13 +69,9 @@ fn lock(rated: &Mutex<Rated>) -> std::sync::MutexGuard<'_, Rated> {
 /// No clock of Linux counts the time in which a hypervisor has paused a virtual machine. Only lease reads and the
 /// guards of rights depend on this clock. Writes, fences and results do not ("Known limits" in
 /// `docs/internals/protocol.md`).
-///
-/// # Panics
-///
-/// If the system has no such clock. Linux has had it since 2.6.39.
 #[must_use]
 pub fn now() -> Nanos {
-    Nanos(u64::try_from(os::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))
+    Nanos(u64::try_from(platform::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))
 }
 
 /// Returns the milliseconds since 1970 by the wall clock. Only for incarnations and for people.

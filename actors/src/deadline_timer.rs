@@ -1,22 +1,12 @@
 //! The timer of a driver, for the next deadline of its state machine.
-//!
-//! It is a timer of the kernel, not of tokio. Tokio wakes its thread twice for most timers of more than a few
-//! milliseconds, and once more whenever a timer becomes the earliest one. Those wake-ups would be most of the cost of
-//! an idle leader. This timer also uses the clock of the state machines, which runs while the machine sleeps.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use platform::Timer;
 use protocol::Nanos;
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
-};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
-use tokio::task::AbortHandle;
 
 use crate::clock::Clock;
 
@@ -29,13 +19,8 @@ pub(crate) struct DeadlineTimer {
     set: Option<Nanos>,
     /// The time before which the timer is not postponed again.
     stays_until: Nanos,
-    timer: Arc<Timer>,
-    ringer: AbortHandle,
-}
-
-struct Timer {
-    fd: AsyncFd<OwnedFd>,
-    has_rung: AtomicBool,
+    timer: Box<dyn Timer>,
+    has_rung: Arc<AtomicBool>,
 }
 
 impl DeadlineTimer {
@@ -45,31 +30,19 @@ impl DeadlineTimer {
     ///
     /// The system has no timer left.
     pub(crate) fn new(ring: impl Fn() + Send + 'static) -> io::Result<Self> {
-        let fd = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
-        #[expect(
-            deprecated,
-            reason = "its successor is unsafe; the timer is owned by what waits for it and never lent"
-        )]
-        let fd = AsyncFd::with_interest(fd, Interest::READABLE)?;
-        let timer = Arc::new(Timer { fd, has_rung: AtomicBool::new(false) });
-        let ringer = tokio::spawn({
-            let timer = timer.clone();
-            async move {
-                // Tokio learns of each expiry, so nothing needs to be read.
-                while let Ok(mut due) = timer.fd.readable().await {
-                    due.clear_ready();
-                    timer.has_rung.store(true, Ordering::Relaxed);
-                    ring();
-                }
-            }
-        });
-        Ok(Self { set: None, stays_until: Nanos(0), timer, ringer: ringer.abort_handle() })
+        let has_rung = Arc::new(AtomicBool::new(false));
+        let noted = has_rung.clone();
+        let timer = platform::system().timer(Box::new(move || {
+            noted.store(true, Ordering::Relaxed);
+            ring();
+        }))?;
+        Ok(Self { set: None, stays_until: Nanos(0), timer, has_rung })
     }
 
     /// Sets the timer for `deadline`. It may ring earlier, and must then be set again. A deadline in the past is due in
     /// a millisecond.
     pub(crate) fn set(&mut self, deadline: Nanos, clock: &Clock) {
-        if self.timer.has_rung.swap(false, Ordering::Relaxed) {
+        if self.has_rung.swap(false, Ordering::Relaxed) {
             self.set = None;
         }
         if deadline == Nanos::NEVER {
@@ -84,19 +57,7 @@ impl DeadlineTimer {
             self.stays_until = now + EARLY;
         }
         self.set = Some(deadline);
-        let wait = clock.until(deadline).clamp(SOONEST, LATEST);
-        let once = Itimerspec {
-            it_interval: Timespec::default(),
-            it_value: Timespec::try_from(wait).expect("the longest wait is within what a timer takes"),
-        };
-        timerfd_settime(&self.timer.fd, TimerfdTimerFlags::empty(), &once)
-            .expect("a timer of ours takes any valid time");
-    }
-}
-
-impl Drop for DeadlineTimer {
-    fn drop(&mut self) {
-        self.ringer.abort();
+        self.timer.set(clock.until(deadline).clamp(SOONEST, LATEST));
     }
 }
 

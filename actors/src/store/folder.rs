@@ -9,10 +9,8 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-
-use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
 use super::{StoreError, recovery, spare};
 
@@ -114,15 +112,8 @@ impl Folder {
 }
 
 /// Returns the device and the inode of a file.
-///
-/// It does not ask for the times of the file. Since Linux 6.13, the next write would then store a new time, and its fsync
-/// would take a third longer.
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
-    match statx(CWD, path, AtFlags::empty(), StatxFlags::INO) {
-        Ok(file) => Ok((makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino)),
-        // Old kernels and some containers have no `statx`.
-        Err(_) => fs::metadata(path).map(|file| (file.dev(), file.ino())),
-    }
+    platform::system().stat(path).map(|file| file.identity)
 }
 
 /// Creates `path` and its missing parents. Each is durable before the next one is created in it.

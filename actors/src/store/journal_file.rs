@@ -9,7 +9,6 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::time::Instant;
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use redb::StorageBackend;
 
 /// The open file.
@@ -24,7 +23,7 @@ impl StorageBackend for JournalFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.0.read_exact_at(out, offset)?;
         // Data that is not synced yet stays in memory. If the kernel ignores this advice, commits are slow but correct.
-        let _ = posix_fadvise(&self.0, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        platform::system().drop_cache(&self.0);
         Ok(())
     }
 

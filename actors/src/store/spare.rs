@@ -19,7 +19,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
-use rustix::fs::{AtFlags, CWD, FallocateFlags, StatxFlags, fallocate, statvfs, statx};
+use rustix::fs::statvfs;
 
 /// The amount by which the free space of a disk is below the reserve for the log.
 ///
@@ -39,9 +39,8 @@ impl Shortage {
     pub fn of(data: &Path, adding: u64) -> Self {
         let Ok(disk) = statvfs(data) else { return Self::default() };
         let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        // Asking for the times of the log would slow down its next fsync.
-        let log = statx(CWD, data.join(super::disk::FILE), AtFlags::empty(), StatxFlags::BLOCKS);
-        let needed = log.map_or(0, |log| log.stx_blocks * BLOCK) + MARGIN.min(size / 4) + adding;
+        let log = platform::system().stat(&data.join(super::disk::FILE));
+        let needed = log.map_or(0, |log| log.blocks * BLOCK) + MARGIN.min(size / 4) + adding;
         Self {
             bytes: if size == 0 { 0 } else { needed.saturating_sub(free) },
             files: MARGIN_FILES.min(disk.f_files / 4).saturating_sub(disk.f_favail),
@@ -112,7 +111,7 @@ fn trim(path: &Path) -> io::Result<()> {
     let file = open(path)?;
     let unused = file.metadata()?.len().saturating_sub(REPORT_MAX);
     if unused > 0 {
-        fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, unused)?;
+        platform::system().free_start(&file, unused)?;
     }
     Ok(())
 }
@@ -291,7 +290,7 @@ mod tests {
         let write = |path: &Path, len| {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             // A file system may compress the content, but not this.
-            File::create(path).and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)).unwrap();
+            File::create(path).and_then(|file| platform::system().allocate(&file, len)).unwrap();
         };
         let trimmed = || {
             trim_reports(data.path());

@@ -39,12 +39,11 @@ impl Disk {
     /// Measures the disk. Writes to a temporary file in the data folder, and removes it.
     pub(super) fn measure(data: &Path) -> Self {
         let folder = existing(data);
-        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let place = folder.canonicalize().unwrap_or_else(|_| folder.clone());
         Self {
             writes: data.is_dir().then(|| write(data)),
             space: space(&folder, data),
-            file_system: file_system(&mounts, &place).map(str::to_owned),
+            file_system: platform::system().file_system(&place),
             folder,
         }
     }
@@ -126,18 +125,6 @@ fn space(folder: &Path, data: &Path) -> io::Result<Space> {
 /// Converts a number whose type depends on the platform.
 fn wide(number: impl Into<u64>) -> u64 {
     number.into()
-}
-
-/// Returns the name of the file system that holds `path`. `mounts` is the content of `/proc/self/mountinfo`.
-fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
-    let mount = |line: &'a str| {
-        let (place, source) = line.split_once(" - ")?;
-        // Blanks in the path are written as octal numbers.
-        let point = place.split(' ').nth(4)?.replace("\\040", " ");
-        path.starts_with(&point).then_some((point.len(), source.split(' ').next()?))
-    };
-    // Of several mounts at the same place, the last one is visible.
-    mounts.lines().filter_map(mount).max_by_key(|(length, _)| *length).map(|(_, name)| name)
 }
 
 /// Judges the durations of writes that were measured here. There is at least one.
@@ -260,15 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_innermost_and_last_mount_holds_a_folder() {
-        let mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
-                      23 22 0:5 / /srv rw shared:3 - xfs /dev/sdb rw\n\
-                      24 22 0:6 / /srv rw - nfs4 host:/srv rw\n\
-                      25 22 0:7 / /my\\040disk rw - tmpfs tmpfs rw\n";
-        for (path, name) in [("/var", "ext4"), ("/srv/a/b", "nfs4"), ("/srvice", "ext4"), ("/my disk/a", "tmpfs")] {
-            assert_eq!(file_system(mounts, Path::new(path)), Some(name), "{path}");
-        }
-        assert_eq!(file_system("", Path::new("/")), None);
+    fn a_file_system_on_another_machine_gets_a_warning() {
         for (name, level) in [("ext4", Level::Ok), ("nfs4", Level::Warning), ("fuse.sshfs", Level::Warning)] {
             assert_eq!(judge_file_system("data", name).level, level, "{name}");
         }

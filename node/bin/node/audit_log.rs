@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
-use nix::unistd::{AccessFlags, eaccess};
+use nix::unistd::AccessFlags;
 use security::audit;
 
 /// The file. Dropping it writes the lines that wait.
@@ -50,11 +50,11 @@ impl AuditLog {
     /// Returns the error that [`AuditLog::start`] would return, without creating the file.
     pub(crate) fn rehearse(path: &Path) -> Result<(), Diagnostic> {
         let allowed = match path.metadata() {
-            Ok(file) if file.is_dir() => Err(nix::Error::EISDIR),
-            Ok(_) => eaccess(path, AccessFlags::W_OK),
-            Err(_) => eaccess(&path.with_file_name("."), AccessFlags::W_OK),
+            Ok(file) if file.is_dir() => Err(nix::Error::EISDIR.into()),
+            Ok(_) => platform::system().check_access(path, AccessFlags::W_OK),
+            Err(_) => platform::system().check_access(&path.with_file_name("."), AccessFlags::W_OK),
         };
-        allowed.map_err(|error| unusable(path, &error.into()))
+        allowed.map_err(|error| unusable(path, &error))
     }
 
     /// Opens the file again, because another program may have moved it.

@@ -9,7 +9,6 @@ use std::process::Command;
 use std::time::Duration;
 use std::{fs, io};
 
-use nix::fcntl::posix_fallocate;
 use tenure::Node;
 
 /// Returns true if a node that has stopped for this reason can still serve reads.
@@ -39,7 +38,7 @@ pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
 fn try_to_write(folder: &Path) -> io::Result<()> {
     let sizes = fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
     let size = sizes.max().unwrap_or(ROOM).min(ROOM);
-    Ok(posix_fallocate(tempfile::tempfile_in(folder)?, 0, size.cast_signed())?)
+    platform::system().allocate(&tempfile::tempfile_in(folder)?, size)
 }
 
 /// The room that is enough for data of any size, in bytes.

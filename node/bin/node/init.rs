@@ -14,7 +14,6 @@ use std::process::{Command, ExitCode};
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
-use nix::sys::signalfd::SignalFd;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use tokio::signal::unix::{SignalKind, signal};
@@ -23,11 +22,11 @@ use tokio::signal::unix::{SignalKind, signal};
 /// process must do the work itself.
 pub(crate) fn run() -> Option<ExitCode> {
     let all = SigSet::all();
-    let signals = SignalFd::new(&all).ok()?;
+    let (next_signal, own_program) = (platform::system().signals(&all).ok()?, platform::system().own_program().ok()?);
     // The second process unblocks the signals for itself (see `main`).
     all.thread_block().ok()?;
     heed_children();
-    let started = Command::new("/proc/self/exe").arg0("tenure").args(std::env::args_os().skip(1)).spawn();
+    let started = Command::new(own_program).arg0("tenure").args(std::env::args_os().skip(1)).spawn();
     let program = started.ok().and_then(|child| i32::try_from(child.id()).ok()).map(Pid::from_raw);
     let Some(program) = program else {
         let _ = all.thread_unblock();
@@ -37,10 +36,8 @@ pub(crate) fn run() -> Option<ExitCode> {
         if let Some(code) = collect(program) {
             return Some(ExitCode::from(code));
         }
-        let Ok(Some(arrived)) = signals.read_signal() else { continue };
-        let signal = i32::try_from(arrived.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok());
         // The program itself gets the signals that a terminal sends.
-        if let Some(signal) = signal.filter(|signal| *signal != Signal::SIGCHLD && arrived.ssi_code != SI_KERNEL) {
+        if let Some(signal) = next_signal().filter(|signal| *signal != Signal::SIGCHLD) {
             let _ = kill(program, signal);
         }
     }
@@ -70,6 +67,3 @@ fn collect(program: Pid) -> Option<u8> {
         }
     }
 }
-
-/// The origin (`si_code`) of a signal that a terminal sends.
-const SI_KERNEL: i32 = 0x80;

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use nix::unistd::Pid;
+
 /// Starts the thread. It ends with the process.
 pub(crate) fn return_freed() {
     let started = std::thread::Builder::new().name("tenure-memory".into()).spawn(|| {
@@ -13,7 +15,7 @@ pub(crate) fn return_freed() {
             std::thread::sleep(pause);
             let before = resident();
             if before >= WORTHWHILE {
-                trim();
+                platform::system().trim_memory();
             }
             let is_useful = before.saturating_sub(resident()) > before / USEFUL_PART;
             pause = if is_useful { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
@@ -26,21 +28,8 @@ pub(crate) fn return_freed() {
 
 /// Returns the resident memory of this process in bytes, or zero if the system does not tell.
 fn resident() -> u64 {
-    let pages = std::fs::read_to_string("/proc/self/statm").ok();
-    let pages = pages.and_then(|text| text.split_whitespace().nth(1)?.parse::<u64>().ok()).unwrap_or(0);
-    pages * rustix::param::page_size() as u64
+    platform::system().resident_bytes(Pid::this()).unwrap_or(0)
 }
-
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "the allocator has no safe interface for this")]
-fn trim() {
-    // SAFETY: The function takes no pointer, and locks the allocator itself.
-    unsafe { libc::malloc_trim(0) };
-}
-
-/// Other allocators return memory by themselves.
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-fn trim() {}
 
 /// The resident memory from which on the allocator is asked, in bytes. A node at rest has less.
 const WORTHWHILE: u64 = 48 * 1024 * 1024;

@@ -309,9 +309,9 @@ async fn report_ready(node: &Node) {
     }
 }
 
-/// Keeps the memory of this process, which contains keys, out of core files and debuggers.
+/// Keeps the memory of this process, which contains keys, out of core files, and on Linux out of debuggers.
 fn forbid_core_files() {
-    if let Err(error) = nix::sys::prctl::set_dumpable(false) {
+    if let Err(error) = platform::system().forbid_core_files() {
         tracing::warn!(%error, "a crash of this process may write its secret into a core file");
     }
 }

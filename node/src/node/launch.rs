@@ -41,7 +41,7 @@ use crate::cluster::readiness_state::Readiness;
 use crate::cluster::{gossip, joining, member_file, secrets, waiting};
 use crate::http::Server;
 use crate::http::access::protection;
-use crate::node::start_errors;
+use crate::start_errors;
 use crate::tasks::executor::Handlers;
 use crate::tasks::http_workers::HttpWorkers;
 use crate::tasks::timekeeper;
@@ -219,6 +219,11 @@ impl Node {
             .spawn("the timekeeper", timekeeper::keep(client.clone(), identity.node, node_runtime.mastership()));
         match process_watch::WatchServer::open(identity.node) {
             Ok(server) => service_thread.spawn("the watch of client processes", server.serve(client.clone())),
+            Err(_) if platform::is_portable() => {
+                tracing::info!(
+                    "only Linux can watch client processes: the session of a killed one ends when it expires"
+                )
+            }
             Err(error) => {
                 tracing::warn!(
                     %error,

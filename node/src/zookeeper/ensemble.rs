@@ -48,8 +48,7 @@ fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensembl
         (_, Part::Voter) => Mode::Follower,
         _ => Mode::Observer,
     };
-    // Since Linux 6.2 the size of this folder is the number of its entries. Counting them would take too long here.
-    let open_files = std::fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len());
+    let open_files = platform::system().open_files().unwrap_or(0);
     let synced_followers = status.heard.len().saturating_sub(1);
     Ensemble { service, mode, voters, synced_followers, open_files, max_open_files: open_files::limit() }
 }

@@ -18,8 +18,6 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use nix::sys::socket::setsockopt;
-use nix::{libc, setsockopt_impl, sockopt_impl};
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -235,27 +233,12 @@ impl AsyncWrite for Writer {
 /// Sets the socket options of a link. Data is sent without delay, the kernel notices a silent connection loss, and lost
 /// data is sent again within the time of a heartbeat and not of an election.
 pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
-    // Errors are ignored, because these two options only make it faster. The first one exists since Linux 6.15.
-    let _ = setsockopt(stream, RtoMinUs, &RESEND_MIN_US);
     let socket = SockRef::from(stream);
-    let _ = socket.set_tcp_thin_linear_timeouts(true); // While little data is in flight, the timeout is not doubled each time.
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE).with_retries(KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))
+    platform::system().tune_retransmission(stream, UNACKNOWLEDGED)
 }
-
-sockopt_impl!(
-    /// The shortest timeout, in microseconds, after which the kernel sends unacknowledged data again. It also limits
-    /// how long the kernel may delay an acknowledgement. `libc` has no name for this option.
-    RtoMinUs, SetOnly, libc::IPPROTO_TCP, TCP_RTO_MIN_US, usize
-);
-
-const TCP_RTO_MIN_US: libc::c_int = 45;
-
-/// Longer than most commits of the store, so that the kernel can send its acknowledgement together with our reply. If
-/// the round trip takes longer, the kernel waits for as long as that.
-const RESEND_MIN_US: usize = 20_000;
 
 /// Time without data after which the kernel checks whether the peer's kernel answers, and the interval between such
 /// checks.

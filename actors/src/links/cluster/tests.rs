@@ -84,7 +84,7 @@ impl Drop for Other {
 #[ignore = "runs in a process of its own, started by other tests"]
 async fn the_other_process() {
     let Ok(orders) = std::env::var("TENURE_TEST_OTHER") else { return };
-    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).expect("a process may choose how it ends");
+    platform::system().die_with_parent().expect("a process may choose how it ends");
     let words: Vec<&str> = orders.split(' ').collect();
     let incarnation = Incarnation(words[2].parse().expect("a number"));
     let (links, mut inbox) = start(Identity { incarnation, ..identity(words[1].parse().expect("a number")) }).await;
@@ -464,14 +464,14 @@ async fn links_that_ended_leave_nothing_behind() {
     let [(a, mut inbox_a), (_b, mut inbox_b)] = two().await;
     let left = || {
         let actors = ractor::registry::pid_registry::get_all_pids().len();
-        let files = std::fs::read_dir("/proc/self/fd").expect("this is Linux").count();
-        let memory = std::fs::read_to_string("/proc/self/statm").expect("this is Linux");
+        let files = std::fs::read_dir("/dev/fd").expect("the system lists open files").count();
+        let memory = platform::system().resident_bytes(Pid::this());
         (actors, files, ractor::pg::which_groups().len(), memory)
     };
     for round in 0..=300 {
         if round % 100 == 0 {
             tokio::time::sleep(Duration::from_millis(300)).await;
-            println!("after {round}: actors, files, groups, pages: {:?}", left());
+            println!("after {round}: actors, files, groups, bytes: {:?}", left());
         }
         a.close(NodeId(2));
         up(&mut inbox_a).await;

@@ -23,30 +23,34 @@
 //! If both processes are killed at once, the kernel kills the command itself, but the processes that it has started
 //! continue. The guardian cannot kill a process of another user, or one that a service has started on behalf of the
 //! command.
+//!
+//! Without Linux, no process can adopt orphans. The invariants then hold only for the process group of the command, and
+//! nothing kills the command if both processes are killed at once.
 
-use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::fs::Permissions;
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use nix::errno::Errno;
-use nix::sys::prctl::set_child_subreaper;
-use nix::sys::signal::{Signal, kill, killpg};
+use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
 use protocol::Nanos;
 use protocol::client::{GuardPolicy, Loss, Validity};
-use sdk::os::proc;
 use sdk::os::process_watch::Watched;
+use tempfile::TempDir;
 
+use super::descendants::{Adoption, Descendants};
 use crate::shell::exit::Exit;
 use crate::shell::parent;
 
@@ -56,8 +60,8 @@ pub const VERB: &str = "guardian";
 /// `tenure guardian SOCKET GRACE -- CMD ARGS…`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name of the socket on which the parent listens
-    socket: String,
+    /// Name or absolute path of the socket on which the parent listens
+    socket: OsString,
     /// Time that the command has between SIGTERM and SIGKILL
     #[arg(value_parser = parse::duration)]
     grace: Duration,
@@ -72,6 +76,8 @@ pub(crate) struct Guarded {
     /// If this connection is closed, the guardian kills all processes of the command.
     link: Option<UnixStream>,
     command: Pid,
+    /// The processes that this process must kill if the guardian was killed.
+    descendants: Descendants,
 }
 
 /// An environment variable of the command. `None` removes a variable that this process has.
@@ -97,11 +103,11 @@ impl Guarded {
         watched: Option<&mut Watched>,
     ) -> Result<Self, Diagnostic> {
         let failed = |error: std::io::Error| wrong(&format!("cannot start a process: {error}"));
-        set_child_subreaper(true).map_err(|error| failed(error.into()))?;
-        let name = format!("tenure-guardian-{:032x}", rand::random::<u128>());
+        let adoption = Adoption::request().map_err(failed)?;
+        let (name, _folder) = socket_name().map_err(failed)?;
         let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
-        let mut starts = tokio::process::Command::new("/proc/self/exe");
-        starts.arg0("tenure").args([VERB, &name, &format!("{}ms", grace.as_millis()), "--"]).args(command);
+        let mut starts = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
+        starts.arg0("tenure").arg(VERB).arg(name).args([&format!("{}ms", grace.as_millis()), "--"]).args(command);
         for (name, value) in environment {
             match value {
                 Some(value) => starts.env(name, value),
@@ -123,7 +129,9 @@ impl Guarded {
             let _ = watched.together_with(id);
         }
         match begin(link, until).await {
-            Ok((link, command)) => Ok(Self { guardian, link: Some(link), command }),
+            Ok((link, command)) => {
+                Ok(Self { guardian, link: Some(link), command, descendants: adoption.descendants_of(command) })
+            }
             Err(error) if guardian.wait().await.map_err(failed)?.code() == Some(Exit::LOST.0.into()) => {
                 tracing::debug!(%error, "the guardian did not start the command");
                 Err(Diagnostic::new(Code::Lost, "the right ended before the command could start"))
@@ -158,8 +166,8 @@ impl Guarded {
         match status.code() {
             Some(code) => Ok(Ended::Guarded(u8::try_from(code).unwrap_or(1))),
             None => {
-                // The processes below the killed guardian have become children of this process.
-                let _ = tokio::task::spawn_blocking(end_children).await;
+                let descendants = self.descendants;
+                let _ = tokio::task::spawn_blocking(move || descendants.kill()).await;
                 Ok(Ended::Unguarded)
             }
         }
@@ -196,7 +204,7 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 /// Runs the guardian: starts the command, and waits until all of its processes have ended.
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     let failed = |error: std::io::Error| wrong(&format!("cannot guard a command: {error}"));
-    set_child_subreaper(true).map_err(|error| failed(error.into()))?;
+    let adoption = Adoption::request().map_err(failed)?;
     let mut link = UnixStream::connect_addr(&address(&args.socket).map_err(failed)?).map_err(failed)?;
     let mut until = [0; 8];
     link.read_exact(&mut until).map_err(|_| wrong("the process that started the guardian has ended"))?;
@@ -204,7 +212,7 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     if right.step(GuardPolicy::COMMAND).is_err() {
         return Ok(Exit::LOST);
     }
-    let started = Command::new("/proc/self/exe")
+    let started = Command::new(platform::system().own_program().map_err(failed)?)
         .arg0("tenure")
         .args([parent::VERB, &getpid().to_string(), "--"])
         .args(&args.command)
@@ -215,17 +223,18 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     // If the parent has ended, this fails, and `watch` below notices the end.
     let _ = link.write_all(&id.to_be_bytes());
     let (command, is_told) = (Pid::from_raw(id), right.is_told.clone());
+    let descendants = adoption.descendants_of(command);
     std::thread::spawn(move || {
         right.watch(link, command);
-        end_children();
+        descendants.kill();
         std::process::exit(Exit::LOST.0.into());
     });
     let code = code_of(command);
     // Processes that the command left behind must not outlive the right. If a signal interrupted a shell, the shell
     // ends before the programs that it has started. They got the same signal, and have time to react to it.
     let was_interrupted = code != 0;
-    ask_children(args.grace, if was_interrupted { args.grace / 2 } else { Duration::ZERO });
-    end_children();
+    descendants.ask_to_end(args.grace, if was_interrupted { args.grace / 2 } else { Duration::ZERO });
+    descendants.kill();
     Ok(if is_told.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
 }
 
@@ -285,73 +294,20 @@ fn code_of(command: Pid) -> u8 {
     }
 }
 
-/// Waits until all children of this process have ended, or until `grace` has passed. After `silence`, sends SIGTERM
-/// to those that are left. A descendant that loses its parent becomes a child of this process.
-fn ask_children(grace: Duration, silence: Duration) {
-    let begin = Instant::now();
-    let mut told = BTreeSet::new();
-    while begin.elapsed() < grace {
-        match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::StillAlive) => {
-                if begin.elapsed() >= silence {
-                    for child in children().into_iter().filter(|child| told.insert(*child)) {
-                        let _ = kill(child, Signal::SIGTERM); // It may have ended already.
-                    }
-                }
-                std::thread::sleep(LOOK);
-            }
-            Err(Errno::ECHILD) => return,
-            _ => {}
-        }
+/// Returns a new name for the socket to a guardian. If the system needs a file for it, also returns its private folder.
+fn socket_name() -> std::io::Result<(OsString, Option<TempDir>)> {
+    if !platform::is_portable() {
+        return Ok((format!("tenure-guardian-{:032x}", rand::random::<u128>()).into(), None));
     }
+    let folder = tempfile::Builder::new().prefix("tenure-").permissions(Permissions::from_mode(0o700)).tempdir()?;
+    Ok((folder.path().join("guardian").into(), Some(folder)))
 }
 
-/// Kills the children of this process until none is left that it may kill. A descendant that loses its parent becomes
-/// a child of this process.
-fn end_children() {
-    let mut unseen = 0;
-    loop {
-        match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::StillAlive) => {
-                let refusals: Vec<bool> = children().into_iter().map(refuses_to_die).collect();
-                unseen = if refusals.is_empty() { unseen + 1 } else { 0 };
-                // Processes of another user, or processes that the system hides, could otherwise hold the right for
-                // as long as they like.
-                if unseen > UNSEEN_MAX || !refusals.is_empty() && refusals.into_iter().all(|refuses| refuses) {
-                    return;
-                }
-                std::thread::sleep(LOOK);
-            }
-            Err(Errno::ECHILD) => return,
-            _ => {}
-        }
+fn address(name: &OsStr) -> std::io::Result<SocketAddr> {
+    match name.as_bytes() {
+        [b'/', ..] => SocketAddr::from_pathname(name),
+        name => platform::system().abstract_address(name),
     }
-}
-
-/// Kills a child. Returns true if this process has no permission to kill it.
-fn refuses_to_die(child: Pid) -> bool {
-    kill(child, Signal::SIGKILL) == Err(Errno::EPERM)
-}
-
-/// Returns the children of this process, as far as `/proc` shows them.
-fn children() -> Vec<Pid> {
-    // With the mount option `hidepid`, `/proc` does not show every process. The file `children` lists them all, if
-    // the kernel was built with it.
-    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
-    let lists = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok());
-    let listed: Vec<Pid> = lists
-        .flat_map(|list| list.split_whitespace().filter_map(|id| id.parse().ok()).collect::<Vec<_>>())
-        .map(Pid::from_raw)
-        .collect();
-    if !listed.is_empty() {
-        return listed;
-    }
-    let own = getpid().as_raw();
-    proc::all().filter(|process| process.parent == own).map(|process| Pid::from_raw(process.id)).collect()
-}
-
-fn address(name: &str) -> std::io::Result<SocketAddr> {
-    SocketAddr::from_abstract_name(name)
 }
 
 fn wrong(why: &str) -> Diagnostic {
@@ -360,9 +316,3 @@ fn wrong(why: &str) -> Diagnostic {
 
 /// Time limit for the start of a guardian.
 const DEADLINE: Duration = Duration::from_secs(10);
-
-/// Pause between two checks of the children.
-const LOOK: Duration = Duration::from_millis(1);
-
-/// Number of checks that may show no child although there is one. Then the guardian gives up.
-const UNSEEN_MAX: u32 = 1_000;

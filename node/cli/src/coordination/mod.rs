@@ -1,5 +1,6 @@
 //! Coordination: sessions, and the locks and other rights that they hold.
 
+mod descendants;
 pub mod fence;
 pub mod guardian;
 pub mod held_session;

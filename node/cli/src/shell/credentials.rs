@@ -64,8 +64,7 @@ impl CredentialArgs {
     /// like `/dev/stdin` or a pipe.
     pub(crate) fn lasting_authority_file(&self) -> Option<PathBuf> {
         let file = std::path::absolute(self.authority_file()?).ok()?;
-        let is_of_process = ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|folder| file.starts_with(folder));
-        (file.is_file() && !is_of_process).then_some(file)
+        (file.is_file() && !platform::is_relative_to_process(&file)).then_some(file)
     }
 
     fn authority_file(&self) -> Option<PathBuf> {

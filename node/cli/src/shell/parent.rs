@@ -6,18 +6,17 @@
 //!
 //! # Invariants
 //!
-//! * After [`die_with`] has succeeded, this process is killed when its parent ends. If the parent has already ended,
-//!   [`die_with`] fails.
+//! * On Linux, after [`die_with`] has succeeded, this process is killed when its parent ends.
+//! * If the parent has already ended, [`die_with`] fails.
 //!
 //! The kernel sends the signal when the *thread* that started the child ends. Start children from a thread that lives
-//! long.
+//! long. Other systems have no such signal. There, the janitor or the guardian ends the child.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
-use nix::sys::signal::Signal;
 use sdk::os::open_files;
 
 use crate::shell::exit::Exit;
@@ -44,8 +43,8 @@ pub struct Args {
 ///
 /// If the process `parent` is not the parent, or no longer, or if the kernel refuses.
 pub fn die_with(parent: i32) -> Result<(), Diagnostic> {
-    #[cfg(target_os = "linux")]
-    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)
+    platform::system()
+        .die_with_parent()
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot tie this process to its parent: {error}")))?;
     // The parent may have ended before the request was made. This process then has another parent.
     if nix::unistd::getppid().as_raw() != parent {

@@ -29,11 +29,7 @@ pub fn hangup() -> Option<Signal> {
 /// control does so with SIGINT and SIGQUIT for programs in the background. A handler would end that, also for the
 /// programs that this process starts.
 pub(crate) fn is_ignored(kind: SignalKind) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    // A mask of all signals in hexadecimal. The lowest bit is signal 1.
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
-    mask >> (kind.as_raw_value() - 1) & 1 == 1
+    kind.as_raw_value().try_into().is_ok_and(|signal| platform::system().ignores(signal))
 }
 
 /// Waits until the reader of a pipe that is our stdout has closed it, as `head` does when it has seen enough. Uses a

@@ -100,6 +100,9 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.netns {
         return on_networks(args, frame).await;
     }
+    if platform::is_portable() {
+        frame.output.note("processor time, memory and disk writes are measured only on Linux; their figures are NaN");
+    }
     tokio::select! {
         result = bench(&args, frame) => result,
         exit = interrupted() => Ok(exit),

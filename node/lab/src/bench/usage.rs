@@ -1,8 +1,5 @@
 //! Processor time and disk writes of a cluster's processes, as the kernel counts them.
 
-use std::fs;
-
-use nix::time::clock_getcpuclockid;
 use nix::unistd::Pid;
 
 use super::figure::Figure;
@@ -24,12 +21,13 @@ impl Usage {
         nodes.fold(Self::default(), |sum, node| Self { cpu_us: sum.cpu_us + node.cpu_us, disk: sum.disk + node.disk })
     }
 
-    /// Returns the usage of one process, or zero if it has ended.
+    /// Returns the usage of one process. It is zero if the process has ended, and NaN if the system does not count it.
     pub(super) fn of(pid: u32) -> Self {
-        let id = Pid::from_raw(i32::try_from(pid).expect("process numbers are small"));
-        let time = clock_getcpuclockid(id).and_then(nix::time::ClockId::now);
-        let cpu_us = time.map_or(0.0, |time| time.tv_sec() as f64 * 1e6 + time.tv_nsec() as f64 / 1e3);
-        Self { cpu_us, disk: row(pid, "io", "write_bytes:").unwrap_or_default() }
+        let (system, missing) = (platform::system(), if platform::is_portable() { f64::NAN } else { 0.0 });
+        Self {
+            cpu_us: system.processor_time(id(pid)).map_or(missing, |time| time.as_secs_f64() * 1e6),
+            disk: system.written_bytes(id(pid)).map_or(missing, |bytes| bytes as f64),
+        }
     }
 
     /// Returns the usage since `earlier`.
@@ -47,16 +45,13 @@ impl Usage {
     }
 }
 
-/// Returns the memory of a process that is in RAM, in MiB. `None` if the process has ended.
+/// Returns the memory of a process that is in RAM, in MiB. `None` if it has ended, or if the system does not tell.
 pub(super) fn resident_mib(pid: u32) -> Option<f64> {
-    row(pid, "status", "VmRSS:").map(|kib| kib / 1024.0)
+    platform::system().resident_bytes(id(pid)).map(|bytes| bytes as f64 / f64::from(1 << 20))
 }
 
-/// Returns the number after a name in one of the kernel's files about a process.
-fn row(pid: u32, file: &str, name: &str) -> Option<f64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
-    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-    rest.split_whitespace().next()?.parse().ok()
+fn id(pid: u32) -> Pid {
+    Pid::from_raw(pid.cast_signed())
 }
 
 #[cfg(test)]

@@ -10,10 +10,12 @@ use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child as Process, Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use sdk::handler::exec::wrapped_by;
+use sdk::handler::janitor::Janitor;
 
 use super::launcher;
 
@@ -44,7 +46,13 @@ impl Child {
             .stderr(out.try_clone()?)
             .stdout(out)
             .process_group(0);
-        Ok(Self { process: launcher::spawn(command)?, ended: None, log: log.to_owned() })
+        if platform::is_portable() && JANITOR.get().is_none() {
+            // If another thread was faster, this janitor is dropped and ends.
+            let _ = JANITOR.set(Janitor::start(program)?);
+        }
+        let child = Self { process: launcher::spawn(command)?, ended: None, log: log.to_owned() };
+        child.tell_janitor();
+        Ok(child)
     }
 
     /// Returns the process id.
@@ -56,6 +64,9 @@ impl Child {
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         if self.ended.is_none() {
             self.ended = self.process.try_wait().ok().flatten();
+            if self.ended.is_some() {
+                self.tell_janitor();
+            }
         }
         self.ended
     }
@@ -63,9 +74,8 @@ impl Child {
     /// Sends a signal to the process group. Does nothing if the process has ended.
     pub(super) fn signal(&mut self, signal: Signal) {
         if self.ended().is_none() {
-            let group = i32::try_from(self.pid()).expect("process numbers are small");
             // This fails only if the process has ended just now.
-            let _ = killpg(Pid::from_raw(group), signal);
+            let _ = killpg(self.group(), signal);
         }
     }
 
@@ -79,6 +89,7 @@ impl Child {
     pub(super) fn wait(&mut self) -> Option<ExitStatus> {
         if self.ended.is_none() {
             self.ended = self.process.wait().ok();
+            self.tell_janitor();
         }
         self.ended
     }
@@ -90,6 +101,17 @@ impl Child {
         let lines: Vec<_> = text.lines().map(str::to_owned).collect();
         lines[lines.len().saturating_sub(count)..].to_vec()
     }
+
+    fn group(&self) -> Pid {
+        Pid::from_raw(self.pid().cast_signed())
+    }
+
+    /// Tells the janitor if the child runs.
+    fn tell_janitor(&self) {
+        if let Some(janitor) = JANITOR.get() {
+            janitor.note(self.group(), self.ended.is_none());
+        }
+    }
 }
 
 impl Drop for Child {
@@ -97,5 +119,8 @@ impl Drop for Child {
         self.kill();
     }
 }
+
+/// Kills the children if this process is killed. It is started only where the kernel cannot do that.
+static JANITOR: OnceLock<Janitor> = OnceLock::new();
 
 const LOG_TAIL: usize = 64 * 1024;

@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use api::diagnostic::{Code, Diagnostic};
 use nix::errno::Errno;
-use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::kill;
 use nix::unistd::{Pid, Uid};
 
@@ -140,7 +139,7 @@ impl Network {
             let path = format!("{NAMES}/{}", self.router());
             let failed = |why: String| NetworkError::Failed { command: format!("enter {path}"), why };
             let file = std::fs::File::open(&path).map_err(|error| failed(error.to_string()))?;
-            setns(file, CloneFlags::CLONE_NEWNET).map_err(|error| failed(error.to_string()))
+            platform::system().enter_network(&file).map_err(|error| failed(error.to_string()))
         };
         std::thread::scope(|scope| match scope.spawn(|| enter().map(|()| work())).join() {
             Ok(result) => result,
@@ -192,6 +191,9 @@ impl Drop for Network {
 
 /// Checks that this user and this machine can have a network.
 fn check() -> Result<(), NetworkError> {
+    if platform::is_portable() {
+        return Err(NetworkError::Missing("only Linux has network namespaces".into()));
+    }
     if !Uid::effective().is_root() {
         return Err(NetworkError::Missing("not root".into()));
     }

@@ -4,6 +4,7 @@
 //! that the child has started. It also does not reach a program that runs as another user (set-user-id), because the
 //! kernel then forgets the request. So the node tells a separate process, the janitor, which process groups run. When
 //! the node ends, the pipe to the janitor closes, and the janitor kills the groups that are left.
+//! Without Linux, the janitor also ends the children themselves.
 //!
 //! # Invariants
 //!
@@ -13,6 +14,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write as _};
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
@@ -22,17 +24,17 @@ use nix::unistd::Pid;
 /// The hidden verb of the janitor.
 pub const VERB: &str = "janitor";
 
-/// The node's connection to the janitor.
-pub(crate) struct Janitor {
+/// The connection to a janitor, held by the process that starts the groups.
+pub struct Janitor {
     pipe: Mutex<ChildStdin>,
     /// The process of the janitor.
     _process: Child,
 }
 
 impl Janitor {
-    /// Starts the janitor. Only the binary can do this.
-    pub(crate) fn start() -> io::Result<Self> {
-        let mut command = Command::new("/proc/self/exe");
+    /// Starts the janitor. `program` is the binary `tenure`.
+    pub fn start(program: &Path) -> io::Result<Self> {
+        let mut command = Command::new(program);
         command.arg0("tenure").arg(VERB).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut process = command.process_group(0).spawn()?;
         let pipe = process.stdin.take().expect("stdin is a pipe");
@@ -40,10 +42,10 @@ impl Janitor {
     }
 
     /// Tells the janitor that a group runs, or that it has ended.
-    pub(crate) fn note(&self, group: Pid, runs: bool) {
+    pub fn note(&self, group: Pid, runs: bool) {
         let mut word = [u8::from(runs); WORD];
         word[1..].copy_from_slice(&group.as_raw().to_be_bytes());
-        // If the janitor was killed, the kernel still ends the leader of each group.
+        // If the janitor was killed, Linux still ends the leader of each group.
         let _ = self.pipe.lock().unwrap_or_else(PoisonError::into_inner).write_all(&word);
     }
 }

@@ -2,6 +2,5 @@
 
 pub mod open_files;
 pub mod ports;
-pub mod proc;
 pub mod process_watch;
 pub mod service_thread;

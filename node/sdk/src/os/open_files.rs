@@ -31,8 +31,9 @@ pub fn raise() {
     IS_OWN.store(true, Ordering::Relaxed);
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
     // Without a bound, tables that grow with the limit would take all memory.
-    let wanted = hard.min(WANTED_MAX);
-    if soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok() {
+    let mut wanted =
+        [WANTED_MAX, ALWAYS_ALLOWED].into_iter().map(|limit| hard.min(limit)).filter(|limit| soft < *limit);
+    if wanted.any(|limit| setrlimit(Resource::RLIMIT_NOFILE, limit, hard).is_ok()) {
         let _ = BEFORE.set(soft);
     }
 }
@@ -91,6 +92,9 @@ const KEPT_MIN: u64 = 384;
 
 /// An upper bound: a node never opens as many files.
 const WANTED_MAX: u64 = 1 << 20;
+
+/// The limit that macOS allows in any case (`OPEN_MAX`). It may refuse a higher one although it has no hard limit.
+const ALWAYS_ALLOWED: u64 = 10_240;
 
 /// The usual limit of a process.
 const USUAL: u64 = 1_024;

@@ -15,7 +15,7 @@ use std::path::Path;
 use actors::links::cluster;
 use actors::store::StoreError;
 use api::diagnostic::{Code, Diagnostic};
-use nix::unistd::{AccessFlags, eaccess};
+use nix::unistd::AccessFlags;
 use sdk::start;
 
 use super::Builder;
@@ -94,5 +94,5 @@ fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
 /// Returns an error if this process cannot create a file in a folder.
 fn check_writable(folder: &Path) -> io::Result<()> {
     // With the dot, the system refuses a file that is not a folder.
-    Ok(eaccess(&folder.join("."), AccessFlags::W_OK | AccessFlags::X_OK)?)
+    platform::system().check_access(&folder.join("."), AccessFlags::W_OK | AccessFlags::X_OK)
 }

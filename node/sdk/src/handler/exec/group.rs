@@ -23,7 +23,6 @@ use super::Report;
 use crate::handler::janitor::Janitor;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
-use crate::os::proc;
 use crate::os::process_watch::Process;
 
 /// A child and all processes that it started.
@@ -144,9 +143,9 @@ impl Group {
         Ok((written, cause))
     }
 
-    /// Returns true if a process of the group still runs beside its leader, as far as `/proc` shows.
+    /// Returns true if a process of the group still runs beside its leader, as far as the system shows.
     fn has_others(&self) -> bool {
-        proc::all().any(|process| process.group == self.leader.as_raw() && !process.has_ended())
+        platform::system().group_runs(self.leader)
     }
 
     /// Tells the janitor to forget the group, because all of it was killed.

@@ -96,7 +96,7 @@ impl ExecHandler {
     }
 
     fn janitor(&self) -> Option<Arc<Janitor>> {
-        let start = || match Janitor::start() {
+        let start = || match platform::system().own_program().and_then(|program| Janitor::start(&program)) {
             Ok(janitor) => Some(Arc::new(janitor)),
             Err(error) => {
                 tracing::warn!(%error, "if this node is killed, processes started by its commands may keep running");
@@ -118,7 +118,7 @@ impl ExecHandler {
             order.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
         let mut command = if self.is_wrapped {
             // The binary that runs now, even if its file was replaced since.
-            let mut command = Command::new("/proc/self/exe");
+            let mut command = Command::new(platform::system().own_program()?);
             command.arg0("tenure").args(wrapped_by(std::process::id())).arg(&program.0);
             command
         } else {

@@ -18,7 +18,6 @@ use std::path::{Path, PathBuf};
 use actors::store::spare::Shortage;
 use api::parse;
 use bytes::Bytes;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use protocol::Attempt;
 
 /// The limits for stored output, in bytes.
@@ -276,8 +275,7 @@ fn write(
     *unflushed += bytes.len() as u64;
     if *unflushed >= FLUSH_EVERY {
         *unflushed = 0;
-        // This begins to write and does not wait. It is only advice, so an error changes nothing.
-        let _ = posix_fadvise(&*file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        platform::system().drop_cache(file);
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::{getsockopt, sockopt};
+use nix::unistd::Pid;
 use protocol::client::Validity;
 use protocol::{NodeId, SessionId};
 use tokio::sync::watch;
@@ -172,11 +172,11 @@ impl Missed {
 impl Connection {
     fn meet(node: NodeId) -> io::Result<Self> {
         let mut stream = UnixStream::connect_addr(&address(node)?)?;
-        let owner = getsockopt(&stream, sockopt::PeerCredentials)?;
-        if !is_trusted(owner.uid()) {
+        let owner = platform::system().peer(&stream)?;
+        if !is_trusted(owner.user) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the node belongs to another user"));
         }
-        if u32::try_from(owner.pid()) == Ok(std::process::id()) {
+        if owner.id == Pid::this() {
             return Err(io::Error::other("the node runs in this process, and ends with it"));
         }
         stream.set_read_timeout(Some(DEADLINE))?;

@@ -8,7 +8,7 @@
 //!
 //! The socket has a name in the kernel's abstract namespace, which contains the node's id. The client knows this id
 //! from its link. So no path must be configured, and a crash leaves no file. Such a socket has no file mode. Instead,
-//! each side checks the user id of the other.
+//! each side checks the user id of the other. Only Linux has such sockets. Elsewhere, no process is watched.
 //!
 //! # Invariants
 //!
@@ -22,7 +22,6 @@
 mod client;
 mod server;
 
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr;
 
 pub use client::{Look, WatchClient, Watched, be_watched};
@@ -67,7 +66,7 @@ impl WatchMessage {
 
 /// Returns the address of a node's watch socket.
 fn address(node: NodeId) -> std::io::Result<SocketAddr> {
-    SocketAddr::from_abstract_name(format!("tenure-witness-{:016x}", node.0))
+    platform::system().abstract_address(format!("tenure-witness-{:016x}", node.0).as_bytes())
 }
 
 /// Returns true if processes of this user are trusted: the same user, or root.

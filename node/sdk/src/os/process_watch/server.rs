@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::sys::signal::kill;
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::Pid;
 use protocol::state::{ClientEnd, Operation};
 use protocol::{NodeId, SessionId};
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{UnixListener, UnixStream};
@@ -22,7 +22,6 @@ use tokio::sync::Semaphore;
 use super::{CONNECTIONS_MAX, GREETING, MESSAGE, NAMED_MAX, OTHERS_MAX, WatchMessage, address, is_trusted};
 use crate::client::Client;
 use crate::error::Error;
-use crate::os::proc;
 
 /// The socket on which processes of this machine register their sessions.
 pub struct WatchServer {
@@ -39,8 +38,8 @@ pub struct Process {
 enum Handle {
     /// A process descriptor of the kernel.
     Descriptor(AsyncFd<OwnedFd>),
-    /// The start time of the process, if `/proc` shows it. This is for kernels before 5.3, and for containers that
-    /// forbid `pidfd_open`. The process is then checked periodically.
+    /// The start time of the process, if the system shows it. This is for systems without process descriptors. The
+    /// process is then checked periodically.
     Begun(Option<u64>),
 }
 
@@ -177,10 +176,8 @@ impl Process {
 
     /// Returns the process that has this id at the moment. Must be called within a Tokio runtime.
     pub(crate) fn numbered(id: i32) -> io::Result<Self> {
-        let pid = Pid::from_raw(id).ok_or_else(|| io::Error::other("invalid process id"))?;
-        let handle = match pidfd_open(pid, PidfdFlags::empty()) {
-            Err(Errno::NOSYS | Errno::PERM | Errno::INVAL) => return Self::looked_at(id),
-            handle => handle?,
+        let Some(handle) = platform::system().process_descriptor(Pid::from_raw(id))? else {
+            return Self::looked_at(id);
         };
         #[expect(
             deprecated,
@@ -192,27 +189,32 @@ impl Process {
 
     /// Like [`Process::numbered`], but without a process descriptor.
     fn looked_at(id: i32) -> io::Result<Self> {
-        let process = Self { id, handle: Handle::Begun(proc::Process::numbered(id).map(|process| process.begun)) };
+        let process = Self {
+            id,
+            handle: Handle::Begun(platform::system().process(Pid::from_raw(id)).map(|process| process.begun)),
+        };
         if process.is_gone() { Err(Errno::SRCH.into()) } else { Ok(process) }
     }
 
     /// Returns true if the id belongs to no process, or to another one.
     fn is_gone(&self) -> bool {
-        let number = nix::unistd::Pid::from_raw(self.id);
-        match (&self.handle, proc::Process::numbered(self.id)) {
+        let number = Pid::from_raw(self.id);
+        match (&self.handle, platform::system().process(number)) {
             (Handle::Begun(Some(begun)), Some(found)) => found.begun != *begun,
             _ => kill(number, None) == Err(nix::errno::Errno::ESRCH),
         }
     }
 
     fn has_ended(&self) -> bool {
-        let number = nix::unistd::Pid::from_raw(self.id);
-        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | WaitPidFlag::WNOHANG;
-        match waitid(Id::Pid(number), flags) {
-            Ok(WaitStatus::StillAlive) => false,
-            Ok(_) => true,
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+        match rustix::process::Pid::from_raw(self.id).map(|id| waitid(WaitId::Pid(id), options)) {
+            // macOS may also report a child that was only stopped.
+            Some(Ok(status)) => status.is_some_and(|status| !status.stopped()),
             // The process is no child of this process.
-            Err(_) => self.is_gone() || proc::Process::numbered(self.id).is_some_and(|process| process.has_ended()),
+            _ => {
+                self.is_gone()
+                    || platform::system().process(Pid::from_raw(self.id)).is_some_and(|found| found.has_ended)
+            }
         }
     }
 

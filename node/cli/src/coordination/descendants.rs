@@ -1,0 +1,106 @@
+//! The processes that a guarded command has started, and their end.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill, killpg};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
+
+/// The descendants of a command that this process can find.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Descendants {
+    /// All of them. Each one that loses its parent becomes a child of this process.
+    Adopted,
+    /// Those that have stayed in the process group of the command.
+    Group(Pid),
+}
+
+/// The result of the request to adopt orphans, which must come before the command starts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Adoption {
+    is_granted: bool,
+}
+
+impl Adoption {
+    /// Asks the system to make each descendant that loses its parent a child of this process.
+    pub(super) fn request() -> io::Result<Self> {
+        platform::system().adopt_orphans().map(|is_granted| Self { is_granted })
+    }
+
+    /// Returns the descendants of a command that leads its own process group.
+    pub(super) fn descendants_of(self, command: Pid) -> Descendants {
+        if self.is_granted { Descendants::Adopted } else { Descendants::Group(command) }
+    }
+}
+
+impl Descendants {
+    /// Waits until all have ended, or until `grace` has passed. After `silence`, sends SIGTERM to those that are left.
+    pub(super) fn ask_to_end(self, grace: Duration, silence: Duration) {
+        let begin = Instant::now();
+        let mut told = BTreeSet::new();
+        while begin.elapsed() < grace && self.are_running() {
+            if begin.elapsed() >= silence {
+                for target in self.targets().into_iter().filter(|target| told.insert(*target)) {
+                    let _ = self.signal(target, Signal::SIGTERM); // It may have ended already.
+                }
+            }
+            std::thread::sleep(LOOK);
+        }
+    }
+
+    /// Kills them until none is left that this process may kill.
+    pub(super) fn kill(self) {
+        let mut unseen = 0;
+        // Processes of another user, or processes that the system hides, could otherwise hold the right for as long as
+        // they like.
+        while unseen <= UNSEEN_MAX && self.are_running() {
+            let results: Vec<_> =
+                self.targets().into_iter().map(|target| self.signal(target, Signal::SIGKILL)).collect();
+            if !results.is_empty() && results.iter().all(|result| *result == Err(Errno::EPERM)) {
+                return;
+            }
+            // A group does not show its members. They may have ended, and only wait to be collected.
+            let are_seen = matches!(self, Self::Adopted) && !results.is_empty();
+            unseen = if are_seen { 0 } else { unseen + 1 };
+            std::thread::sleep(LOOK);
+        }
+    }
+
+    /// Returns true if one of them may still run. Collects the adopted ones that have ended.
+    fn are_running(self) -> bool {
+        match self {
+            Self::Adopted => loop {
+                match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
+                    Ok(WaitStatus::StillAlive) => return true,
+                    Err(Errno::ECHILD) => return false,
+                    _ => {}
+                }
+            },
+            Self::Group(group) => platform::system().group_runs(group),
+        }
+    }
+
+    /// Returns the processes or the group to which signals go.
+    fn targets(self) -> Vec<Pid> {
+        match self {
+            Self::Adopted => platform::system().children(),
+            Self::Group(group) => vec![group],
+        }
+    }
+
+    fn signal(self, target: Pid, signal: Signal) -> nix::Result<()> {
+        match self {
+            Self::Adopted => kill(target, signal),
+            Self::Group(_) => killpg(target, signal),
+        }
+    }
+}
+
+/// Pause between two checks of the descendants.
+const LOOK: Duration = Duration::from_millis(1);
+
+/// Number of checks that may show no process although there is one. Then the caller gives up.
+const UNSEEN_MAX: u32 = 1_000;

@@ -1,0 +1,247 @@
+//! The operating system: every call that only Linux has, each with a portable fallback.
+//!
+//! [`system`] returns the implementation in use. macOS uses the fallback. So does Linux if `TENURE_PORTABLE` is `1`,
+//! which lets tests run it. `docs/operating/macos.md` lists what the fallback cannot do.
+//!
+//! Durability needs no call here. On macOS, [`File::sync_all`] and [`File::sync_data`] use `F_FULLFSYNC`, which also
+//! flushes the cache of the drive.
+//!
+//! # Invariants
+//!
+//! * A process uses one implementation from its start to its end.
+//! * The fallback never guesses. If it cannot know a fact, it returns nothing or [`io::ErrorKind::Unsupported`].
+//! * All processes of a machine read the same clock, with either implementation. It runs while the machine sleeps.
+
+#[cfg(target_os = "linux")]
+mod linux;
+mod portable;
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::{self, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::utsname::uname;
+use nix::time::{ClockId, clock_gettime};
+use nix::unistd::{AccessFlags, Pid};
+use tokio::net::TcpStream;
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+compile_error!("Tenure needs Linux or macOS: leases need a clock that is known to run while the machine sleeps");
+
+/// The calls that differ between systems.
+pub trait System: Sync {
+    /// Creates a timer that is not set yet. `ring` is called each time it expires. Must be called on a tokio runtime.
+    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn Timer>>;
+
+    // Files
+
+    /// Returns the identity and the space of a file. Follows links.
+    fn stat(&self, path: &Path) -> io::Result<Stat>;
+
+    /// Returns an error unless the effective user of this process has this access to a path.
+    fn check_access(&self, path: &Path, access: AccessFlags) -> io::Result<()>;
+
+    /// Advises the kernel to write a file and to drop it from the page cache. Does not wait.
+    fn drop_cache(&self, file: &File);
+
+    /// Gives an empty file `len` bytes with space on the disk.
+    fn allocate(&self, file: &File, len: u64) -> io::Result<()>;
+
+    /// Frees the space of the first `len` bytes of a file. The file keeps its length.
+    fn free_start(&self, file: &File, len: u64) -> io::Result<()>;
+
+    /// Returns the name of the file system that holds a path without links.
+    fn file_system(&self, path: &Path) -> Option<String>;
+
+    // Sockets
+
+    /// Makes the kernel send lost data again soon, and close the connection if data stays unacknowledged for `limit`.
+    fn tune_retransmission(&self, stream: &TcpStream, limit: Duration) -> io::Result<()>;
+
+    /// Returns the address of a Unix socket that has a name and no file. Every user can take a free name.
+    fn abstract_address(&self, name: &[u8]) -> io::Result<net::SocketAddr>;
+
+    /// Returns the process at the other end of a socket.
+    fn peer(&self, stream: &UnixStream) -> io::Result<Peer>;
+
+    /// Returns the known TCP listeners of this machine that have this port.
+    fn listeners(&self, port: u16) -> Vec<Listener>;
+
+    /// Returns the first port of the range for outgoing connections.
+    fn first_ephemeral_port(&self) -> Option<u16>;
+
+    /// Moves the calling thread into the network namespace of this file.
+    fn enter_network(&self, namespace: &File) -> io::Result<()>;
+
+    // This process
+
+    /// Returns a path that starts this program again. On Linux, it does so even if the file was replaced.
+    fn own_program(&self) -> io::Result<PathBuf>;
+
+    /// Asks the kernel to kill this process when the thread that started it ends. The fallback does nothing.
+    fn die_with_parent(&self) -> io::Result<()>;
+
+    /// Makes each descendant that loses its parent a child of this process. Returns false if the system cannot.
+    fn adopt_orphans(&self) -> io::Result<bool>;
+
+    /// Keeps the memory of this process out of core files, and on Linux out of debuggers.
+    fn forbid_core_files(&self) -> io::Result<()>;
+
+    /// Returns true if this process ignores a signal.
+    fn ignores(&self, signal: Signal) -> bool;
+
+    /// Opens a reader for these signals, which the caller must block.
+    fn signals(&self, signals: &SigSet) -> io::Result<SignalReader>;
+
+    /// Returns the number of files that this process has open, if that is cheap to find out.
+    fn open_files(&self) -> Option<u64>;
+
+    /// Returns the memory that this process may use, in bytes.
+    fn memory_limit(&self) -> Option<u64>;
+
+    /// Asks the allocator to return unused memory to the system, unless it does so by itself.
+    fn trim_memory(&self);
+
+    // Other processes
+
+    /// Returns a descriptor that becomes readable when a process has ended, or `None` if the system has none.
+    fn process_descriptor(&self, id: Pid) -> io::Result<Option<OwnedFd>>;
+
+    /// Returns the process with this id, if it is visible.
+    fn process(&self, id: Pid) -> Option<Process>;
+
+    /// Returns the visible children of this process.
+    fn children(&self) -> Vec<Pid>;
+
+    /// Returns true if a visible process of a group still runs. The fallback may also count one that has ended and is
+    /// not collected yet.
+    fn group_runs(&self, group: Pid) -> bool;
+
+    /// Returns the processor time that a process has used.
+    fn processor_time(&self, id: Pid) -> Option<Duration>;
+
+    /// Returns the bytes that a process has sent to disks.
+    fn written_bytes(&self, id: Pid) -> Option<u64>;
+
+    /// Returns the bytes of a process that are in RAM.
+    fn resident_bytes(&self, id: Pid) -> Option<u64>;
+}
+
+/// A timer that counts the time in which the machine sleeps. It stops when it is dropped.
+pub trait Timer: Send + Sync {
+    /// Sets the timer to ring once, after at least `wait`, which is not zero. This replaces an earlier setting.
+    fn set(&self, wait: Duration);
+}
+
+/// A function that waits for the next signal. It returns `None` for a signal that a terminal has sent or that has no
+/// name, and if the wait was interrupted.
+pub type SignalReader = Box<dyn Fn() -> Option<Signal>>;
+
+/// The identity and the space of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stat {
+    /// The device and the inode.
+    pub identity: (u64, u64),
+    /// The space on the disk, in blocks of 512 bytes.
+    pub blocks: u64,
+}
+
+/// The process at the other end of a Unix socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Peer {
+    /// The id of its user.
+    pub user: u32,
+    /// The process id.
+    pub id: Pid,
+}
+
+/// A TCP socket of this machine that waits for connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listener {
+    /// The bound address.
+    pub address: SocketAddr,
+    /// The id of its user.
+    pub user: u32,
+}
+
+impl Listener {
+    /// Creates the description of a listener.
+    #[must_use]
+    pub fn new(address: SocketAddr, user: u32) -> Self {
+        Self { address, user }
+    }
+}
+
+/// A process of this machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Process {
+    /// The process id.
+    pub id: Pid,
+    /// The id of its parent.
+    pub parent: Pid,
+    /// The id of its process group.
+    pub group: Pid,
+    /// Start time, in clock ticks since the machine started. Together with the id, it identifies a process uniquely.
+    pub begun: u64,
+    /// True if the process only waits to be collected by its parent.
+    pub has_ended: bool,
+}
+
+/// Returns the implementation that this process uses.
+#[must_use]
+pub fn system() -> &'static dyn System {
+    #[cfg(target_os = "linux")]
+    if !is_portable() {
+        return &linux::Linux;
+    }
+    &portable::Portable
+}
+
+/// Returns true if this process uses the fallback.
+#[must_use]
+pub fn is_portable() -> bool {
+    static IS_SWITCHED_ON: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os(SWITCH).is_some_and(|value| value == "1"));
+    cfg!(not(target_os = "linux")) || *IS_SWITCHED_ON
+}
+
+/// Returns the host name of this machine.
+#[must_use]
+pub fn host_name() -> Option<String> {
+    uname().ok()?.nodename().to_str().map(str::to_owned)
+}
+
+/// Returns true if an absolute path may mean another file to each process, like `/dev/stdin`.
+#[must_use]
+pub fn is_relative_to_process(path: &Path) -> bool {
+    ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|folder| path.starts_with(folder))
+}
+
+/// Returns the time since the machine booted, including the time in which it slept.
+#[must_use]
+pub fn uptime() -> Duration {
+    clock_gettime(CLOCK).expect("the boot clock exists").into()
+}
+
+/// The environment variable that makes Linux use the fallback if it is `1`.
+pub const SWITCH: &str = "TENURE_PORTABLE";
+
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
+
+/// On macOS this is `mach_continuous_time`. The clock of [`std::time::Instant`] stops while a Mac sleeps.
+#[cfg(target_os = "macos")]
+const CLOCK: ClockId = ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,70 @@
+//! The mounts and the control groups of this machine.
+
+use std::path::Path;
+
+/// Returns the name of the file system that holds `path`. `mounts` is the content of `/proc/self/mountinfo`.
+pub(super) fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
+    let mount = |line: &'a str| {
+        let (place, source) = line.split_once(" - ")?;
+        // Blanks in the path are written as octal numbers.
+        let point = place.split(' ').nth(4)?.replace("\\040", " ");
+        path.starts_with(&point).then_some((point.len(), source.split(' ').next()?))
+    };
+    // Of several mounts at the same place, the last one is visible.
+    mounts.lines().filter_map(mount).max_by_key(|(length, _)| *length).map(|(_, name)| name)
+}
+
+/// Returns the lowest memory limit of the control groups around a process, in bytes. `root` is the folder of all control
+/// groups, and `own` is the content of `/proc/PID/cgroup`.
+pub(super) fn group_limit(root: &Path, own: &str) -> Option<u64> {
+    let limits = own.lines().filter_map(|line| {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (controllers, path) = (parts.next()?, parts.next()?.trim_start_matches('/'));
+        // Version 2 has one hierarchy for all controllers, and does not name them.
+        let (root, file) = match controllers {
+            "" => (root.to_owned(), "memory.max"),
+            "memory" => (root.join("memory"), "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        Path::new(path).ancestors().filter_map(|folder| number(&root.join(folder).join(file))).min()
+    });
+    limits.min()
+}
+
+/// Reads a limit. A group without one has the word `max`.
+fn number(file: &Path) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_innermost_and_last_mount_holds_a_folder() {
+        let mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
+                      23 22 0:5 / /srv rw shared:3 - xfs /dev/sdb rw\n\
+                      24 22 0:6 / /srv rw - nfs4 host:/srv rw\n\
+                      25 22 0:7 / /my\\040disk rw - tmpfs tmpfs rw\n";
+        for (path, name) in [("/var", "ext4"), ("/srv/a/b", "nfs4"), ("/srvice", "ext4"), ("/my disk/a", "tmpfs")] {
+            assert_eq!(file_system(mounts, Path::new(path)), Some(name), "{path}");
+        }
+        assert_eq!(file_system("", Path::new("/")), None);
+    }
+
+    #[test]
+    fn the_narrowest_control_group_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        };
+        write("a/memory.max", "2000\n");
+        write("a/b/memory.max", "max\n");
+        write("memory/c/memory.limit_in_bytes", "1000\n");
+        assert_eq!(group_limit(root.path(), "0::/a/b\n"), Some(2000));
+        assert_eq!(group_limit(root.path(), "4:cpu:/c\n3:memory:/c\n0::/a/b\n"), Some(1000));
+        assert_eq!(group_limit(root.path(), "0::/elsewhere\n"), None);
+    }
+}

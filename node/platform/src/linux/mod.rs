@@ -1,0 +1,208 @@
+//! The calls of Linux.
+
+mod machine;
+mod proc;
+mod sockets;
+mod timer;
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixStream};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
+use nix::libc;
+use nix::sched::{CloneFlags, setns};
+use nix::sys::prctl;
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::SignalFd;
+use nix::sys::socket::{getsockopt, sockopt};
+use nix::time::{ClockId, clock_getcpuclockid};
+use nix::unistd::{AccessFlags, Pid, eaccess};
+use rustix::fs::{AtFlags, CWD, FallocateFlags, StatxFlags, fallocate, makedev, statx};
+use rustix::io::Errno;
+use rustix::process::{PidfdFlags, pidfd_open};
+use tokio::net::TcpStream;
+
+use super::portable::Portable;
+use super::{Listener, Peer, Process, SignalReader, Stat, System, Timer};
+
+/// The system with all calls of Linux.
+pub(super) struct Linux;
+
+impl System for Linux {
+    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn Timer>> {
+        Ok(Box::new(timer::KernelTimer::new(ring)?))
+    }
+
+    /// Does not ask for the times of the file. Since Linux 6.13, the next write would then store a new time, and its
+    /// fsync would take a third longer.
+    fn stat(&self, path: &Path) -> io::Result<Stat> {
+        let Ok(file) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO | StatxFlags::BLOCKS) else {
+            // Old kernels and some containers have no `statx`.
+            return Portable.stat(path);
+        };
+        Ok(Stat { identity: (makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino), blocks: file.stx_blocks })
+    }
+
+    /// Does not use `faccessat`, for which the C library needs a system call that older containers forbid.
+    fn check_access(&self, path: &Path, access: AccessFlags) -> io::Result<()> {
+        Ok(eaccess(path, access)?)
+    }
+
+    fn drop_cache(&self, file: &File) {
+        // It is only advice, so an error changes nothing.
+        let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    }
+
+    fn allocate(&self, file: &File, len: u64) -> io::Result<()> {
+        Ok(posix_fallocate(file, 0, len.cast_signed())?)
+    }
+
+    fn free_start(&self, file: &File, len: u64) -> io::Result<()> {
+        Ok(fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, len)?)
+    }
+
+    fn file_system(&self, path: &Path) -> Option<String> {
+        machine::file_system(&read("/proc/self/mountinfo"), path).map(str::to_owned)
+    }
+
+    fn tune_retransmission(&self, stream: &TcpStream, limit: Duration) -> io::Result<()> {
+        sockets::tune_retransmission(stream, limit)
+    }
+
+    fn abstract_address(&self, name: &[u8]) -> io::Result<SocketAddr> {
+        SocketAddr::from_abstract_name(name)
+    }
+
+    fn peer(&self, stream: &UnixStream) -> io::Result<Peer> {
+        let credentials = getsockopt(stream, sockopt::PeerCredentials)?;
+        Ok(Peer { user: credentials.uid(), id: Pid::from_raw(credentials.pid()) })
+    }
+
+    fn listeners(&self, port: u16) -> Vec<Listener> {
+        sockets::listeners(port)
+    }
+
+    fn first_ephemeral_port(&self) -> Option<u16> {
+        read("/proc/sys/net/ipv4/ip_local_port_range").split_whitespace().next()?.parse().ok()
+    }
+
+    fn enter_network(&self, namespace: &File) -> io::Result<()> {
+        Ok(setns(namespace, CloneFlags::CLONE_NEWNET)?)
+    }
+
+    fn own_program(&self) -> io::Result<PathBuf> {
+        Ok("/proc/self/exe".into())
+    }
+
+    fn die_with_parent(&self) -> io::Result<()> {
+        Ok(prctl::set_pdeathsig(Signal::SIGKILL)?)
+    }
+
+    fn adopt_orphans(&self) -> io::Result<bool> {
+        prctl::set_child_subreaper(true)?;
+        Ok(true)
+    }
+
+    fn forbid_core_files(&self) -> io::Result<()> {
+        Ok(prctl::set_dumpable(false)?)
+    }
+
+    fn ignores(&self, signal: Signal) -> bool {
+        // A mask of all signals in hexadecimal. The lowest bit is signal 1.
+        let mask = field(&read("/proc/self/status"), "SigIgn:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+        mask.unwrap_or_default() >> (signal as i32 - 1) & 1 == 1
+    }
+
+    fn signals(&self, signals: &SigSet) -> io::Result<SignalReader> {
+        let signals = SignalFd::new(signals)?;
+        Ok(Box::new(move || {
+            // The signals of a terminal have the kernel as their origin.
+            let arrived = signals.read_signal().ok()?.filter(|arrived| arrived.ssi_code != libc::SI_KERNEL)?;
+            Signal::try_from(arrived.ssi_signo.cast_signed()).ok()
+        }))
+    }
+
+    fn open_files(&self) -> Option<u64> {
+        // Since Linux 6.2 the size of this folder is the number of its entries.
+        fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|count| *count > 0)
+    }
+
+    fn memory_limit(&self) -> Option<u64> {
+        let group = machine::group_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
+        group.into_iter().chain(kib(&read("/proc/meminfo"), "MemTotal:")).min()
+    }
+
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "the allocator has no safe interface for this")]
+    fn trim_memory(&self) {
+        // SAFETY: The function takes no pointer, and locks the allocator itself.
+        unsafe { libc::malloc_trim(0) };
+    }
+
+    #[cfg(not(target_env = "gnu"))]
+    fn trim_memory(&self) {}
+
+    fn process_descriptor(&self, id: Pid) -> io::Result<Option<OwnedFd>> {
+        let id = rustix::process::Pid::from_raw(id.as_raw()).ok_or_else(|| io::Error::other("invalid process id"))?;
+        match pidfd_open(id, PidfdFlags::empty()) {
+            // Kernels before 5.3 lack the call, and some containers forbid it.
+            Err(Errno::NOSYS | Errno::PERM | Errno::INVAL) => Ok(None),
+            descriptor => Ok(Some(descriptor?)),
+        }
+    }
+
+    fn process(&self, id: Pid) -> Option<Process> {
+        proc::numbered(id)
+    }
+
+    fn children(&self) -> Vec<Pid> {
+        proc::children()
+    }
+
+    fn group_runs(&self, group: Pid) -> bool {
+        proc::all().any(|process| process.group == group && !process.has_ended)
+    }
+
+    fn processor_time(&self, id: Pid) -> Option<Duration> {
+        clock_getcpuclockid(id).and_then(ClockId::now).ok().map(Duration::from)
+    }
+
+    fn written_bytes(&self, id: Pid) -> Option<u64> {
+        field(&read(&format!("/proc/{id}/io")), "write_bytes:")?.parse().ok()
+    }
+
+    fn resident_bytes(&self, id: Pid) -> Option<u64> {
+        kib(&read(&format!("/proc/{id}/status")), "VmRSS:")
+    }
+}
+
+/// Returns the text of a file of the kernel, which is empty if the file is missing or hidden.
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+/// Returns the first word after a name at the beginning of a line.
+fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()
+}
+
+/// Returns a [`field`] that counts KiB, in bytes.
+fn kib(text: &str, name: &str) -> Option<u64> {
+    field(text, name)?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_of_the_kernel_count_kib() {
+        assert_eq!(kib("MemTotal:       2048 kB\nMemFree: 1 kB\n", "MemTotal:"), Some(2 << 20));
+        assert_eq!(kib("", "MemTotal:"), None);
+    }
+}

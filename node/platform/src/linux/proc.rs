@@ -1,0 +1,59 @@
+//! The processes of this machine, read from `/proc`.
+//!
+//! If `/proc` is mounted with `hidepid`, it shows only processes that this process may inspect. Processes of other
+//! users and protected programs are missing.
+
+use std::fs;
+
+use nix::unistd::Pid;
+
+use crate::Process;
+
+/// Returns all visible processes.
+pub(super) fn all() -> impl Iterator<Item = Process> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| pid(entry.file_name().to_str()?)).filter_map(numbered)
+}
+
+/// Returns the process with this id, if it is visible.
+pub(super) fn numbered(id: Pid) -> Option<Process> {
+    parse(id, &fs::read_to_string(format!("/proc/{id}/stat")).ok()?)
+}
+
+/// Returns the children of this process.
+pub(super) fn children() -> Vec<Pid> {
+    // The file `children` also lists hidden processes, if the kernel was built with it.
+    let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    let listed: Vec<Pid> = lists.flat_map(|list| list.split_whitespace().filter_map(pid).collect::<Vec<_>>()).collect();
+    if !listed.is_empty() {
+        return listed;
+    }
+    let own = Pid::this();
+    all().filter(|process| process.parent == own).map(|process| process.id).collect()
+}
+
+fn parse(id: Pid, stat: &str) -> Option<Process> {
+    // The process name comes first in brackets. It may contain any character, also brackets.
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let [state, parent, group, ..] = fields[..] else { return None };
+    let (begun, has_ended) = (fields.get(19)?.parse().ok()?, matches!(state, "Z" | "X" | "x"));
+    Some(Process { id, parent: pid(parent)?, group: pid(group)?, begun, has_ended })
+}
+
+fn pid(text: &str) -> Option<Pid> {
+    text.parse().ok().map(Pid::from_raw)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_brackets_hides_nothing() {
+        let stat = "7 (a) Z 1 (b)) S 3 4 5 0 -1 4194560 0 0 0 0 0 0 0 0 20 0 1 0 12345 0 0";
+        let [id, parent, group] = [7, 3, 4].map(Pid::from_raw);
+        assert_eq!(parse(id, stat), Some(Process { id, parent, group, begun: 12345, has_ended: false }));
+        assert!(all().any(|process| process.id == Pid::this() && !process.has_ended));
+    }
+}

@@ -1,0 +1,196 @@
+//! The fallback. It uses only calls that both macOS and Linux have.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::{SocketAddr, UnixStream};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use nix::fcntl::{AT_FDCWD, AtFlags};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::signal::{SigSet, Signal, killpg};
+use nix::unistd::{AccessFlags, Pid, faccessat};
+use rustix::fs::{FallocateFlags, fallocate};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use super::{Listener, Peer, Process, SignalReader, Stat, System, Timer, uptime};
+
+/// The system without the calls of Linux.
+pub(super) struct Portable;
+
+impl System for Portable {
+    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn Timer>> {
+        let (deadline, deadlines) = watch::channel(Duration::MAX);
+        tokio::spawn(ring_at(deadlines, ring));
+        Ok(Box::new(RuntimeTimer { deadline }))
+    }
+
+    fn stat(&self, path: &Path) -> io::Result<Stat> {
+        fs::metadata(path).map(|file| Stat { identity: (file.dev(), file.ino()), blocks: file.blocks() })
+    }
+
+    fn check_access(&self, path: &Path, access: AccessFlags) -> io::Result<()> {
+        Ok(faccessat(AT_FDCWD, path, access, AtFlags::AT_EACCESS)?)
+    }
+
+    fn drop_cache(&self, _: &File) {}
+
+    fn allocate(&self, file: &File, len: u64) -> io::Result<()> {
+        Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
+    }
+
+    fn free_start(&self, _: &File, _: u64) -> io::Result<()> {
+        Err(needs_linux("freeing a part of a file"))
+    }
+
+    fn file_system(&self, _: &Path) -> Option<String> {
+        None
+    }
+
+    fn tune_retransmission(&self, _: &TcpStream, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn abstract_address(&self, _: &[u8]) -> io::Result<SocketAddr> {
+        Err(needs_linux("a socket without a file"))
+    }
+
+    fn peer(&self, _: &UnixStream) -> io::Result<Peer> {
+        Err(needs_linux("finding the process behind a socket"))
+    }
+
+    fn listeners(&self, _: u16) -> Vec<Listener> {
+        Vec::new()
+    }
+
+    fn first_ephemeral_port(&self) -> Option<u16> {
+        None
+    }
+
+    fn enter_network(&self, _: &File) -> io::Result<()> {
+        Err(needs_linux("a network namespace"))
+    }
+
+    fn own_program(&self) -> io::Result<PathBuf> {
+        std::env::current_exe()
+    }
+
+    fn die_with_parent(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn adopt_orphans(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn forbid_core_files(&self) -> io::Result<()> {
+        // Children inherit the limit. The hard one stays, so that a command can raise its own again.
+        let (_, hard) = getrlimit(Resource::RLIMIT_CORE)?;
+        Ok(setrlimit(Resource::RLIMIT_CORE, 0, hard)?)
+    }
+
+    /// Asks a shell, because `sigaction` has no safe interface. A child inherits ignored signals, and POSIX forbids a
+    /// script to trap them. So the shell reaches its last command only if this process ignores the signal.
+    fn ignores(&self, signal: Signal) -> bool {
+        let script = format!("trap exit {0}; kill -{0} $$; echo ignored", signal as i32);
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &script]).env_clear().stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let Ok(mut shell) = shell.spawn() else { return false };
+        let answer = shell.stdout.take().and_then(|stdout| io::read_to_string(stdout).ok());
+        // This fails if SIGCHLD is ignored, so the exit code cannot be the answer.
+        let _ = shell.wait();
+        answer.is_some_and(|answer| answer == "ignored\n")
+    }
+
+    fn signals(&self, _: &SigSet) -> io::Result<SignalReader> {
+        Err(needs_linux("finding the sender of a signal"))
+    }
+
+    fn open_files(&self) -> Option<u64> {
+        None
+    }
+
+    fn memory_limit(&self) -> Option<u64> {
+        None
+    }
+
+    fn trim_memory(&self) {}
+
+    fn process_descriptor(&self, _: Pid) -> io::Result<Option<OwnedFd>> {
+        Ok(None)
+    }
+
+    fn process(&self, _: Pid) -> Option<Process> {
+        None
+    }
+
+    fn children(&self) -> Vec<Pid> {
+        Vec::new()
+    }
+
+    fn group_runs(&self, group: Pid) -> bool {
+        killpg(group, None).is_ok()
+    }
+
+    fn processor_time(&self, _: Pid) -> Option<Duration> {
+        None
+    }
+
+    fn written_bytes(&self, _: Pid) -> Option<u64> {
+        None
+    }
+
+    fn resident_bytes(&self, _: Pid) -> Option<u64> {
+        None
+    }
+}
+
+/// A timer of tokio.
+struct RuntimeTimer {
+    /// The [`uptime`] at which it rings.
+    deadline: watch::Sender<Duration>,
+}
+
+impl Timer for RuntimeTimer {
+    fn set(&self, wait: Duration) {
+        self.deadline.send_replace(uptime() + wait);
+    }
+}
+
+/// Rings once for each deadline that is not replaced before it is due. Returns when the timer was dropped.
+async fn ring_at(mut deadlines: watch::Receiver<Duration>, ring: Box<dyn Fn() + Send>) {
+    let mut pending = None;
+    loop {
+        tokio::select! {
+            biased;
+            changed = deadlines.changed() => match changed {
+                Ok(()) => pending = Some(*deadlines.borrow_and_update()),
+                Err(_) => return,
+            },
+            () = sleep_until(pending) => {
+                pending = None;
+                ring();
+            }
+        }
+    }
+}
+
+/// Waits until an [`uptime`], or without one for ever.
+async fn sleep_until(deadline: Option<Duration>) {
+    let Some(deadline) = deadline else { return std::future::pending().await };
+    while let Some(left) = deadline.checked_sub(uptime()) {
+        tokio::time::sleep(left.min(SLEEP_MAX)).await;
+    }
+}
+
+fn needs_linux(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, format!("{what} needs Linux"))
+}
+
+/// The longest sleep between two readings of the clock. Tokio's clock stops while the machine sleeps, so a timer can be
+/// late by this much when the machine wakes.
+const SLEEP_MAX: Duration = Duration::from_millis(100);
