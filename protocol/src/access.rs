@@ -21,8 +21,9 @@ mod visible;
 use serde::{Deserialize, Serialize};
 
 pub use self::reading::Reading;
-use self::reserved::schedule_of;
 use crate::client::{RequestBody, Work};
+use crate::state::encodings::schedule_of;
+pub use crate::state::encodings::{ATTACHED, attached_to};
 use crate::state::{
     Add, Caller, ClientEnd, Condition, CounterOperation, KeyOperation, Life, OpenSession, Operation, PauseOperation,
     Put, Query, RightOperation, RosterChange, Schedule, ScheduleOperation, TaskEffect, TaskLimits, TaskSpec,
@@ -543,18 +544,6 @@ impl<'a> From<&'a RequestBody> for Request<'a> {
 
 /// The kind of tasks that run any command with the rights of the node.
 pub const EXEC: &str = "exec";
-
-/// Returns the session that a task with this once key is attached to, if there is one. Such a key is [`ATTACHED`], the
-/// session, and a random number of 32 hexadecimal digits. So different clients never use the same one.
-#[must_use]
-pub fn attached_to(once_key: &str) -> Option<SessionId> {
-    let (session, rest) = once_key.strip_prefix(ATTACHED)?.strip_prefix('s')?.split_once('-')?;
-    let is_ours = rest.len() >= 32 && rest.bytes().take(32).all(|byte| byte.is_ascii_hexdigit());
-    session.parse().ok().filter(|_| is_ours).map(SessionId)
-}
-
-/// The beginning of the once keys of tasks that end with the session of their client.
-pub const ATTACHED: &str = "while-";
 
 #[cfg(test)]
 mod team_tests;

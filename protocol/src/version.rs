@@ -90,9 +90,7 @@ impl Command {
             Self::Client { operation: Operation::Tree(_), .. } => Version::TREE,
             // An older master would look for a worker with the label that stores the tenant or the trace.
             Self::Client { operation: Operation::Submit(tasks), .. }
-                if tasks.iter().any(|task| {
-                    task.needs.contains_key(TaskSpec::TENANT) || task.needs.contains_key(TaskSpec::TRACE)
-                }) =>
+                if tasks.iter().any(TaskSpec::has_encoded_labels) =>
             {
                 Version::V3
             }

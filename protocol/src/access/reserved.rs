@@ -1,7 +1,8 @@
 //! Names that Tenure builds for the objects of all clients. A prefix such as `t` or `schedule/` is their beginning by
 //! chance, and must not give access to them.
 
-use super::{Access, attached_to};
+use super::Access;
+use crate::state::encodings::{FOLDERS, attached_to, schedule_of};
 
 impl Access {
     /// Returns true if the client may use this key. Tenure's own keys need a prefix that names their folder in full.
@@ -15,12 +16,3 @@ impl Access {
         attached_to(key).is_some() || self.covers(schedule_of(key).unwrap_or(key))
     }
 }
-
-/// Returns the schedule that submits a task with this once key at one of its dates, if there is one.
-pub(super) fn schedule_of(once_key: &str) -> Option<&str> {
-    let (name, date) = once_key.strip_prefix("schedule/")?.rsplit_once('/')?;
-    date.parse::<u64>().is_ok().then_some(name)
-}
-
-/// The folders of the keys with the output, the checkpoints and the progress of tasks.
-const FOLDERS: [&str; 3] = ["tenure/output/", "tenure.checkpoints/", "tenure.progress/"];

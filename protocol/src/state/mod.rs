@@ -86,6 +86,8 @@ pub use self::keys::{
 use self::nodes::Nodes;
 use self::rights::Rights;
 use self::tasks::Tasks;
+#[doc(hidden)]
+pub use self::tasks::encodings;
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
     Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView, LimitWait, Need,

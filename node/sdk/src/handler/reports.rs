@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use api::types::TaskProgress;
 use bytes::Bytes;
+use protocol::state::encodings::{PROGRESS, checkpoint_key, progress_key, task_of_progress};
 use protocol::{Attempt, TaskId};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -161,21 +162,10 @@ pub async fn all_progress(client: &Client) -> HashMap<String, TaskProgress> {
     let Ok(page) = client.kv().list(PROGRESS).limit(PROGRESS_MAX).await else { return HashMap::new() };
     let known = page.entries.into_iter().filter_map(|(key, found)| {
         let stored: StoredProgress = serde_json::from_slice(&found.value).ok()?;
-        Some((format!("{}#{}", key.strip_prefix(PROGRESS)?, stored.attempt), stored.progress))
+        Some((format!("{}#{}", task_of_progress(&key)?, stored.attempt), stored.progress))
     });
     known.collect()
 }
-
-fn progress_key(task: TaskId) -> String {
-    format!("{PROGRESS}{task}")
-}
-
-fn checkpoint_key(task: TaskId) -> String {
-    format!("tenure.checkpoints/{task}")
-}
-
-/// The beginning of the keys with the progress of tasks.
-const PROGRESS: &str = "tenure.progress/";
 
 /// The shortest time between two writes of the progress of a task.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

@@ -25,7 +25,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::access::ATTACHED;
+use protocol::state::encodings::{attached_key, output_key};
 use protocol::state::{HistoryEvent, HistoryLine, Operation, TaskState, TaskView};
 use protocol::{SessionId, TaskId};
 use tokio::sync::{mpsc, watch};
@@ -37,7 +37,7 @@ use crate::error::Error;
 /// prefix.
 #[must_use]
 pub fn prefix(session: &str) -> String {
-    format!("{ATTACHED}{session}-{:032x}", rand::random::<u128>())
+    attached_key(session, rand::random())
 }
 
 /// The state of a session, as the cluster reports it.
@@ -194,11 +194,6 @@ pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> O
             _ => return None,
         }
     }
-}
-
-/// Returns the key that holds the output of a cancelled task.
-fn output_key(task: TaskId) -> String {
-    format!("tenure/output/{task}")
 }
 
 /// The reason that is recorded for the cancellation.

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
+use super::encodings::replay_key;
 use super::record::Record;
 use crate::state::bounds::{MAX_FORGOTTEN, MAX_PAGE, MAX_PAGE_BYTES, check_size};
 use crate::state::{Answer, Refused, TaskLimits, TaskSpec, TaskStage};
@@ -46,20 +47,6 @@ impl TaskStage {
     pub fn is_dead(self) -> bool {
         matches!(self, Self::Failed | Self::Lost)
     }
-}
-
-/// Returns the once key of the task that replays a dead task. It begins with the kind, so a client whose names are
-/// limited to a prefix may use it.
-#[must_use]
-pub fn replay_key(kind: &str, dead: TaskId) -> String {
-    format!("{kind}{REPLAY}{dead}")
-}
-
-/// Returns the dead task that a task with this kind and once key replays. `None` if it is no replay.
-#[must_use]
-pub fn replayed_task(kind: &str, once_key: Option<&str>) -> Option<TaskId> {
-    let number = once_key?.strip_prefix(kind)?.strip_prefix(REPLAY)?.strip_prefix('t')?;
-    number.parse().ok().map(TaskId)
 }
 
 impl Tasks {
@@ -106,24 +93,6 @@ impl Tasks {
             deaths: record.deaths,
             replay,
             limits: self.permits.named_by(record.id()),
-        }
-    }
-}
-
-/// The part of a once key between the kind and the id of the dead task.
-const REPLAY: &str = "/replay/";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_once_key_of_a_replay_names_the_dead_task() {
-        let key = replay_key("photos/resize", TaskId(42));
-        assert_eq!(key, "photos/resize/replay/t42");
-        assert_eq!(replayed_task("photos/resize", Some(&key)), Some(TaskId(42)));
-        for (kind, key) in [("photos", Some(&*key)), ("a", Some("a/replay/t")), ("a", Some("img-42")), ("a", None)] {
-            assert_eq!(replayed_task(kind, key), None, "{kind} {key:?}");
         }
     }
 }

@@ -11,8 +11,8 @@
 //! `record` the content of one record, `stored_task` its form in memory, `waiting` the queues for the master,
 //! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `limits` the
 //! limits by name, `schedules` the repeated submissions, `pauses` the orders to start nothing, `effects` the writes that
-//! come with a result, `undo` the tasks that undo an attempt, `kinds` the numbers of tasks of each kind, and `types` the
-//! types of requests and answers.
+//! come with a result, `undo` the tasks that undo an attempt, `kinds` the numbers of tasks of each kind, `encodings` the
+//! facts that are stored in labels and keys, and `types` the types of requests and answers.
 //!
 //! # Invariants
 //!
@@ -22,6 +22,7 @@
 mod attempts;
 mod dead;
 pub(super) mod effects;
+pub mod encodings;
 mod kinds;
 mod limits;
 pub(super) mod pauses;
@@ -47,7 +48,8 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 pub(super) use self::attempts::backoff;
-pub use self::dead::{Description, replay_key, replayed_task};
+pub use self::dead::Description;
+pub use self::encodings::{replay_key, replayed_task};
 use self::kinds::KindCounts;
 pub use self::kinds::KindView;
 use self::limits::permits::Permits;

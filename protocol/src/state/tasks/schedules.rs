@@ -20,6 +20,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
+use super::encodings::schedule_key;
 use crate::mutants::{Bug, is_on};
 use crate::state::Step;
 use crate::state::bounds::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, SCHEDULE_BYTES, Share, check_size, check_spec, full};
@@ -440,7 +441,7 @@ impl Schedules {
         }
         let mut submitted = Vec::new();
         for (place, &tick) in ticks.iter().enumerate() {
-            let once_key = Some(format!("schedule/{name}/{tick}")).filter(|_| !ticks_twice);
+            let once_key = Some(schedule_key(name, tick)).filter(|_| !ticks_twice);
             let overlap = match record.schedule.overlap {
                 // The earlier task is that of another missed tick, and has had no time to run.
                 Overlap::Skip if !submitted.is_empty() => Overlap::Queue,

@@ -56,28 +56,6 @@ impl TaskSpec {
         }
     }
 
-    /// The name of the label that stores the tenant, because the encoding of this type never changes.
-    pub const TENANT: &str = "tenure.tenant";
-
-    /// The name of the label that stores the trace of the submission, as the header `traceparent` has it.
-    pub const TRACE: &str = "tenure.trace";
-
-    /// Returns the tenant of the task, if it has one. Ready tasks of equal priority are taken in turns between tenants.
-    #[must_use]
-    pub fn tenant(&self) -> Option<&str> {
-        self.needs.get(Self::TENANT).map(String::as_str).filter(|tenant| !tenant.is_empty())
-    }
-
-    /// Sets the tenant of the task. An empty text removes it.
-    pub fn set_tenant(&mut self, tenant: impl Into<String>) {
-        let tenant = tenant.into();
-        if tenant.is_empty() {
-            self.needs.remove(Self::TENANT);
-        } else {
-            self.needs.insert(Self::TENANT.to_owned(), tenant);
-        }
-    }
-
     /// Returns an upper bound of the size in the log, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {

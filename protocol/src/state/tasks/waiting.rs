@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::encodings::split_labels;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::{Offer, Pauses, TaskSpec};
 use crate::types::TaskId;
@@ -72,9 +73,7 @@ impl Need {
     /// Returns what a task with this kind and these [needs](TaskSpec::needs) needs.
     #[must_use]
     pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
-        let mut labels = needs;
-        labels.remove(TaskSpec::TRACE);
-        let tenant = labels.remove(TaskSpec::TENANT).unwrap_or_default();
+        let (labels, tenant) = split_labels(needs);
         Self { kind, labels, is_last_try, tenant }
     }
 

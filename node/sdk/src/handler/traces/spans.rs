@@ -9,6 +9,7 @@ use opentelemetry::trace::{FutureExt as _, SpanKind, Status, TraceContextExt as 
 use opentelemetry::{Context, KeyValue, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use protocol::TaskId;
+use protocol::state::encodings::{set_trace, take_trace};
 use protocol::state::limits::{MAX_LABELS, fitting};
 use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
 use protocol::version::Version;
@@ -35,10 +36,10 @@ impl SubmitSpan {
             && client.require(Version::LARGE_BACKLOG).await.is_ok()
         {
             for task in tasks.iter_mut().filter(|task| task.needs.len() < MAX_LABELS) {
-                task.needs.insert(TaskSpec::TRACE.to_owned(), label.clone());
+                set_trace(task, &label);
             }
             if fitting(tasks, Version::NEWEST) < tasks.len() {
-                tasks.iter_mut().for_each(|task| drop(task.needs.remove(TaskSpec::TRACE)));
+                tasks.iter_mut().for_each(|task| drop(take_trace(task)));
             }
         }
         Self(context)
@@ -67,7 +68,7 @@ impl AttemptSpan {
             Ok(()) => client.describe(&[id]).await.ok().and_then(|mut found| found.pop()?),
             Err(_) => None,
         };
-        let Some(label) = described.and_then(|mut found| found.spec.needs.remove(TaskSpec::TRACE)) else {
+        let Some(label) = described.and_then(|mut found| take_trace(&mut found.spec)) else {
             return Self(None);
         };
         let attributes = [

@@ -1,0 +1,176 @@
+//! Facts about a task that are stored in its labels, in its once key or in a key, because [`TaskSpec`] cannot grow.
+//!
+//! | fact | place | form |
+//! |---|---|---|
+//! | tenant | label | `tenure.tenant` |
+//! | trace | label | `tenure.trace` |
+//! | session that the task ends with | once key | `while-s42-RANDOM` |
+//! | dead task that it replays | once key | `KIND/replay/t42` |
+//! | schedule that submitted it | once key | `schedule/NAME/DATE` |
+//! | progress | key | `tenure.progress/t42` |
+//! | checkpoint | key | `tenure.checkpoints/t42` |
+//! | output before a cancellation | key | `tenure/output/t42` |
+//!
+//! # Invariants
+//!
+//! * Only this module builds and parses these forms. They are stored, and other releases read them, so they never change.
+
+use std::collections::BTreeMap;
+
+use super::types::TaskSpec;
+use crate::types::{SessionId, TaskId, UnixTime};
+
+impl TaskSpec {
+    /// The name of the label that stores the tenant, because the encoding of this type never changes.
+    pub const TENANT: &str = "tenure.tenant";
+
+    /// The name of the label that stores the trace of the submission, as the header `traceparent` has it.
+    pub const TRACE: &str = "tenure.trace";
+
+    /// Returns the tenant of the task, if it has one. Ready tasks of equal priority are taken in turns between tenants.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.needs.get(Self::TENANT).map(String::as_str).filter(|tenant| !tenant.is_empty())
+    }
+
+    /// Sets the tenant of the task. An empty text removes it.
+    pub fn set_tenant(&mut self, tenant: impl Into<String>) {
+        let tenant = tenant.into();
+        if tenant.is_empty() {
+            self.needs.remove(Self::TENANT);
+        } else {
+            self.needs.insert(Self::TENANT.to_owned(), tenant);
+        }
+    }
+
+    /// Returns true if a label stores the tenant or the trace.
+    pub(crate) fn has_encoded_labels(&self) -> bool {
+        self.needs.contains_key(Self::TENANT) || self.needs.contains_key(Self::TRACE)
+    }
+}
+
+/// Stores the trace of a submission with its task.
+pub fn set_trace(task: &mut TaskSpec, traceparent: &str) {
+    task.needs.insert(TaskSpec::TRACE.to_owned(), traceparent.to_owned());
+}
+
+/// Removes the trace from a task, and returns it.
+pub fn take_trace(task: &mut TaskSpec) -> Option<String> {
+    task.needs.remove(TaskSpec::TRACE)
+}
+
+/// Splits the labels of a task into those that a worker must have and the tenant, which may be empty.
+pub(super) fn split_labels(mut labels: BTreeMap<String, String>) -> (BTreeMap<String, String>, String) {
+    labels.remove(TaskSpec::TRACE);
+    let tenant = labels.remove(TaskSpec::TENANT).unwrap_or_default();
+    (labels, tenant)
+}
+
+/// Returns the once key of a task that is attached to a session, such as `s42`. The caller may append any text.
+#[must_use]
+pub fn attached_key(session: &str, random: u128) -> String {
+    format!("{ATTACHED}{session}-{random:032x}")
+}
+
+/// Returns the session that a task with this once key is attached to, if there is one. Such a key is [`ATTACHED`], the
+/// session, and a random number of 32 hexadecimal digits. So different clients never use the same one.
+#[must_use]
+pub fn attached_to(once_key: &str) -> Option<SessionId> {
+    let (session, rest) = once_key.strip_prefix(ATTACHED)?.strip_prefix('s')?.split_once('-')?;
+    let is_ours = rest.len() >= 32 && rest.bytes().take(32).all(|byte| byte.is_ascii_hexdigit());
+    session.parse().ok().filter(|_| is_ours).map(SessionId)
+}
+
+/// Returns the once key of the task that replays a dead task. It begins with the kind, so a client whose names are
+/// limited to a prefix may use it.
+#[must_use]
+pub fn replay_key(kind: &str, dead: TaskId) -> String {
+    format!("{kind}{REPLAY}{dead}")
+}
+
+/// Returns the dead task that a task with this kind and once key replays. `None` if it is no replay.
+#[must_use]
+pub fn replayed_task(kind: &str, once_key: Option<&str>) -> Option<TaskId> {
+    let number = once_key?.strip_prefix(kind)?.strip_prefix(REPLAY)?.strip_prefix('t')?;
+    number.parse().ok().map(TaskId)
+}
+
+/// Returns the once key of the task that a schedule submits at a date.
+pub(super) fn schedule_key(name: &str, date: UnixTime) -> String {
+    format!("{SCHEDULE}{name}/{}", date.0)
+}
+
+/// Returns the schedule that submits a task with this once key at one of its dates, if there is one.
+pub(crate) fn schedule_of(once_key: &str) -> Option<&str> {
+    let (name, date) = once_key.strip_prefix(SCHEDULE)?.rsplit_once('/')?;
+    date.parse::<u64>().is_ok().then_some(name)
+}
+
+/// Returns the key that holds the progress of a task.
+#[must_use]
+pub fn progress_key(task: TaskId) -> String {
+    format!("{PROGRESS}{task}")
+}
+
+/// Returns the task whose progress a key holds. `None` for any other key.
+#[must_use]
+pub fn task_of_progress(key: &str) -> Option<TaskId> {
+    key.strip_prefix(PROGRESS)?.strip_prefix('t')?.parse().ok().map(TaskId)
+}
+
+/// Returns the key that holds the checkpoint of a task.
+#[must_use]
+pub fn checkpoint_key(task: TaskId) -> String {
+    format!("{CHECKPOINTS}{task}")
+}
+
+/// Returns the key that holds the output of a cancelled task.
+#[must_use]
+pub fn output_key(task: TaskId) -> String {
+    format!("{OUTPUTS}{task}")
+}
+
+/// The beginning of the once keys of tasks that end with the session of their client.
+pub const ATTACHED: &str = "while-";
+
+/// The part of a once key between the kind and the id of the dead task.
+const REPLAY: &str = "/replay/";
+
+const SCHEDULE: &str = "schedule/";
+
+/// The folder of the keys with the progress of tasks.
+pub const PROGRESS: &str = "tenure.progress/";
+
+const CHECKPOINTS: &str = "tenure.checkpoints/";
+
+const OUTPUTS: &str = "tenure/output/";
+
+/// The folders of all keys that belong to tasks.
+pub(crate) const FOLDERS: [&str; 3] = [OUTPUTS, CHECKPOINTS, PROGRESS];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_once_key_of_a_replay_names_the_dead_task() {
+        let key = replay_key("photos/resize", TaskId(42));
+        assert_eq!(key, "photos/resize/replay/t42");
+        assert_eq!(replayed_task("photos/resize", Some(&key)), Some(TaskId(42)));
+        for (kind, key) in [("photos", Some(&*key)), ("a", Some("a/replay/t")), ("a", Some("img-42")), ("a", None)] {
+            assert_eq!(replayed_task(kind, key), None, "{kind} {key:?}");
+        }
+    }
+
+    #[test]
+    fn keys_have_the_forms_that_other_releases_read() {
+        let task = TaskId(42);
+        let keys = [progress_key(task), checkpoint_key(task), output_key(task)];
+        assert_eq!(keys, ["tenure.progress/t42", "tenure.checkpoints/t42", "tenure/output/t42"]);
+        assert_eq!(keys.map(|key| task_of_progress(&key)), [Some(task), None, None]);
+        let (attached, scheduled) = (attached_key("s7", 0xab), schedule_key("a/nightly", UnixTime(9)));
+        assert_eq!(attached, "while-s7-000000000000000000000000000000ab");
+        assert_eq!(scheduled, "schedule/a/nightly/9");
+        assert_eq!((attached_to(&attached), schedule_of(&scheduled)), (Some(SessionId(7)), Some("a/nightly")));
+    }
+}
