@@ -25,7 +25,7 @@ use cli::keys::{kv, zookeeper};
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output};
-use cli::shell::{credentials, exit, output, parent, printable, words};
+use cli::shell::{credentials, exit, output, parent, words};
 use cli::tasks::{explain, kind, limit, map, schedule, submit, task_verb, worker};
 use lab::{bench, demo, dev};
 use nix::sys::signal::SigSet;
@@ -332,7 +332,7 @@ fn print_usage(error: &clap::Error) {
     });
     let quoted: Vec<&str> = quoted.flat_map(|text| [text, text.trim()]).collect();
     let plain = error.to_string();
-    if !error.use_stderr() || (quoted.is_empty() && printable::without_secrets(&plain) == plain) {
+    if !error.use_stderr() || (quoted.is_empty() && security::without_secrets(&plain) == plain) {
         let _ = error.print();
         return;
     }

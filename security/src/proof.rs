@@ -62,7 +62,7 @@ impl Keyring {
 }
 
 /// Beginning of the text.
-const PREFIX: &str = "tenure-proof-";
+pub(crate) const PREFIX: &str = "tenure-proof-";
 
 /// Time for which a proof is accepted, in seconds.
 const VALID: u64 = 3600;

@@ -138,7 +138,7 @@ impl Diagnostic {
     /// ```
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        let message = bounded(message.into());
+        let message = bounded(message);
         Self { code, message, causes: Vec::new(), hint: None, maybe_applied: false, master: None }
     }
 
@@ -153,7 +153,7 @@ impl Diagnostic {
     #[must_use]
     pub fn cause(mut self, cause: impl Into<String>) -> Self {
         if self.causes.len() < CAUSES_MAX {
-            self.causes.push(bounded(cause.into()));
+            self.causes.push(bounded(cause));
         }
         self
     }
@@ -168,7 +168,7 @@ impl Diagnostic {
     /// ```
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(bounded(hint.into()));
+        self.hint = Some(bounded(hint));
         self
     }
 
@@ -317,25 +317,10 @@ impl Diagnostic {
 }
 
 /// Cuts a text that quotes a long input, and removes the tokens that a user has put in the wrong place.
-fn bounded(text: String) -> String {
-    let text = TOKEN_PREFIXES.into_iter().fold(text, without_tokens);
+fn bounded(text: impl Into<String>) -> String {
+    let text = security::without_secrets(&text.into());
     if text.len() > TEXT_MAX { abridged(&text, TEXT_MAX).into_owned() } else { text }
 }
-
-/// Replaces the random part of each token with this prefix.
-fn without_tokens(text: String, prefix: &str) -> String {
-    let Some((first, others)) = text.split_once(prefix) else { return text };
-    others.split(prefix).fold(first.to_owned(), |shown, part| {
-        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter));
-        if part.len() - rest.len() < TOKEN_MIN { shown + prefix + part } else { shown + prefix + "..." + rest }
-    })
-}
-
-/// The beginnings of tokens and secrets.
-const TOKEN_PREFIXES: [&str; 4] = ["tenure-token-", "tenure-join-", "tenure-secret-", "tenure-proof-"];
-
-/// The shortest random part of a token, in bytes. A shorter text is a name, for example that of a file.
-const TOKEN_MIN: usize = 32;
 
 /// Maximum length of a message, a cause or a hint, in bytes. It has room for the message of a failed task.
 const TEXT_MAX: usize = 8 * 1024;

@@ -22,7 +22,7 @@ use serde_json::Value;
 
 use crate::shell::exit::Exit;
 pub use crate::shell::printable::Paint;
-use crate::shell::printable::{printable, width, without_secrets};
+use crate::shell::printable::{printable, width};
 
 /// The printer for results, notes and errors, with the settings from the flags.
 #[derive(Clone, Debug)]
@@ -395,7 +395,7 @@ fn stderr_line(text: &str) {
     replace_status();
     let begin = if IS_OPEN.swap(false, Ordering::Relaxed) { "\n" } else { "" };
     // If stderr is closed, there is no place to report that.
-    let _ = writeln!(std::io::stderr().lock(), "{begin}{}", without_secrets(text));
+    let _ = writeln!(std::io::stderr().lock(), "{begin}{}", security::without_secrets(text));
 }
 
 /// Returns the width of each column: that of its longest cell.

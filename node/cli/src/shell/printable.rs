@@ -9,7 +9,6 @@
 //! * Every line for people passes [`printable`] once, in the function that writes it. `protocol/tests/tidy.rs` lists the
 //!   files that may write in another way.
 
-use std::path::Path;
 use std::sync::LazyLock;
 
 use anstyle::{AnsiColor, Style};
@@ -62,17 +61,6 @@ pub(crate) fn width(text: &str) -> usize {
     pieces(text).map(|(_, text)| escaping::line(text).chars().count()).sum()
 }
 
-/// Returns a text without its tokens and secrets. An error may quote one that the user has put in the wrong place.
-pub fn without_secrets(text: &str) -> String {
-    let is_code = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
-    let hide = |piece: &str| {
-        let word = piece.trim_end_matches(|char| !is_code(char));
-        let secret = word.match_indices("tenure-").find(|(at, _)| security::is_secret_text(Path::new(&word[*at..])));
-        secret.map_or_else(|| piece.to_owned(), |(at, _)| format!("{}(hidden){}", &word[..at], &piece[word.len()..]))
-    };
-    text.split_inclusive(|char| !is_code(char)).map(hide).collect()
-}
-
 /// Splits a line at its marks. Each piece but the first comes with the character after its mark.
 fn pieces(line: &str) -> impl Iterator<Item = (Option<char>, &str)> {
     line.split(MARK.as_str()).enumerate().map(|(place, piece)| {
@@ -105,13 +93,6 @@ mod tests {
         for paint in PAINTS {
             assert_eq!(printable(&paint.around("a")), format!("{}a\x1b[0m", paint.style()));
         }
-    }
-
-    #[test]
-    fn tokens_and_secrets_are_hidden_and_names_stay() {
-        let (token, secret) = (security::Token::generate(), security::Secret::generate().to_text());
-        let text = format!("ü `https://a:{}@b` --x={} tenure-token-ci.txt", token.as_str(), *secret);
-        assert_eq!(without_secrets(&text), "ü `https://a:(hidden)@b` --x=(hidden) tenure-token-ci.txt");
     }
 
     #[test]

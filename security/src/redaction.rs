@@ -1,0 +1,51 @@
+//! Removal of credentials from messages. An error may quote one that a user has put in the wrong place.
+
+use crate::{join_token, proof, secret, token};
+
+/// Returns a text in which `...` replaces the random part of each token, secret and proof.
+#[must_use]
+pub fn without_secrets(text: &str) -> String {
+    [token::PREFIX, join_token::PREFIX, secret::PREFIX, proof::PREFIX].into_iter().fold(text.to_owned(), redacted)
+}
+
+fn redacted(text: String, prefix: &str) -> String {
+    let Some((first, others)) = text.split_once(prefix) else { return text };
+    others.split(prefix).fold(first.to_owned(), |shown, part| {
+        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+        if is_random(&part[..part.len() - rest.len()]) { shown + prefix + "..." + rest } else { shown + prefix + part }
+    })
+}
+
+/// Returns true if a word may be the random part of a credential, or most of it. Names that people choose, for example
+/// those of files, are short or have no capital letters.
+fn is_random(word: &str) -> bool {
+    word.len() >= WHOLE_MIN || word.len() >= DAMAGED_MIN && word.bytes().any(|byte| byte.is_ascii_uppercase())
+}
+
+/// Minimum length of the random part of a credential, in characters.
+const WHOLE_MIN: usize = 32;
+
+/// The same for a credential that has lost its end.
+const DAMAGED_MIN: usize = 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Secret, Token};
+
+    #[test]
+    fn tokens_and_secrets_are_hidden_and_names_stay() {
+        let (token, secret) = (Token::generate(), Secret::generate().to_text());
+        let text = format!("ü `https://a:{}@b` --x={} tenure-token-ci.txt", token.as_str(), secret.trim());
+        assert_eq!(
+            without_secrets(&text),
+            "ü `https://a:tenure-token-...@b` --x=tenure-secret-... tenure-token-ci.txt"
+        );
+    }
+
+    #[test]
+    fn a_token_that_has_lost_its_end_is_hidden_and_a_name_of_its_length_stays() {
+        assert_eq!(without_secrets("tenure-token-aB3dE5gH7jK9mN1pQ3sT"), "tenure-token-...");
+        assert_eq!(without_secrets("tenure-token-for-the-night-builds"), "tenure-token-for-the-night-builds");
+    }
+}
