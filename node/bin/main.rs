@@ -175,33 +175,33 @@ enum Verb {
     #[command(subcommand)]
     Session(session::Verb),
     /// Run a command while holding a lock
-    Lock(rights::LockArgs),
+    Lock(rights::lock::Args),
     /// Run a command while holding the leadership of an election
     ///
     /// Waits until this client leads. --timeout does not limit this wait.
-    Elect(rights::ElectArgs),
+    Elect(rights::elect::Args),
     /// Run a command while holding permits of a semaphore
     ///
     /// Waits until the permits are free. --timeout does not limit this wait.
-    Sem(rights::SemArgs),
+    Sem(rights::sem::Args),
     /// Run a command, unless one has already succeeded under the same key
     ///
     /// Waits while another client runs one. --timeout does not limit this wait.
-    Once(rights::OnceArgs),
+    Once(rights::once::Args),
     /// Wait at a barrier until a given number of clients have arrived
-    Barrier(rights::BarrierArgs),
+    Barrier(rights::barrier::Args),
     /// Join a group while a command runs; list the members of a group
     #[command(subcommand)]
-    Group(rights::GroupVerb),
+    Group(rights::group::Verb),
     /// Add items to a queue; run a command for the first item
     #[command(subcommand)]
-    Queue(rights::QueueVerb),
+    Queue(rights::queue::Verb),
     /// Show locks and other rights, their holders, and the number of waiting clients
     #[command(subcommand)]
-    Right(rights::RightVerb),
+    Right(rights::right::Verb),
     /// Add to counters, read them, remove them
     #[command(subcommand)]
-    Counter(rights::CounterVerb),
+    Counter(rights::counter::Verb),
     /// Create, list and revoke tokens, which give permissions to HTTP clients
     #[command(subcommand)]
     Token(token::Verb),
@@ -394,15 +394,15 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         Verb::Kv(verb) => kv::run(verb, frame).await,
         Verb::Fence(verb) => fence::run(verb, frame),
         Verb::Session(verb) => session::run(verb, frame).await,
-        Verb::Lock(args) => rights::lock(args, frame).await,
-        Verb::Elect(args) => rights::elect(args, frame).await,
-        Verb::Sem(args) => rights::sem(args, frame).await,
-        Verb::Once(args) => rights::once(args, frame).await,
-        Verb::Barrier(args) => rights::barrier(args, frame).await,
-        Verb::Group(verb) => rights::group(verb, frame).await,
-        Verb::Queue(verb) => rights::queue(verb, frame).await,
-        Verb::Right(verb) => rights::right(verb, frame).await,
-        Verb::Counter(verb) => rights::counter(verb, frame).await,
+        Verb::Lock(args) => rights::lock::run(args, frame).await,
+        Verb::Elect(args) => rights::elect::run(args, frame).await,
+        Verb::Sem(args) => rights::sem::run(args, frame).await,
+        Verb::Once(args) => rights::once::run(args, frame).await,
+        Verb::Barrier(args) => rights::barrier::run(args, frame).await,
+        Verb::Group(verb) => rights::group::run(verb, frame).await,
+        Verb::Queue(verb) => rights::queue::run(verb, frame).await,
+        Verb::Right(verb) => rights::right::run(verb, frame).await,
+        Verb::Counter(verb) => rights::counter::run(verb, frame).await,
         Verb::Token(verb) => token::run(verb, frame).await,
         Verb::Context(verb) => context_verb::run(verb, frame),
         Verb::Completions { shell } => {

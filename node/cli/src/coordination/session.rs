@@ -7,7 +7,7 @@ use axum::http::Method;
 use serde_json::json;
 
 use crate::coordination::held_session::supervise;
-use crate::coordination::rights::Under;
+use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, or_dash};

@@ -1,0 +1,45 @@
+//! `tenure barrier`: waits until enough clients have arrived.
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::NewClaim;
+use tokio::time::Instant;
+
+use super::claim::{FOREVER, granted, myself, path};
+use crate::coordination::held_session::HeldSession;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+
+/// `tenure barrier NAME PARTIES`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The barrier
+    #[arg(value_parser = parse::name)]
+    name: String,
+    /// Number of clients that it waits for
+    parties: u32,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    let session = HeldSession::open(&cluster, None, "barrier").await?;
+    let claim = NewClaim { parties: Some(args.parties), value: myself(), ..NewClaim::default() };
+    let patience = frame.timeout.unwrap_or(FOREVER);
+    let passed =
+        granted(&cluster, &session, &path("barriers", &args.name), claim, Instant::now() + patience.min(FOREVER)).await;
+    session.close().await;
+    let passed = passed.map_err(|error| match (error.code, frame.timeout) {
+        (Code::Held, Some(timeout)) => {
+            let why = format!("the barrier `{}` has not opened within {timeout:?}", args.name.escape_debug());
+            Diagnostic::new(Code::Timeout, why)
+                .hint("this client no longer waits; run the command again, with a longer --timeout")
+        }
+        _ => error,
+    })?;
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => frame.output.json(passed),
+        _ => frame.output.line(if passed.leads == Some(true) { "leads" } else { "passed" }),
+    }
+    Ok(Exit::OK)
+}

@@ -1,0 +1,81 @@
+//! The claim of a right, and its wait in line.
+
+use std::time::Duration;
+
+use api::client::{Cluster, Request, escape};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Claim, ClaimState, Document, NewClaim};
+use tokio::time::Instant;
+
+use crate::coordination::held_session::HeldSession;
+
+/// Claims a right, and waits in line until `end`. If there is no time to wait, the claim does not join the line.
+pub(super) async fn granted(
+    cluster: &Cluster,
+    session: &HeldSession,
+    path: &str,
+    claim: NewClaim,
+    end: Instant,
+) -> Result<Document<Claim>, Diagnostic> {
+    let claim = NewClaim { session: session.id().to_owned(), stay: Instant::now() < end, ..claim };
+    let mut claim: Document<Claim> = cluster.send(Request::post(path).json(&claim)).await?.json()?;
+    let place = format!("{path}/claims/{}", claim.claim);
+    let mut unanswered = None;
+    while claim.state == ClaimState::Waiting {
+        let left = end.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(unanswered.unwrap_or_else(|| Diagnostic::new(Code::Held, "another client holds the right")));
+        }
+        let turn = left.min(TURN);
+        let request = Request::get(format!("{place}?wait={}ms", turn.as_millis())).waits(turn);
+        let cluster = cluster.waiting(turn);
+        let reply = tokio::select! {
+            reply = cluster.send(request) => reply,
+            () = session.lost() => return Err(out_of_line(session, unanswered)),
+        };
+        match reply {
+            Ok(reply) => (claim, unanswered) = (reply.json()?, None),
+            // The claim keeps its place in line as long as its session lives.
+            Err(error) if error.code.is_retryable() => {
+                unanswered = Some(error);
+                tokio::time::sleep(PAUSE).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    if claim.state == ClaimState::Gone {
+        return Err(Diagnostic::new(Code::Lost, "the claim ended before the right was granted"));
+    }
+    Ok(claim)
+}
+
+/// Returns the error for a session that ended while its claim waited in line. The claim held nothing yet, so if the
+/// cluster did not answer, that is the error to report.
+fn out_of_line(session: &HeldSession, unanswered: Option<Diagnostic>) -> Diagnostic {
+    if session.is_ended() {
+        return Diagnostic::new(Code::Lost, "the session ended before the right was granted");
+    }
+    unanswered.unwrap_or_else(|| {
+        let why = "no quorum: the session was not renewed in time, so its waiting claim is lost";
+        Diagnostic::new(Code::NoQuorum, why).hint("try again later; `tenure status` shows what the cluster waits for")
+    })
+}
+
+pub(super) fn path(kind: &str, name: &str) -> String {
+    format!("/v1/{kind}/{}", escape(name))
+}
+
+/// Returns the value that is shown beside a claim: the host name and the id of this process.
+pub(super) fn myself() -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{}:{}", host.trim(), std::process::id())
+}
+
+/// A wait without a practical limit.
+pub(super) const FOREVER: Duration = Duration::from_secs(1000 * 24 * 3600);
+
+/// Pause before an unanswered request is sent again.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
+
+/// Time that one request for the state of a claim waits at the node.
+const TURN: Duration = Duration::from_secs(20);

@@ -1,0 +1,67 @@
+//! `tenure counter`: changes, prints and removes counters.
+
+use api::client::Request;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::{Addition, Changed, Counter, Document};
+use axum::http::Method;
+
+use super::claim::path;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+
+/// The verbs under `counter`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Add to a counter, and print its new value
+    Add {
+        /// The counter
+        #[arg(value_parser = parse::name)]
+        name: String,
+        /// The number to add
+        #[arg(default_value_t = 1, allow_negative_numbers = true)]
+        by: i64,
+        /// Add nothing if this key was used within the last hour
+        #[arg(long, value_name = "KEY")]
+        once: Option<String>,
+    },
+    /// Print a counter
+    Get {
+        /// The counter
+        #[arg(value_parser = parse::name)]
+        name: String,
+    },
+    /// Remove a counter
+    #[command(aliases = ["del", "delete", "remove"])]
+    Rm {
+        /// The counter
+        #[arg(value_parser = parse::name)]
+        name: String,
+    },
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let request = match verb {
+        Verb::Add { name, by, once } => {
+            let addition = Addition { by, once };
+            let request = Request::post(path("counters", &name)).json(&addition);
+            if addition.once.is_some() { request.repeatable() } else { request }
+        }
+        Verb::Get { name } => Request::get(path("counters", &name)),
+        Verb::Rm { name } => {
+            let request = Request::new(Method::DELETE, path("counters", &name));
+            let removed: Document<Changed> = frame.cluster()?.send(request).await?.json()?;
+            if frame.output.is_json() {
+                frame.output.json(removed);
+            }
+            return Ok(Exit::OK);
+        }
+    };
+    let counter: Document<Counter> = frame.cluster()?.send(request).await?.json()?;
+    match frame.output.format() {
+        Format::Json | Format::Jsonl => frame.output.json(counter),
+        Format::Name | Format::Table | Format::Wide => frame.output.line(counter.value.to_string()),
+    }
+    Ok(Exit::OK)
+}

@@ -1,0 +1,28 @@
+//! `tenure elect`: runs a command when this client has won an election.
+
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::NewClaim;
+
+use super::claim::{FOREVER, myself, path};
+use super::under::{Ending, Under, run_under};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// `tenure elect NAME -- CMD`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The election
+    #[arg(value_parser = parse::name)]
+    name: String,
+    /// Value shown to clients that observe the election [default: host name and process id]
+    #[arg(long)]
+    value: Option<String>,
+    #[command(flatten)]
+    under: Under,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let claim = NewClaim { value: args.value.unwrap_or_else(myself), ..NewClaim::default() };
+    run_under(frame, path("elections", &args.name), claim, FOREVER, args.under, &Ending::Release).await
+}

@@ -1,0 +1,48 @@
+//! `tenure group`: joins a group, and lists its members.
+
+use api::client::pages;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::NewClaim;
+
+use super::claim::{FOREVER, path};
+use super::right::show_holders;
+use super::under::{Ending, Under, run_under};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// The verbs under `group`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Join a group while a command runs
+    Join {
+        /// The group
+        #[arg(value_parser = parse::name)]
+        name: String,
+        /// Value shown to clients that list the group
+        #[arg(long, default_value = "", hide_default_value = true)]
+        value: String,
+        #[command(flatten)]
+        under: Under,
+    },
+    /// List the members of a group
+    #[command(alias = "list")]
+    Ls {
+        /// The group
+        #[arg(value_parser = parse::name)]
+        name: String,
+    },
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Join { name, value, under } => {
+            let claim = NewClaim { value, ..NewClaim::default() };
+            run_under(frame, path("groups", &name), claim, FOREVER, under, &Ending::Release).await
+        }
+        Verb::Ls { name } => {
+            show_holders(frame, pages::holders(&frame.cluster()?, &path("groups", &name)).await?);
+            Ok(Exit::OK)
+        }
+    }
+}

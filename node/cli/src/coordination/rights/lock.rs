@@ -1,0 +1,39 @@
+//! `tenure lock`: runs a command under a lock.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::NewClaim;
+
+use super::claim::{myself, path};
+use super::under::{Ending, Under, run_under};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// `tenure lock NAME -- CMD`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The lock
+    #[arg(value_parser = parse::name)]
+    name: String,
+    /// Wait until the lock is free, or at most for the given time, as in --wait=5s. Without a quorum, --timeout is
+    /// added to this time
+    #[arg(long, num_args = 0..=1, default_missing_value = "24000h", require_equals = true, value_parser = parse::duration, value_name = "TIME")]
+    wait: Option<Duration>,
+    /// Share the lock with other readers
+    #[arg(long)]
+    shared: bool,
+    #[command(flatten)]
+    under: Under,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let wait = args.wait.unwrap_or_default();
+    let claim = NewClaim { shared: args.shared, value: myself(), ..NewClaim::default() };
+    let result = run_under(frame, path("locks", &args.name), claim, wait, args.under, &Ending::Release).await;
+    result.map_err(|error| match error.code {
+        Code::Held => error.hint("`tenure right ls lock` shows the holder; --wait waits until the lock is free"),
+        _ => error,
+    })
+}

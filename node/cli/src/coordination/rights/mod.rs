@@ -1,0 +1,13 @@
+//! Locks and similar tools for scripts, with one module per command. `claim` and `under` are their common parts.
+
+pub mod barrier;
+mod claim;
+pub mod counter;
+pub mod elect;
+pub mod group;
+pub mod lock;
+pub mod once;
+pub mod queue;
+pub mod right;
+pub mod sem;
+pub(super) mod under;

@@ -1,0 +1,27 @@
+//! `tenure once`: runs a command unless it has succeeded before.
+
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::NewClaim;
+
+use super::claim::{FOREVER, myself, path};
+use super::under::{Ending, Under, run_under};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// `tenure once KEY -- CMD`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the work that is to be done once
+    #[arg(value_parser = parse::name)]
+    key: String,
+    #[command(flatten)]
+    under: Under,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    // The library records the same outcome for work that returns nothing.
+    let done = Ending::Settle("null");
+    let claim = NewClaim { value: myself(), ..NewClaim::default() };
+    run_under(frame, path("once", &args.key), claim, FOREVER, args.under, &done).await
+}

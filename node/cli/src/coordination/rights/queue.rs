@@ -1,0 +1,88 @@
+//! `tenure queue`: adds items to a queue, and runs a command for the first one.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use api::client::Request;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::{Changed, Document, Encoding, NewClaim, NewItem};
+
+use super::claim::{FOREVER, path};
+use super::under::{Ending, Under, run_under};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::shell::value::{Short, Source, shown};
+
+/// The verbs under `queue`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Add an item
+    Push {
+        /// The queue
+        #[arg(value_parser = parse::name)]
+        name: String,
+        /// The item, taken literally: `-` does not mean stdin here
+        #[arg(required_unless_present = "file", conflicts_with = "file")]
+        value: Option<OsString>,
+        /// Read the item from this file, `-` for stdin
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Items with a higher priority come first
+        #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
+        priority: i32,
+    },
+    /// Run a command for the first item; if there is none, wait for one
+    ///
+    /// --timeout does not limit this wait. The item is removed if the command exits with 0, and returns to its place
+    /// if not. TENURE_ITEM_FILE names a file with the item. TENURE_ITEM holds the item itself, unless it contains NUL
+    /// or is longer than 128 KiB.
+    Pop {
+        /// The queue
+        #[arg(value_parser = parse::name)]
+        name: String,
+        #[command(flatten)]
+        under: Under,
+    },
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Push { name, value, file, priority } => {
+            let item =
+                Source::of(value.as_deref(), file.as_deref(), Short::None).map_or(Ok(Vec::new()), Source::read)?;
+            let request = Request::post(format!("{}/items", path("queues", &name))).json(&new_item(&item, priority));
+            let pushed: Document<Changed> = frame.cluster()?.send(request).await?.json()?;
+            match frame.output.format() {
+                Format::Json | Format::Jsonl => frame.output.json(pushed),
+                Format::Name => frame.output.line(pushed.revision.to_string()),
+                Format::Table | Format::Wide => frame.output.revision(pushed.revision),
+            }
+            Ok(Exit::OK)
+        }
+        Verb::Pop { name, under } => {
+            run_under(frame, path("queues", &name), NewClaim::default(), FOREVER, under, &Ending::Settle("")).await
+        }
+    }
+}
+
+/// Returns the request for a new item. Text has no encoding there, because nodes of the first release refuse
+/// that field.
+fn new_item(item: &[u8], priority: i32) -> NewItem {
+    let (value, encoding) = shown(item);
+    let value_encoding = encoding.filter(|encoding| *encoding != Encoding::Utf8);
+    NewItem { value: value.unwrap_or_default(), value_encoding, priority }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_items_that_are_not_text_name_their_encoding() {
+        let sent = |item: &[u8]| serde_json::to_value(new_item(item, 1)).unwrap();
+        assert_eq!(sent(b"a"), serde_json::json!({ "value": "a", "priority": 1 }));
+        assert_eq!(sent(b"\xff"), serde_json::json!({ "value": "/w==", "value_encoding": "base64", "priority": 1 }));
+    }
+}

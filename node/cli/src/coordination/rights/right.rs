@@ -1,0 +1,99 @@
+//! `tenure right`: lists the rights in use, and shows their holders.
+
+use api::client::pages;
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{Document, Holder, Right, RightRow};
+use protocol::state::{RightId, RightKind};
+use serde_json::json;
+
+use super::claim::path;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, or_dash};
+use crate::shell::value::cell;
+
+/// The verbs under `right`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// List the rights that are in use: locks, elections, semaphores, groups, barriers, once, queues
+    #[command(alias = "list")]
+    Ls {
+        /// Only rights of this kind
+        kind: Option<RightKind>,
+        /// Only rights after this one, such as `lock stock`
+        #[arg(long, value_name = "RIGHT")]
+        after: Option<RightId>,
+        /// Maximum number of rights to list [default: all]
+        #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
+        limit: u32,
+    },
+    /// Show the holders of a right
+    #[command(alias = "get")]
+    Show {
+        /// The kind of the right
+        kind: RightKind,
+        /// The name of the right
+        #[arg(value_parser = parse::name)]
+        name: String,
+    },
+}
+
+pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+    match verb {
+        Verb::Ls { kind, after, limit } => list(frame, kind, after, limit).await,
+        Verb::Show { kind, name } => {
+            let right = pages::holders(&frame.cluster()?, &path(api::types::word_of(kind), &name)).await?;
+            if right.revision == 0 {
+                let why = format!("no client holds or waits for the {kind} `{}`", name.escape_debug());
+                return Err(Diagnostic::new(Code::NotFound, why).hint("`tenure right ls` lists the rights in use"));
+            }
+            show_holders(frame, right);
+            Ok(Exit::OK)
+        }
+    }
+}
+
+async fn list(frame: &Frame, kind: Option<RightKind>, after: Option<RightId>, limit: u32) -> Result<Exit, Diagnostic> {
+    let path = kind.map_or("/v1/rights?".to_owned(), |kind| format!("/v1/rights?kind={kind}"));
+    let after = after.map(|right| right.to_string());
+    let columns = &["KIND", "NAME", "HOLDERS", "SESSION", "FENCE", "WAITING", "ITEMS", "SETTLED"];
+    let mut list = frame.output.list("rights", columns);
+    let show = |page: Vec<Document<RightRow>>| list.page(&page, |right| &right.right, |right| row(right));
+    pages::each_page(&frame.cluster()?, &path, after, limit, show).await?;
+    list.end(json!({}));
+    Ok(Exit::OK)
+}
+
+fn row(right: &RightRow) -> Vec<String> {
+    vec![
+        right.kind.to_string(),
+        right.name.clone(),
+        right.holders.to_string(),
+        or_dash(right.session.as_ref()),
+        or_dash(right.fence),
+        right.waiting.to_string(),
+        right.items.to_string(),
+        right.settled.to_string(),
+    ]
+}
+
+/// Prints the holders of a right.
+pub(super) fn show_holders(frame: &Frame, right: Right<Document<Holder>>) {
+    match frame.output.format() {
+        Format::Json => frame.output.json(right),
+        Format::Jsonl => right.holders.into_iter().for_each(|holder| frame.output.json(holder)),
+        Format::Name => right.holders.iter().for_each(|holder| frame.output.line(&holder.session)),
+        Format::Table | Format::Wide => {
+            let row = |holder: &Document<Holder>| {
+                let value = cell(holder.value.as_deref(), holder.value_encoding.as_ref());
+                vec![holder.session.clone(), holder.fence.to_string(), value]
+            };
+            let rows: Vec<Vec<String>> = right.holders.iter().map(row).collect();
+            frame.output.table(&["SESSION", "FENCE", "VALUE"], &rows);
+            if right.waiting > 0 {
+                frame.output.note(format!("waiting clients: {}", right.waiting));
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! `tenure sem`: runs a command with permits of a semaphore.
+
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::NewClaim;
+
+use super::claim::{FOREVER, myself, path};
+use super::under::{Ending, Under, run_under};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// `tenure sem NAME LIMIT -- CMD`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The semaphore
+    #[arg(value_parser = parse::name)]
+    name: String,
+    /// Total number of permits
+    limit: u32,
+    /// Number of permits to take
+    #[arg(short = 'n', long, default_value_t = 1)]
+    count: u32,
+    #[command(flatten)]
+    under: Under,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (count, limit) = (Some(args.count), Some(args.limit));
+    let claim = NewClaim { count, limit, value: myself(), ..NewClaim::default() };
+    run_under(frame, path("semaphores", &args.name), claim, FOREVER, args.under, &Ending::Release).await
+}

@@ -1,0 +1,210 @@
+//! A command that runs under a right. It finds its fence in `TENURE_FENCE`, and is stopped before the right ends.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{Claim, ClaimState, NewClaim};
+use protocol::client::GuardPolicy;
+use tokio::time::Instant;
+
+use super::claim::{self, FOREVER, PAUSE};
+use crate::coordination::guardian::Variable;
+use crate::coordination::held_session::{HeldSession, supervise};
+use crate::coordination::item::Item;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// The command that runs under a right or session, and the settings of the session.
+#[derive(Debug, clap::Args)]
+pub struct Under {
+    /// Time after which the session and its right end if they are not renewed [default: 6s; 30s with the profile
+    /// `wan`]
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    ttl: Option<Duration>,
+    /// Time between SIGTERM and SIGKILL for the command if the right is about to be lost; at most a third of the TTL,
+    /// less 100ms [default: a sixth of the TTL, at most 1s]
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    grace: Option<Duration>,
+    /// The command
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
+
+impl Under {
+    /// Opens the session. Also returns the time that the command has between SIGTERM and SIGKILL.
+    pub(crate) async fn open(&self, cluster: &Cluster, label: &str) -> Result<(HeldSession, Duration), Diagnostic> {
+        let session = HeldSession::open(cluster, self.ttl, label).await?;
+        match grace_within(self.grace, session.ttl()) {
+            Ok(grace) => Ok((session, grace)),
+            Err(error) => {
+                session.close().await;
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Returns the time that a command has to end: `asked`, or the default. Fails if the session is too short for it. The
+/// command is told to end this time and a margin before the session ends. It must not be told so only because a
+/// renewal is a little late, and a session that is renewed in time always has more than half of its time left.
+fn grace_within(asked: Option<Duration>, ttl: Duration) -> Result<Duration, Diagnostic> {
+    let margin = GuardPolicy::COMMAND.margin;
+    let most = (ttl / 3).saturating_sub(margin);
+    let grace = asked.unwrap_or((ttl / 6).min(GRACE).min(most));
+    if most.is_zero() {
+        let why = format!("a session of {ttl:?} is too short to stop a command in time");
+        return Err(Diagnostic::new(Code::Usage, why).hint("use --ttl=1s or more"));
+    }
+    if grace > most {
+        let why = format!("a session of {ttl:?} is too short for a grace period of {grace:?}");
+        let enough = grace.saturating_add(margin).saturating_mul(3);
+        let hint = format!("use --grace={}ms or less, or --ttl={enough:?} or more", most.as_millis());
+        return Err(Diagnostic::new(Code::Usage, why).hint(hint));
+    }
+    Ok(grace)
+}
+
+/// The end of a right after its command has succeeded.
+pub(super) enum Ending {
+    /// Release the right to the next in line.
+    Release,
+    /// Settle the right with this outcome: the work is done for good.
+    Settle(&'static str),
+}
+
+pub(super) async fn run_under(
+    frame: &Frame,
+    path: String,
+    claim: NewClaim,
+    wait: Duration,
+    under: Under,
+    ending: &Ending,
+) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    let (mut session, grace) = under.open(&cluster, &path).await?;
+    let end = Instant::now() + wait.min(FOREVER);
+    let mut granted = claim::granted(&cluster, &session, &path, claim.clone(), end).await;
+    // An unanswered claim may be in the line. It ends with its session, so after the session is closed it is safe to
+    // claim again or to give up.
+    while let Some(error) = granted.as_ref().err().filter(|error| error.maybe_applied).cloned() {
+        session.close().await;
+        if Instant::now() >= end + cluster.patience() {
+            return Err(error.maybe_applied(false));
+        }
+        session = under.open(&cluster, &path).await?.0;
+        granted = claim::granted(&cluster, &session, &path, claim.clone(), end).await;
+    }
+    let result = match granted {
+        Ok(grant) if grant.state == ClaimState::Settled => {
+            frame.output.note("already done: the command was not run");
+            Ok(Exit::OK)
+        }
+        Ok(grant) => {
+            let command = (under.command.as_slice(), grace);
+            run_granted(frame, &cluster, &mut session, &path, &grant, command, ending).await
+        }
+        Err(error) if error.code == Code::Settled => {
+            frame.output.note("already done: the command was not run");
+            Ok(Exit::OK)
+        }
+        Err(error) => Err(error),
+    };
+    session.close().await;
+    result
+}
+
+async fn run_granted(
+    frame: &Frame,
+    cluster: &Cluster,
+    session: &mut HeldSession,
+    path: &str,
+    grant: &Claim,
+    (command, grace): (&[OsString], Duration),
+    ending: &Ending,
+) -> Result<Exit, Diagnostic> {
+    let item = Item::of(grant)?;
+    if let Some(why) = item.as_ref().and_then(Item::without_file) {
+        frame.output.note(format!("{why}; the command finds it in TENURE_ITEM only"));
+    }
+    let fence = grant.fence.map(|fence| fence.to_string().into());
+    let mut environment: Vec<Variable> = vec![("TENURE_FENCE", fence), ("TENURE_SESSION", Some(session.id().into()))];
+    environment.extend(item.iter().flat_map(Item::environment));
+    let place = format!("{path}/claims/{}", grant.claim);
+    let exit = supervise(session, Some(&place), command, &environment, grace).await?;
+    if exit == Exit::OK
+        && let Ending::Settle(outcome) = ending
+    {
+        settle(cluster, session, &place, outcome).await?;
+    }
+    Ok(exit)
+}
+
+/// Records that the work of a right is done. If an answer is lost, it tries again as long as the right lives.
+async fn settle(
+    cluster: &Cluster,
+    session: &HeldSession,
+    place: &str,
+    outcome: &'static str,
+) -> Result<(), Diagnostic> {
+    // Each try is a request of its own, so that it is known whether one of them got no answer.
+    let cluster = cluster.clone().timeout(SETTLE);
+    let request = Request::post(format!("{place}/settle?session={}", session.id())).bytes(outcome);
+    let mut is_open = false;
+    loop {
+        let settled = tokio::select! {
+            settled = cluster.send(request.clone()) => settled,
+            () = session.lost() => return Err(unrecorded()),
+        };
+        match settled {
+            Ok(_) => return Ok(()),
+            // The claim has ended. If its session lives, an earlier try without an answer has settled the claim,
+            // unless another client released it in the session's name.
+            Err(error) if error.code == Code::Fenced => match session.lives().await {
+                Ok(true) if is_open => return Ok(()),
+                Ok(_) => return Err(unrecorded()),
+                Err(_) => {}
+            },
+            Err(error) if error.code.is_retryable() => is_open |= error.maybe_applied,
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn unrecorded() -> Diagnostic {
+    let why = "the command succeeded, but its right ended before the cluster confirmed the result";
+    Diagnostic::new(Code::Lost, why).hint("another client may do the same work again")
+}
+
+/// Time limit for the answer to one try to settle.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// Default time that a command has to end. It is less if the session is short.
+const GRACE: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Calls `grace_within` with milliseconds.
+    fn grace(asked: Option<u64>, ttl: u64) -> Result<u128, Code> {
+        let granted = grace_within(asked.map(Duration::from_millis), Duration::from_millis(ttl));
+        granted.map(|grace| grace.as_millis()).map_err(|error| error.code)
+    }
+
+    #[test]
+    fn a_command_has_as_long_to_end_as_its_session_allows() {
+        assert_eq!(grace(None, 60_000), Ok(1_000));
+        assert_eq!(grace(None, 3_000), Ok(500));
+        assert_eq!(grace(None, 400), Ok(33), "it is told to end with a third of the time left at the earliest");
+        assert_eq!(grace(None, 200), Err(Code::Usage));
+        assert_eq!(grace(Some(0), 200), Err(Code::Usage));
+        assert_eq!(grace(Some(1_900), 6_000), Ok(1_900));
+        assert_eq!(grace(Some(1_901), 6_000), Err(Code::Usage));
+        let ages = grace_within(Some(Duration::from_secs(10_000_000_000_000_000_000)), Duration::from_secs(6));
+        assert_eq!(ages.map_err(|error| error.code), Err(Code::Usage));
+    }
+}
