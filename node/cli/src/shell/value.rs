@@ -87,17 +87,6 @@ pub fn cell(value: Option<&str>, encoding: Option<&Encoding>) -> String {
     }))
 }
 
-/// Refuses two values of `--needs` for one label. No node has both, and a task has room for only one.
-pub(crate) fn check_needs(needs: &[(String, String)]) -> Result<(), Diagnostic> {
-    for (key, value) in needs {
-        if let Some((_, other)) = needs.iter().find(|(name, other)| name == key && other != value) {
-            let why = format!("--needs {key}={value} and --needs {key}={other} exclude each other");
-            return Err(Diagnostic::new(Code::Usage, why).hint("give the nodes that may run the task a common label"));
-        }
-    }
-    Ok(())
-}
-
 /// Returns a word as a shell accepts it, in quotes if necessary.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@%+=".contains(c);

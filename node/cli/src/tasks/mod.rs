@@ -7,6 +7,7 @@ pub mod explain;
 pub mod kind;
 pub mod limit;
 pub mod map;
+mod options;
 pub mod schedule;
 pub mod submit;
 pub mod task;

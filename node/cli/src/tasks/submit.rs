@@ -16,12 +16,14 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::shell::signals::{interrupted, unread};
-use crate::shell::value::{Short, Source, check_needs, shown};
+use crate::shell::value::{Short, Source, shown};
 use crate::tasks::attached::{Presence, is_given_up};
+use crate::tasks::options::TaskOptions;
 use crate::tasks::task;
 
 /// Flags of `submit`.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("retries", |flag| flag.help(RETRIES)))]
 pub struct Args {
     /// Kind of the task, which decides which handler runs it
     kind: String,
@@ -36,30 +38,14 @@ pub struct Args {
     /// Once key: a second submission with the same key returns the first task
     #[arg(long)]
     key: Option<String>,
-    /// Number of retries after failed attempts [default: 3, or 0 with --at-most-once]
-    #[arg(long)]
-    retries: Option<u32>,
+    #[command(flatten)]
+    options: TaskOptions,
     /// Wait before the first retry; it doubles with every further one
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     backoff: Option<Duration>,
-    /// Time limit for one attempt
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    attempt_timeout: Option<Duration>,
-    /// Tasks with a higher priority come first
-    #[arg(long, allow_negative_numbers = true)]
-    priority: Option<i32>,
     /// Run the task at most once; it ends as `lost` if its worker dies
     #[arg(long)]
     at_most_once: bool,
-    /// Run the task only on nodes with this label
-    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
-    needs: Vec<(String, String)>,
-    /// Tenant of the task; tasks of equal priority are taken in turns between tenants
-    #[arg(long, value_name = "NAME")]
-    tenant: Option<String>,
-    /// Time that the record is kept after the task has ended
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    keep: Option<Duration>,
     /// Accept the task even if no live node has a handler for its kind; it waits for such a node
     #[arg(long)]
     queue: bool,
@@ -78,20 +64,16 @@ pub struct Args {
     /// Start the task when these tasks have ended, however they end
     #[arg(long, value_parser = parse::task, value_delimiter = ',', value_name = "TASK[,TASK]", conflicts_with = "after")]
     after_any: Vec<TaskId>,
-    /// Run the task only under this limit, which `tenure limit set` sets; repeat the flag for further limits
-    #[arg(long = "limit", value_name = "NAME")]
-    limits: Vec<String>,
-    /// Run only one task at a time for this key, such as `customer-17`
-    #[arg(long, value_name = "KEY")]
-    one_per: Option<String>,
     /// Wait until the task has ended, and print its output. If this program ends first, the task is cancelled, unless
     /// it has a --key, because other clients may wait for it, too
     #[arg(long)]
     wait: bool,
 }
 
+const RETRIES: &str = "Number of retries after failed attempts [default: 3, or 0 with --at-most-once]";
+
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    check_needs(&args.needs)?;
+    let settings = args.options.task()?;
     let cluster = frame.cluster()?;
     let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
     let payload = Source::of(args.payload.as_deref(), args.file.as_deref(), short).map(Source::read).transpose();
@@ -101,12 +83,13 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         }
         error.hint("to pass text that begins with `@`, put it after `--`: `tenure submit KIND -- @text`")
     })?;
+    let task = new_task(&args, payload.as_deref(), settings);
     let key = match &args.key {
         Some(key) => key.clone(),
-        None if args.wait => return attached(&args, payload, frame, cluster).await,
+        None if args.wait => return attached(&task, frame, cluster).await,
         None => new_key(&args.kind),
     };
-    let mut recorded = record(&cluster, &new_task(&args, key, payload.as_deref())).await?;
+    let mut recorded = record(&cluster, &NewTask { once_key: Some(key), ..task }).await?;
     let note = recorded.note.clone();
     if args.wait {
         note.inspect(|note| frame.output.note(note));
@@ -129,11 +112,11 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
 /// cancelled.
-async fn attached(args: &Args, payload: Option<Vec<u8>>, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
+async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
     let presence = Presence::new(cluster.clone(), "submit --wait", Duration::ZERO);
     let mut open = None;
     let result = tokio::select! {
-        result = finish((args, payload), (&cluster, &presence), &mut open, frame) => result,
+        result = finish(task, (&cluster, &presence), &mut open, frame) => result,
         exit = interrupted() => Ok(exit),
         exit = unread() => Ok(exit),
     };
@@ -155,7 +138,7 @@ async fn attached(args: &Args, payload: Option<Vec<u8>>, frame: &Frame, cluster:
 
 /// Records a task and waits for its end. As long as the task may run, `open` holds its id.
 async fn finish(
-    (args, payload): (&Args, Option<Vec<u8>>),
+    task: &NewTask,
     (cluster, presence): (&Cluster, &Presence),
     open: &mut Option<TaskId>,
     frame: &Frame,
@@ -163,7 +146,7 @@ async fn finish(
     let mut patience = task::Patience { begin: Instant::now(), has_answered: true };
     loop {
         let key = presence.prefix().await?;
-        let recorded = record(cluster, &new_task(args, key.clone(), payload.as_deref())).await?;
+        let recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
         recorded.note.iter().for_each(|note| frame.output.note(note));
         let id = id_of(&recorded)?;
         *open = Some(id);
@@ -172,7 +155,7 @@ async fn finish(
             *open = None;
         }
         let end = end?;
-        if is_given_up(&end) && !args.at_most_once {
+        if is_given_up(&end) && task.delivery != Some(Delivery::AtMostOnce) {
             frame.output.note(format!(
                 "{id} was cancelled, because this program lost contact with the cluster; submitting the task again"
             ));
@@ -198,7 +181,7 @@ fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
     parse::task(&recorded.id).map_err(|why| Diagnostic::new(Code::Internal, why))
 }
 
-fn new_task(args: &Args, key: String, payload: Option<&[u8]>) -> NewTask {
+fn new_task(args: &Args, payload: Option<&[u8]>, settings: NewTask) -> NewTask {
     let (payload, encoding) = payload.map(shown).unwrap_or_default();
     let (payload_text, payload_base64) =
         if encoding == Some(Encoding::Base64) { (None, payload) } else { (payload, None) };
@@ -209,18 +192,10 @@ fn new_task(args: &Args, key: String, payload: Option<&[u8]>) -> NewTask {
     };
     NewTask {
         kind: args.kind.clone(),
-        payload: None,
         payload_text,
         payload_base64,
         delivery: args.at_most_once.then_some(Delivery::AtMostOnce),
-        retries: args.retries,
         backoff_ms: args.backoff.map(millis),
-        timeout_ms: args.attempt_timeout.map(millis),
-        priority: args.priority,
-        once_key: Some(key),
-        keep_ms: args.keep.map(millis),
-        needs: args.needs.iter().cloned().collect(),
-        tenant: args.tenant.clone(),
         queue: args.queue,
         start_in_ms: args.start_in.map(millis),
         start_at: args.at.map(in_words),
@@ -228,8 +203,7 @@ fn new_task(args: &Args, key: String, payload: Option<&[u8]>) -> NewTask {
         deadline_at,
         after: args.after.iter().chain(&args.after_any).map(TaskId::to_string).collect(),
         any_end: !args.after_any.is_empty(),
-        limits: args.limits.clone(),
-        one_per: args.one_per.clone(),
+        ..settings
     }
 }
 

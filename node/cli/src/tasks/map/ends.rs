@@ -111,7 +111,10 @@ async fn one_by_one(cluster: &Cluster, tasks: &[String]) -> Result<EndedTasks, D
 fn results(answer: EndedTasks) -> impl Iterator<Item = (String, Result<Task, Diagnostic>)> {
     let ended = answer.tasks.into_iter().map(|task| (task.id.clone(), Ok(task)));
     let missing = answer.missing.into_iter().map(|task| {
-        let why = Diagnostic::new(Code::NotFound, format!("no task {task}: its record has expired"));
+        let why = Diagnostic::new(
+            Code::NotFound,
+            format!("no task {task}: its record has expired, so it may have run; use a longer --keep"),
+        );
         (task, Err(why))
     });
     ended.chain(missing)

@@ -22,6 +22,8 @@
 mod backlog;
 mod ends;
 mod lines;
+mod progress;
+mod settings;
 mod template;
 mod work;
 
@@ -34,10 +36,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
+use api::client::Request;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Encoding, encoded};
-use api::{parse, types};
 use backlog::Backlog;
 use ends::Ends;
 use futures_util::FutureExt as _;
@@ -47,6 +48,7 @@ use lines::Line;
 use sdk::handler::exec::Report;
 use sdk::handler::word::Word;
 use serde::Serialize;
+use settings::settings;
 use template::Template;
 use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
@@ -57,29 +59,21 @@ use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint};
 use crate::shell::signals::{interrupted, unread};
 use crate::tasks::attached::Presence;
+use crate::tasks::options::TaskOptions;
 
 /// Flags of `map`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = NOTES)]
+#[command(
+    after_help = NOTES,
+    mut_arg("retries", |flag| flag.default_value("2").help("Number of retries for a command that has failed")),
+    mut_arg("keep", |flag| flag.help("Time that the record of a task is kept after its end, at least 2m [default: 1h]"))
+)]
 pub struct Args {
     /// Maximum number of tasks at a time [default: 256]
     #[arg(short, long, value_name = "N")]
     jobs: Option<NonZeroU32>,
-    /// Number of retries for a command that has failed
-    #[arg(long, default_value_t = 2, value_name = "N")]
-    retries: u32,
-    /// Time limit for one attempt. The command then gets SIGTERM, and SIGKILL at most two seconds later
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    attempt_timeout: Option<Duration>,
-    /// Run the commands only under this limit, which `tenure limit set` sets; repeat the flag for further limits
-    #[arg(long = "limit", value_name = "NAME")]
-    limits: Vec<String>,
-    /// Run only one command at a time for this key, also if other programs name it
-    #[arg(long, value_name = "KEY")]
-    one_per: Option<String>,
-    /// Tenant of the tasks; tasks of equal priority are taken in turns between tenants
-    #[arg(long, value_name = "NAME")]
-    tenant: Option<String>,
+    #[command(flatten)]
+    options: TaskOptions,
     /// Read the lines from this file instead of stdin
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
@@ -116,6 +110,8 @@ If this program ends first, the commands that still run are stopped.";
 ///
 /// If the input cannot be read or the cluster refuses the tasks. Failed lines are no error, but make the exit code 1.
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let settings = settings(&args.options, &frame.output)?;
+    let mut counts = Counts::new(settings.retries.unwrap_or_default());
     let asked = frame.cluster()?;
     // Only here is an unreachable cluster an error. Later, the run waits for it.
     if let Err(error) = asked.send(Request::get("/v1/status")).await
@@ -128,17 +124,13 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let source = lines::open(args.input.as_deref())?;
     let folder = folder(args.folder.as_deref())?;
     let window = args.jobs.map_or(WINDOW, |jobs| usize::try_from(jobs.get()).unwrap_or(usize::MAX).min(WINDOW_MAX));
-    let (watched, progress) = (asked.clone().timeout(PROGRESS_PATIENCE), RefCell::new(None));
+    let (watched, progress) = (asked.clone(), RefCell::new(None));
     let submitter = Submitter {
         presence: Presence::new(asked, "map", PATIENCE),
         cluster: cluster.clone(),
         template: Template::new(args.command),
         folder: Word(folder.into()),
-        retries: args.retries,
-        attempt_timeout: args.attempt_timeout.unwrap_or_default(),
-        limits: args.limits,
-        one_per: args.one_per,
-        tenant: args.tenant,
+        settings,
         open: Open::default(),
         backlog: Backlog::default(),
     };
@@ -148,7 +140,6 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 
     let permits = Arc::new(tokio::sync::Semaphore::new(window));
     let (tasks, mut recorded) = mpsc::channel(window);
-    let mut counts = Counts::new(args.retries);
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut read, &permits, tasks).fuse());
         let waiter = Waiter { submitter: &submitter, ends: Ends::new(cluster) };
@@ -186,7 +177,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             exit = interrupted() => End::Interrupted(exit),
             exit = unread() => End::Interrupted(exit),
             () = expiry(frame.timeout) => End::Expired,
-            () = follow_progress(&watched, &submitter.open, &progress) => unreachable!("it never ends"),
+            () = progress::follow(watched, &submitter.open, &progress, &frame.output) => unreachable!("it never ends"),
         };
         if !matches!(ended, End::Itself(Ok(()))) {
             let is_told = !matches!(ended, End::Interrupted(Exit::UNREAD));
@@ -255,20 +246,6 @@ async fn stop(submit: impl FusedFuture, waiter: &Waiter<'_>, output: &Output, is
     }
     if !is_known {
         output.note("there was no answer to the last submission; `tenure task ls` shows if its tasks were recorded");
-    }
-}
-
-/// Reads the progress of the first task that has not ended, as its command reports it.
-async fn follow_progress(cluster: &Cluster, open: &Open, shown: &RefCell<Option<String>>) {
-    loop {
-        tokio::time::sleep(PROGRESS_EVERY).await;
-        let mut now = None;
-        if let Some(task) = open.oldest()
-            && let Ok(types::Task { progress: Some(progress), .. }) = cluster.get(format!("/v1/tasks/{task}")).await
-        {
-            now = Some(format!("{task}: {progress}"));
-        }
-        *shown.borrow_mut() = now;
     }
 }
 
@@ -417,12 +394,6 @@ fn shortened(text: &[u8]) -> String {
 
 /// Pause between two updates of the progress.
 const LOOK: Duration = Duration::from_millis(500);
-
-/// Pause between two looks at the progress of a command.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-
-/// Time limit for such a look.
-const PROGRESS_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A run that ends before this time does not show its progress.
 const QUIET: Duration = Duration::from_secs(2);

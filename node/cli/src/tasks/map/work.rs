@@ -7,9 +7,8 @@ use std::time::Duration;
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::types;
-use api::types::{CancelTask, NewTask, NewTasks, RecordedTasks, TaskState, millis};
+use api::types::{CancelTask, NewTask, NewTasks, RecordedTasks, TaskState};
 use futures_util::stream::{self, StreamExt as _};
-use sdk::handler::exec::KIND;
 use sdk::handler::word::Word;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -18,19 +17,15 @@ use super::backlog::Backlog;
 use super::ends::Ends;
 use super::{Line, Template};
 use crate::tasks::attached::{Presence, is_given_up};
+use crate::tasks::options::command_task;
 
 /// The part of a run that records tasks.
 pub(super) struct Submitter {
     pub(super) cluster: Cluster,
     pub(super) template: Template,
     pub(super) folder: Word,
-    pub(super) retries: u32,
-    pub(super) attempt_timeout: Duration,
-    /// The names of the limits under which the commands run.
-    pub(super) limits: Vec<String>,
-    /// The key for which one command runs at a time.
-    pub(super) one_per: Option<String>,
-    pub(super) tenant: Option<String>,
+    /// A task with the settings that all lines share.
+    pub(super) settings: NewTask,
     /// The session of this run. Its tasks end with it.
     pub(super) presence: Presence,
     pub(super) open: Open,
@@ -164,20 +159,12 @@ impl Submitter {
 
     fn spec(&self, line: &Line, prefix: &str) -> NewTask {
         let command = json!({ "command": self.template.fill(&line.text), "folder": self.folder });
-        NewTask {
-            retries: Some(self.retries),
-            backoff_ms: Some(BACKOFF_MS),
-            timeout_ms: Some(millis(self.attempt_timeout)),
-            once_key: Some(format!("{prefix}-{}", line.number)),
-            limits: self.limits.clone(),
-            one_per: self.one_per.clone(),
-            tenant: self.tenant.clone(),
-            ..NewTask::new(KIND, &command)
-        }
+        NewTask { once_key: Some(format!("{prefix}-{}", line.number)), ..command_task(&command, &self.settings) }
     }
 
     fn template_size(&self) -> usize {
-        self.template.size() + self.folder.0.len() + FRAME_BYTES
+        let labels: usize = self.settings.needs.iter().map(|(key, value)| key.len() + value.len()).sum();
+        self.template.size() + self.folder.0.len() + labels + FRAME_BYTES
     }
 }
 
@@ -280,8 +267,6 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// Bytes around the arguments of a command in a payload, estimated generously.
 const FRAME_BYTES: usize = 128;
 
-const BACKOFF_MS: u64 = 250;
-
 const CANCELS_AT_ONCE: usize = 32;
 
 const CANCEL_PATIENCE: Duration = Duration::from_secs(5);
@@ -304,11 +289,7 @@ mod tests {
             cluster: cluster.timeout(Duration::from_secs(60)).patient(),
             template: Template::new(vec!["echo".into()]),
             folder: Word("/".into()),
-            retries: 0,
-            attempt_timeout: Duration::ZERO,
-            limits: Vec::new(),
-            one_per: None,
-            tenant: None,
+            settings: NewTask::default(),
             open: Open::default(),
             backlog: Backlog::default(),
         }

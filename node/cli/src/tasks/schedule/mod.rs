@@ -11,7 +11,6 @@ use api::parse;
 use api::types::{Document, Missed, NewSchedule, NewTask, Overlap, Schedule, Schedules, StartedTask, millis};
 use axum::http::Method;
 use jiff::tz::TimeZone;
-use sdk::handler::exec;
 use sdk::handler::exec::Exec;
 use serde_json::json;
 
@@ -19,7 +18,8 @@ use self::crontab::{Crontab, Job};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::or_dash;
-use crate::shell::value::{Short, Source, check_needs};
+use crate::shell::value::{Short, Source};
+use crate::tasks::options::{TaskOptions, command_task};
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -114,38 +114,15 @@ pub struct Choices {
     /// Effect of dates that were missed because there was no master: one run for all of them, none, or all [default: once]
     #[arg(long, value_parser = ["once", "skip", "all"], value_name = "CHOICE")]
     missed: Option<String>,
-    /// Number of retries after failed attempts [default: 3]
-    #[arg(long)]
-    retries: Option<u32>,
-    /// Time limit for one attempt
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    attempt_timeout: Option<Duration>,
-    /// Tasks with a higher priority come first
-    #[arg(long, allow_negative_numbers = true)]
-    priority: Option<i32>,
-    /// Time that the record of each task is kept after its end [default: 1h]
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    keep: Option<Duration>,
-    /// Run only on nodes with this label
-    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
-    needs: Vec<(String, String)>,
-    /// Run only under this limit, which `tenure limit set` sets; repeat the flag for further limits
-    #[arg(long = "limit", value_name = "NAME")]
-    limits: Vec<String>,
-    /// Run only one task at a time for this key
-    #[arg(long, value_name = "KEY")]
-    one_per: Option<String>,
-    /// Tenant of the tasks; tasks of equal priority are taken in turns between tenants
-    #[arg(long, value_name = "NAME")]
-    tenant: Option<String>,
+    #[command(flatten)]
+    options: TaskOptions,
 }
 
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     match verb {
         Verb::Add(add) => {
-            check_needs(&add.choices.needs)?;
-            let (name, schedule) = add.schedule();
+            let (name, schedule) = add.schedule()?;
             let added = set(&cluster, &name, &schedule).await?;
             show(&added, frame);
         }
@@ -188,7 +165,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
         }
         Verb::Import { file, tz, skip_invalid, choices } => {
-            check_needs(&choices.needs)?;
+            let settings = choices.options.task()?;
             let text = Source::of(None, Some(&file), Short::None).map_or(Ok(Vec::new()), Source::read)?;
             let Crontab { jobs, problems } = crontab::read(&String::from_utf8_lossy(&parse::text_of_file(&text)));
             if !problems.is_empty() && !skip_invalid {
@@ -200,7 +177,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             let zone = tz.unwrap_or_else(own_zone);
             for Job { line, name, cron, zone: of_job, exec } in jobs {
                 let zone = Some(of_job.unwrap_or_else(|| zone.clone()));
-                let task = choices.task(NewTask::new(exec::KIND, &exec));
+                let task = command_task(&exec, &settings);
                 let schedule = NewSchedule { cron: Some(cron), zone, ..choices.schedule(task) };
                 let added = set(&cluster, &name, &schedule).await;
                 show(&added.map_err(|error| error.cause(format!("line {line} of the crontab")))?, frame);
@@ -211,26 +188,19 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 impl Add {
-    fn schedule(self) -> (String, NewSchedule) {
+    fn schedule(self) -> Result<(String, NewSchedule), Diagnostic> {
         let Self { name, cron, tz, every, choices, kind, payload, command } = self;
+        let settings = choices.options.task()?;
         let task = match kind {
-            Some(kind) => NewTask { kind, payload_text: payload, ..NewTask::default() },
-            None => NewTask::new(exec::KIND, &Exec { command, ..Exec::default() }),
+            Some(kind) => NewTask { kind, payload_text: payload, ..settings },
+            None => command_task(&Exec { command, ..Exec::default() }, &settings),
         };
         let zone = cron.is_some().then(|| tz.unwrap_or_else(own_zone));
-        (name, NewSchedule { cron, zone, every_ms: every.map(millis), ..choices.schedule(choices.task(task)) })
+        Ok((name, NewSchedule { cron, zone, every_ms: every.map(millis), ..choices.schedule(task) }))
     }
 }
 
 impl Choices {
-    fn task(&self, task: NewTask) -> NewTask {
-        let needs = self.needs.iter().cloned().collect();
-        let (limits, one_per, tenant) = (self.limits.clone(), self.one_per.clone(), self.tenant.clone());
-        let (timeout_ms, keep_ms) = (self.attempt_timeout.map(millis), self.keep.map(millis));
-        let (retries, priority) = (self.retries, self.priority);
-        NewTask { retries, timeout_ms, priority, keep_ms, needs, limits, one_per, tenant, ..task }
-    }
-
     fn schedule(&self, task: NewTask) -> NewSchedule {
         let overlap = self.overlap.as_deref().map(Overlap::from);
         let missed = self.missed.as_deref().map(Missed::from);
@@ -302,7 +272,7 @@ mod tests {
     fn the_flags_for_tasks_are_in_the_schedule() {
         let words = ["add", "nightly", "--cron", "@daily", "--priority", "-5", "--keep", "48h", "--", "true"];
         let matches = Add::augment_args(Command::new("add")).try_get_matches_from(words).expect("valid flags");
-        let (name, schedule) = Add::from_arg_matches(&matches).expect("the flags are complete").schedule();
+        let (name, schedule) = Add::from_arg_matches(&matches).expect("the flags are complete").schedule().unwrap();
         assert_eq!((name.as_str(), schedule.cron.as_deref()), ("nightly", Some("@daily")));
         assert_eq!((schedule.task.priority, schedule.task.keep_ms), (Some(-5), Some(48 * 3_600_000)));
     }

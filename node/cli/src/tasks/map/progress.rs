@@ -1,0 +1,46 @@
+//! The progress of the first line that has not ended, or the reason why that line cannot start.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::types::{ExplainedTask, ReasonCode, Task, TaskState};
+
+use super::work::Open;
+use crate::shell::output::Output;
+
+/// Keeps `shown` up to date with the progress that the command reports. Never returns.
+pub(super) async fn follow(cluster: Cluster, open: &Open, shown: &RefCell<Option<String>>, output: &Output) {
+    let cluster = cluster.timeout(TIMEOUT);
+    let mut noted = None;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let task = first(&cluster, open).await;
+        *shown.borrow_mut() = task.as_ref().and_then(|task| Some(format!("{}: {}", task.id, task.progress.as_ref()?)));
+        if let Some(task) = task.filter(|task| task.state == TaskState::Pending)
+            && let Some(why) = obstacle(&cluster, &task.id).await
+            && noted.as_ref() != Some(&why)
+        {
+            output.note(format!("{} waits: {why}", task.id));
+            noted = Some(why);
+        }
+    }
+}
+
+async fn first(cluster: &Cluster, open: &Open) -> Option<Task> {
+    cluster.get(format!("/v1/tasks/{}", open.oldest()?)).await.ok()
+}
+
+/// Returns the reason why a task cannot start until an operator acts. The run goes on waiting, because the only node
+/// with a label may be restarting. A node of the first release gives no reasons.
+async fn obstacle(cluster: &Cluster, task: &str) -> Option<String> {
+    let explained: ExplainedTask = cluster.get(format!("/v1/tasks/{task}/explain")).await.ok()?;
+    let lasting = [ReasonCode::NoLabel, ReasonCode::NoHandler, ReasonCode::Paused, ReasonCode::Drained];
+    explained.explanation.reasons.into_iter().find(|reason| lasting.contains(&reason.code)).map(|reason| reason.text)
+}
+
+/// Pause between two requests for the progress.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time limit for one request.
+const TIMEOUT: Duration = Duration::from_secs(3);

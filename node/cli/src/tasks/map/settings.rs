@@ -1,0 +1,65 @@
+//! The settings that all tasks of a run share.
+
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use api::types::{NewTask, millis};
+use protocol::state::TaskSpec;
+use protocol::state::bounds::check_tasks;
+use sdk::error::Error;
+use sdk::handler::exec::KIND;
+
+use crate::shell::output::Output;
+use crate::tasks::options::TaskOptions;
+
+/// Returns a task with the settings of a run.
+pub(super) fn settings(options: &TaskOptions, output: &Output) -> Result<NewTask, Diagnostic> {
+    let mut task = NewTask { backoff_ms: Some(BACKOFF_MS), ..options.task()? };
+    check(&task)?;
+    if task.keep_ms.is_some_and(|keep| keep < millis(KEEP_MIN)) {
+        output.note(format!("--keep is raised to {KEEP_MIN:?}, so that no result expires during a failover"));
+        task.keep_ms = Some(millis(KEEP_MIN));
+    }
+    Ok(task)
+}
+
+/// Refuses the settings that a node would refuse for every line, because the input may be endless.
+fn check(task: &NewTask) -> Result<(), Diagnostic> {
+    let [keep, timeout] = [task.keep_ms, task.timeout_ms].map(|ms| Duration::from_millis(ms.unwrap_or_default()));
+    let spec = TaskSpec { keep, timeout, needs: task.needs.clone(), ..TaskSpec::new(KIND, "") };
+    check_tasks(&[spec]).map_err(|why| Error::from(why).into())
+}
+
+/// Wait before the first retry of a command, in milliseconds.
+const BACKOFF_MS: u64 = 250;
+
+/// Minimum time that records are kept: twice the minute for which a run waits for an answer. With less, a result could
+/// expire before the run has read it. Its once key would expire with it, so a repeated submission would run the line twice.
+const KEEP_MIN: Duration = Duration::from_secs(120);
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::*;
+    use crate::shell::output::{Color, Format};
+    use crate::tasks::map::Args;
+
+    fn of(flags: &[&str]) -> NewTask {
+        let matches =
+            Args::augment_args(Command::new("map")).get_matches_from([&["map"], flags, &["--", "true"]].concat());
+        let output = Output::new(Format::Table, Color::Never, true, false);
+        settings(&Args::from_arg_matches(&matches).unwrap().options, &output).unwrap()
+    }
+
+    #[test]
+    fn a_line_has_two_retries_unless_the_user_chooses() {
+        assert_eq!([of(&[]).retries, of(&["--retries", "0"]).retries], [Some(2), Some(0)]);
+    }
+
+    #[test]
+    fn records_are_kept_as_long_as_asked_but_at_least_two_minutes() {
+        let keep = |time| of(&["--keep", time]).keep_ms;
+        assert_eq!([of(&[]).keep_ms, keep("1s"), keep("3m")], [None, Some(120_000), Some(180_000)]);
+    }
+}

@@ -1,0 +1,71 @@
+//! The flags for tasks that `submit`, `map` and `schedule` have in common.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{NewTask, millis};
+
+/// The settings of new tasks. A command with another default changes the flag with `mut_arg`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TaskOptions {
+    /// Number of retries after failed attempts [default: 3]
+    #[arg(long, value_name = "N")]
+    retries: Option<u32>,
+    /// Time limit for one attempt. A command then gets SIGTERM, and SIGKILL at most two seconds later
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    attempt_timeout: Option<Duration>,
+    /// Tasks with a higher priority come first
+    #[arg(long, allow_negative_numbers = true)]
+    priority: Option<i32>,
+    /// Run only on nodes with this label; repeat the flag for further labels
+    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
+    needs: Vec<(String, String)>,
+    /// Run only under this limit, which `tenure limit set` sets; repeat the flag for further limits
+    #[arg(long = "limit", value_name = "NAME")]
+    limits: Vec<String>,
+    /// Run only one task at a time for this key, such as `customer-17`, also if other programs name it
+    #[arg(long, value_name = "KEY")]
+    one_per: Option<String>,
+    /// Tenant of the task; tasks of equal priority are taken in turns between tenants
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Time that the record of a task is kept after its end [default: 1h]
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    keep: Option<Duration>,
+}
+
+impl TaskOptions {
+    /// Returns a task with these settings, to which the command adds the kind and the payload.
+    pub(crate) fn task(&self) -> Result<NewTask, Diagnostic> {
+        check_needs(&self.needs)?;
+        Ok(NewTask {
+            retries: self.retries,
+            timeout_ms: self.attempt_timeout.map(millis),
+            priority: self.priority,
+            needs: self.needs.iter().cloned().collect(),
+            limits: self.limits.clone(),
+            one_per: self.one_per.clone(),
+            tenant: self.tenant.clone(),
+            keep_ms: self.keep.map(millis),
+            ..NewTask::default()
+        })
+    }
+}
+
+/// Returns a task with these settings that runs a command.
+pub(crate) fn command_task(command: &impl serde::Serialize, settings: &NewTask) -> NewTask {
+    let NewTask { kind, payload, .. } = NewTask::new(sdk::handler::exec::KIND, command);
+    NewTask { kind, payload, ..settings.clone() }
+}
+
+/// Refuses two values of `--needs` for one label. No node has both, and a task has room for only one.
+fn check_needs(needs: &[(String, String)]) -> Result<(), Diagnostic> {
+    for (key, value) in needs {
+        if let Some((_, other)) = needs.iter().find(|(name, other)| name == key && other != value) {
+            let why = format!("--needs {key}={value} and --needs {key}={other} exclude each other");
+            return Err(Diagnostic::new(Code::Usage, why).hint("give the nodes that may run the task a common label"));
+        }
+    }
+    Ok(())
+}
