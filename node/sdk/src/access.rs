@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use protocol::access::Access;
-use protocol::state::{Answer, NewToken, Operation, Query, TokenHash, TokenOperation, TokenView};
+use protocol::state::TokenView;
 use protocol::version::Version;
-use security::{Token, audit};
+use security::Token;
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
@@ -38,28 +38,6 @@ impl Client {
         ttl: Option<Duration>,
     ) -> Result<Token, Error> {
         self.create_token_by(None, name.into(), access, ttl).await
-    }
-
-    /// Creates a token for a client whose own token has the name `by`, if it needs one.
-    #[doc(hidden)]
-    pub async fn create_token_by(
-        &self,
-        by: Option<String>,
-        name: String,
-        access: Access,
-        ttl: Option<Duration>,
-    ) -> Result<Token, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
-        let token = Token::generate();
-        let (role, prefix) = (access.role.to_string(), access.prefix.clone());
-        let new = NewToken { name: name.clone(), hash: TokenHash(Token::hash(token.as_str())), access, ttl };
-        match self.write(Operation::Token(TokenOperation::Create(new))).await? {
-            Answer::Ok => {
-                audit::record(&audit::Event::ClientTokenCreated { name, role, prefix, by });
-                Ok(token)
-            }
-            other => Err(unexpected(&other)),
-        }
     }
 
     /// Lists all tokens, in the order of their names.
@@ -96,27 +74,5 @@ impl Client {
     /// [`Error::NotFound`] if there is no such token; see [`Error`].
     pub async fn revoke_token(&self, name: impl Into<String>) -> Result<(), Error> {
         self.revoke_token_by(None, name.into()).await
-    }
-
-    /// Revokes a token for a client whose own token has the name `by`, if it needs one.
-    #[doc(hidden)]
-    pub async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
-        match self.write(Operation::Token(TokenOperation::Revoke(name.clone()))).await? {
-            Answer::Ok => {
-                audit::record(&audit::Event::ClientTokenRevoked { name, by });
-                Ok(())
-            }
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Returns the valid token with this hash, or all tokens. The caller has checked the version of the cluster.
-    #[doc(hidden)]
-    pub async fn tokens_with(&self, with: Option<TokenHash>) -> Result<Vec<TokenView>, Error> {
-        match self.read(Query::Tokens { with }).await? {
-            Answer::Tokens(tokens) => Ok(tokens),
-            other => Err(unexpected(&other)),
-        }
     }
 }

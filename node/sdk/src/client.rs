@@ -11,7 +11,8 @@
 //! * A read sees everything that was acknowledged before it began, unless the method is called `stale`.
 //! * Dropping a future of a client ends the wait, but does not cancel the write.
 
-use std::any::Any;
+mod internals;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,13 +22,15 @@ use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
 use protocol::state::limits::Quota;
 use protocol::state::{
-    Answer, Changes, ClientEnd, LimitWait, NodeView, OpenSession, Operation, PlanView, Query, RightId, RightLine, Room,
-    SessionView, Summary, TaskView, Watch,
+    Answer, ClientEnd, LimitWait, NodeView, OpenSession, Operation, Query, RightId, RightLine, Room, SessionView,
+    Summary, TaskView, UnexpectedAnswer,
 };
-use protocol::version::{Build, Version};
-use protocol::{Epoch, NodeId, Profile, Revision, SessionId, TaskId};
+use protocol::version::Version;
+use protocol::{Profile, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
+pub use self::internals::ClientInternals;
+use crate::coordination::session::Session;
 use crate::error::{self, Error};
 
 /// A client of the cluster. Cheap to clone.
@@ -54,17 +57,13 @@ pub struct Client {
     /// The timers of the cluster, as far as the creator of this client knows them.
     profile: Profile,
     /// The session of all rights that name no other session. It is opened when it is first needed.
-    shared: Arc<SharedSession>,
+    shared: Arc<Mutex<Option<Session>>>,
     /// Consistency of reads: linearizable or stale.
     consistency: Consistency,
     /// Permits for requests that claim or release a right. Such a request continues after its caller has stopped
     /// waiting.
     ways: Arc<Semaphore>,
 }
-
-/// The place of the session that all clones of a client share. A session contains a client, so only `session.rs` knows
-/// the type of the content.
-type SharedSession = Mutex<Option<Box<dyn Any + Send + Sync>>>;
 
 /// Transport of calls to the client state machine, which may run in this process or behind a connection.
 pub trait Backend: Send + Sync + 'static {
@@ -137,23 +136,10 @@ impl Client {
         self
     }
 
-    /// Returns the plan of a task, if it has one that is not fulfilled. The caller has checked the version of the
-    /// cluster.
-    #[doc(hidden)]
-    pub async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error> {
-        match self.read(Query::Plan(task)).await? {
-            Answer::Plan(plan) => Ok(plan),
-            other => Err(unexpected(&other)),
-        }
-    }
-
     /// Returns the limits for which a task waits, if it waits for nothing else. The caller has checked the version of
     /// the cluster.
     pub(crate) async fn limit_wait(&self, task: TaskId) -> Result<Option<LimitWait>, Error> {
-        match self.read(Query::LimitWait(task)).await? {
-            Answer::LimitWait(wait) => Ok(wait),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.read(Query::LimitWait(task)).await?.try_into()?)
     }
 
     /// Lists tasks with ids greater than `after`, at most `limit`, oldest first.
@@ -175,7 +161,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn tasks(&self, after: TaskId, limit: u32) -> Result<Vec<TaskView>, Error> {
-        tasks(self.read(Query::Tasks { after, limit }).await?)
+        Ok(self.read(Query::Tasks { after, limit }).await?.try_into()?)
     }
 
     /// Lists tasks, at most `limit`, newest first. If `before` is given, only tasks with smaller ids are listed.
@@ -193,7 +179,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn newest_tasks(&self, before: Option<TaskId>, limit: u32) -> Result<Vec<TaskView>, Error> {
-        tasks(self.read(Query::NewestTasks { before, limit }).await?)
+        Ok(self.read(Query::NewestTasks { before, limit }).await?.try_into()?)
     }
 
     /// Returns the quota and how much of it is taken, in bytes. The quota limits the memory that tasks, keys, rights
@@ -213,10 +199,7 @@ impl Client {
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn quota(&self) -> Result<Room, Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        match self.read(Query::Room).await? {
-            Answer::Room(room) => Ok(room),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.read(Query::Room).await?.try_into()?)
     }
 
     /// Sets the quota, in bytes: 64 MiB to 1 TiB. Every node that holds the data needs this much memory for it. If more
@@ -235,10 +218,7 @@ impl Client {
     /// cluster; see [`Error`].
     pub async fn set_quota(&self, bytes: u64) -> Result<(), Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        match self.write(Operation::SetQuota(Quota(bytes))).await? {
-            Answer::Ok => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.write(Operation::SetQuota(Quota(bytes))).await?.try_into()?)
     }
 
     /// Returns a report about an error of this client, for users. If a submission failed with [`Error::Busy`] because
@@ -261,13 +241,6 @@ impl Client {
         self.full().await.unwrap_or_else(|| self.busy())
     }
 
-    /// Returns the report about too many calls, with the number of calls that this process makes.
-    #[doc(hidden)]
-    pub fn busy(&self) -> Diagnostic {
-        let calls = self.backend.calls();
-        Diagnostic::from(Error::Busy).cause(format!("this process has {calls} calls in progress"))
-    }
-
     /// Returns the report about a cluster without room for further tasks. `None` if there is room, or if this process
     /// cannot know the figures.
     async fn full(&self) -> Option<Diagnostic> {
@@ -277,29 +250,6 @@ impl Client {
         }
         let Ok(Answer::Room(room)) = client.read(Query::Room).await else { return None };
         error::full(&room, client.status().await.ok()?.pending)
-    }
-
-    /// Returns true if the cluster has certainly reached this version. A process without the log does not know it.
-    #[doc(hidden)]
-    pub async fn has_reached(&self, version: Version) -> bool {
-        self.backend.version().await.is_some_and(|reached| reached >= version)
-    }
-
-    /// Returns an error if the cluster does not understand the requests of this version. A node of an earlier release
-    /// would drop them without an answer.
-    #[doc(hidden)]
-    pub async fn require(&self, version: Version) -> Result<(), Error> {
-        let is_understood = match self.backend.version().await {
-            Some(reached) => reached >= version,
-            // A process without the log knows only the builds of the nodes. If all of them are new enough and the
-            // version has not risen yet, the leader refuses what it must.
-            None => self.nodes().await?.iter().all(|node| Build::of(&node.offer).speaks >= version),
-        };
-        if is_understood {
-            return Ok(());
-        }
-        let why = format!("this needs cluster version {version}; the version rises when all nodes run this release");
-        Err(Error::Invalid(why))
     }
 
     /// Lists the nodes that have a session.
@@ -316,7 +266,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn nodes(&self) -> Result<Vec<NodeView>, Error> {
-        nodes(self.read(Query::Nodes).await?)
+        Ok(self.read(Query::Nodes).await?.try_into()?)
     }
 
     /// Returns counts over the whole state, its revision and its hash.
@@ -333,10 +283,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn status(&self) -> Result<Summary, Error> {
-        match self.read(Query::Summary).await? {
-            Answer::Summary(summary) => Ok(summary),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.read(Query::Summary).await?.try_into()?)
     }
 
     /// Lists client sessions with ids greater than `after`, at most `limit`.
@@ -355,10 +302,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn sessions(&self, after: SessionId, limit: u32) -> Result<Vec<SessionView>, Error> {
-        match self.read(Query::Sessions { after, limit }).await? {
-            Answer::Sessions(sessions) => Ok(sessions),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.read(Query::Sessions { after, limit }).await?.try_into()?)
     }
 
     /// Lists the rights that are in use, ordered by kind and name, at most `limit`. If `after` is given, the list
@@ -377,10 +321,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn rights(&self, after: Option<RightId>, limit: u32) -> Result<Vec<RightLine>, Error> {
-        match self.read(Query::Rights { after, limit }).await? {
-            Answer::Rights(rights) => Ok(rights),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.read(Query::Rights { after, limit }).await?.try_into()?)
     }
 
     /// Ends any client session at once, and with it everything that the session owns.
@@ -397,34 +338,12 @@ impl Client {
     ///
     /// [`Error::NoSession`] if there is no such session; see [`Error`].
     pub async fn end_session(&self, session: SessionId) -> Result<(), Error> {
-        match self.write(Operation::EndSession { session, cause: ClientEnd::Killed }).await? {
-            Answer::Ok => Ok(()),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Opens a session that the caller must renew.
-    #[doc(hidden)]
-    pub async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error> {
-        match self.write(Operation::OpenSession(opening)).await? {
-            Answer::Registered(session) => Ok(session),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Renews a session that was opened with [`Client::open_session`].
-    #[doc(hidden)]
-    pub async fn renew_session(&self, session: SessionId) -> Result<(), Error> {
-        match self.call(Work::Renew(session), self.timeout).await? {
-            Answer::Renewed { ended } if ended.is_empty() => Ok(()),
-            Answer::Renewed { .. } => Err(Error::NoSession(session)),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.write(Operation::EndSession { session, cause: ClientEnd::Killed }).await?.try_into()?)
     }
 
     #[doc(hidden)]
-    pub fn backend(&self) -> &dyn Backend {
-        &*self.backend
+    pub async fn has_reached(&self, version: Version) -> bool {
+        ClientInternals::has_reached(self, version).await
     }
 
     /// Waits for a permit to send a request that continues until its result is known. Calls without such a permit are
@@ -433,72 +352,13 @@ impl Client {
         Arc::clone(&self.ways).acquire_owned().await.expect("nobody closes it")
     }
 
-    #[doc(hidden)]
-    pub fn patience(&self) -> Duration {
-        self.timeout
-    }
-
-    #[doc(hidden)]
-    pub fn profile(&self) -> Profile {
-        self.profile
-    }
-
-    pub(crate) fn shared(&self) -> &SharedSession {
+    pub(crate) fn shared(&self) -> &Mutex<Option<Session>> {
         &self.shared
     }
 
     /// Returns a clone that does not share the session of this client.
     pub(crate) fn unshared(&self) -> Self {
         Self { shared: Arc::default(), ..self.clone() }
-    }
-
-    #[doc(hidden)]
-    pub async fn write(&self, operation: Operation) -> Result<Answer, Error> {
-        if self.consistency == Consistency::Stale {
-            return Err(Error::Invalid("a client for stale reads cannot write".into()));
-        }
-        self.call(Work::Write(operation), self.timeout).await
-    }
-
-    #[doc(hidden)]
-    pub async fn read(&self, query: Query) -> Result<Answer, Error> {
-        self.call(Work::Read(query, self.consistency), self.timeout).await
-    }
-
-    /// Waits for changes of keys after a revision. If there are none for some time, returns the revision that the asked
-    /// node has reached.
-    #[doc(hidden)]
-    pub async fn changes(&self, prefix: &str, after: Revision, patience: Duration) -> Result<Changes, Error> {
-        let query = Query::Watch(Watch { prefix: prefix.into(), after });
-        match self.call(Work::Read(query, Consistency::Stale), patience).await? {
-            Answer::Changes(changes) => Ok(changes),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    #[doc(hidden)]
-    pub async fn read_stale(&self, query: Query) -> Result<Answer, Error> {
-        self.call(Work::Read(query, Consistency::Stale), self.timeout).await
-    }
-
-    /// Asks the master of this epoch to transfer the leadership, to the best voter if `to` is `None`.
-    #[doc(hidden)]
-    pub async fn hand_over(&self, to: Option<NodeId>, epoch: Epoch) -> Result<Answer, Error> {
-        self.call(Work::HandOver { to, epoch }, self.timeout).await
-    }
-
-    /// Returns the task as soon as it has ended, or its current state after `patience`.
-    #[doc(hidden)]
-    pub async fn wait(&self, task: TaskId, patience: Duration) -> Result<TaskView, Error> {
-        if !patience.is_zero() {
-            match self.call(Work::Read(Query::Await(task), self.consistency), patience).await {
-                Ok(answer) => return view(answer),
-                // A task that takes longer is no error. The query below reports any real problem.
-                Err(Error::NoQuorum { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        view(self.read(Query::Task(task)).await?)
     }
 
     async fn call(&self, work: Work, timeout: Duration) -> Result<Answer, Error> {
@@ -527,27 +387,6 @@ pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
     }
 }
 
-fn view(answer: Answer) -> Result<TaskView, Error> {
-    match answer {
-        Answer::Task(task) => Ok(*task),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn tasks(answer: Answer) -> Result<Vec<TaskView>, Error> {
-    match answer {
-        Answer::Tasks(tasks) => Ok(tasks),
-        other => Err(unexpected(&other)),
-    }
-}
-
-pub(crate) fn nodes(answer: Answer) -> Result<Vec<NodeView>, Error> {
-    match answer {
-        Answer::Nodes(nodes) => Ok(nodes),
-        other => Err(unexpected(&other)),
-    }
-}
-
 /// Returns the opened session, or the reason why there is none.
 pub fn kept(opened: Result<KeptSession, Answer>) -> Result<KeptSession, Error> {
     opened.map_err(|answer| match answer {
@@ -559,8 +398,7 @@ pub fn kept(opened: Result<KeptSession, Answer>) -> Result<KeptSession, Error> {
 /// Returns the error for an answer that does not fit the question. The cluster is newer than this client, or there is a
 /// bug.
 pub fn unexpected(answer: &Answer) -> Error {
-    let text: String = format!("{answer:?}").chars().take(80).collect();
-    Error::Codec(format!("unexpected answer from the cluster: {text}"))
+    UnexpectedAnswer::from(answer.clone()).into()
 }
 
 /// Number of claims and releases of one client that may be in flight. It is far below the limit for calls.

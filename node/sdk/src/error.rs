@@ -11,7 +11,7 @@ use api::diagnostic::{Code, Diagnostic, RETRY_AFTER};
 use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
 use protocol::replica::WAITING_MAX;
 use protocol::state::limits::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
-use protocol::state::{Refused, Room, Submitted};
+use protocol::state::{Refused, Room, Submitted, UnexpectedAnswer};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
@@ -299,6 +299,12 @@ impl From<Refused> for Error {
             // know the outcome.
             Refused::Stale(_) => Self::SessionExpired { maybe_applied: true },
         }
+    }
+}
+
+impl From<UnexpectedAnswer> for Error {
+    fn from(answer: UnexpectedAnswer) -> Self {
+        Self::Codec(answer.to_string())
     }
 }
 

@@ -25,6 +25,7 @@ use protocol::effects::{Part, Role};
 use protocol::replica::Status;
 use protocol::state::{Answer, Query, RosterView};
 use protocol::{ClusterId, NodeId};
+use sdk::client::ClientInternals as _;
 
 use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence, name_of};
 use crate::cluster::waiting;

@@ -31,7 +31,7 @@ use protocol::worker::{AbortCause, GRACE, Run};
 use sdk::client::Client;
 use sdk::handler::reports::Reports;
 use sdk::handler::task::RawHandler;
-use sdk::handler::task_cx::{Ending, TaskCx};
+use sdk::handler::task_cx::{Ending, TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
 use sdk::handler::task_logs::TaskLogs;
 use sdk::handler::traces::AttemptSpan;

@@ -35,7 +35,7 @@ use protocol::state::limits::MAX_LABELS;
 use protocol::state::{Delivery, Offer, TokenHash};
 use protocol::worker::{Input, Share};
 use sdk::handler::task::RawHandler;
-use sdk::handler::task_cx::TaskCx;
+use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
 use sdk::os::service_thread::vital;
 use tokio::sync::{Notify, oneshot};

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use actors::Mastership;
 use api::cron;
-use protocol::state::{Agenda, Answer, Operation, Query};
+use protocol::state::{Agenda, Operation, Query};
 use protocol::version::Version;
 use protocol::{NodeId, UnixTime};
-use sdk::client::{Client, unexpected};
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::schedules::unix_time;
 use tokio::sync::watch;
@@ -49,10 +49,7 @@ impl Timekeeper {
         if !self.client.has_reached(Version::LARGE_BACKLOG).await {
             return Ok(LOOK);
         }
-        let Agenda { has_dates, ticks } = match self.client.read(Query::Agenda).await? {
-            Answer::Agenda(agenda) => agenda,
-            other => return Err(unexpected(&other)),
-        };
+        let Agenda { has_dates, ticks } = self.client.read(Query::Agenda).await?.try_into()?;
         if has_dates {
             self.tell_date().await?;
         }

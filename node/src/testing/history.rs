@@ -19,7 +19,7 @@ use protocol::state::{
     TaskState, TaskView,
 };
 use protocol::{Attempt, Epoch, Fence, NodeId, TaskId};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::recorder::{Call, Recorder, Seen};

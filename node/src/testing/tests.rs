@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use bytes::Bytes;
 use protocol::Revision;
 use protocol::state::{Answer, TaskState};
+use sdk::client::ClientInternals as _;
 use sdk::keys::kv::{held, put};
 
 use super::recorder::Call;

@@ -2,13 +2,9 @@
 
 use std::time::Duration;
 
-use protocol::client::{Consistency, Work};
-use protocol::events::{EventId, EventPage, EventsAfter};
-use protocol::state::{Answer, Query};
-use protocol::version::Version;
-use tokio::time::Instant;
+use protocol::events::{EventId, EventPage};
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
@@ -41,29 +37,5 @@ impl Client {
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn events(&self, after: EventId, wait: Duration) -> Result<EventPage, Error> {
         self.events_of("", after, wait).await
-    }
-
-    /// Does the same for the events that a client with this prefix may see.
-    #[doc(hidden)]
-    pub async fn events_of(&self, prefix: &str, mut after: EventId, wait: Duration) -> Result<EventPage, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
-        let began = Instant::now();
-        loop {
-            let left = wait.saturating_sub(began.elapsed());
-            let waits = !left.is_zero();
-            let query = Query::Events(EventsAfter { after, prefix: prefix.to_owned(), waits });
-            let patience = if waits { left } else { self.patience() };
-            match self.backend().call(Work::Read(query, Consistency::Stale), patience).await {
-                Ok(Answer::Events(page)) if waits && page.events.is_empty() && page.missing_up_to.is_none() => {
-                    after = page.next;
-                }
-                Ok(Answer::Events(page)) => return Ok(*page),
-                Ok(Answer::Refused(refused)) => return Err(refused.into()),
-                Ok(other) => return Err(unexpected(&other)),
-                // The wait has expired. The last query, which does not wait, reports any real problem.
-                Err(Error::NoQuorum { .. }) if waits => {}
-                Err(error) => return Err(error),
-            }
-        }
     }
 }

@@ -13,7 +13,7 @@ use futures_util::{Stream, StreamExt as _};
 use protocol::SessionId;
 use protocol::state::{NodeView, Query};
 
-use crate::client::{Client, long, nodes};
+use crate::client::{Client, long};
 use crate::error::Error;
 
 /// A stream of the nodes that have a session. It begins with all of them and then reports changes. Created by
@@ -147,7 +147,7 @@ impl Following {
                 None => Query::Nodes,
                 Some(known) => Query::AwaitNodes { known: NodeView::sum(known) },
             };
-            match long(&following.client, query).await.and_then(nodes) {
+            match long(&following.client, query).await.and_then(|answer| Ok(answer.try_into()?)) {
                 Ok(now) => following.learn(now),
                 Err(error) => return Some((Err(error), None)),
             }

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::watch::look;
-use crate::client::{Client, long, unexpected};
+use crate::client::{Client, ClientInternals as _, long};
 use crate::error::Error;
 
 /// A request for a right.
@@ -241,10 +241,10 @@ async fn enter_for_certain(
     let client = client.clone();
     let patient = client.clone().timeout(UNTIL_KNOWN);
     match patient.write(Operation::Right(RightOperation::Claim(claim))).await {
-        Ok(Answer::Claimed(Claimed { claim, fence })) => {
+        Ok(answer) => {
+            let Claimed { claim, fence } = answer.try_into()?;
             Ok((ClaimHandle { client, right, session, claim, runtime, is_over: false }, fence))
         }
-        Ok(other) => Err(unexpected(&other)),
         Err(error) => {
             // The claim may exist, but its id is unknown. It can be released only by ending its session.
             if error.maybe_applied() {
@@ -257,13 +257,12 @@ async fn enter_for_certain(
 
 /// Returns the grant of a claim, or `None` while it waits.
 fn grant(answer: Answer) -> Result<Option<Grant>, Error> {
-    match answer {
-        Answer::Claim(ClaimState::Held(grant)) => Ok(Some(grant)),
-        Answer::Claim(ClaimState::Waiting) => Ok(None),
-        Answer::Claim(ClaimState::Settled(_)) => Err(Error::Settled),
+    match answer.try_into()? {
+        ClaimState::Held(grant) => Ok(Some(grant)),
+        ClaimState::Waiting => Ok(None),
+        ClaimState::Settled(_) => Err(Error::Settled),
         // Another client has withdrawn the claim, or the session has ended.
-        Answer::Claim(ClaimState::Gone) => Err(Error::NotHeld { current: Fence(0) }),
-        other => Err(unexpected(&other)),
+        ClaimState::Gone => Err(Error::NotHeld { current: Fence(0) }),
     }
 }
 
@@ -275,9 +274,8 @@ fn nobody(waited: Duration, maybe_applied: bool) -> Error {
 /// Releases a claim of a session.
 pub async fn release(client: &Client, right: RightId, (session, claim): (SessionId, ClaimId)) -> Result<(), Error> {
     match client.write(Operation::Right(RightOperation::Release { right, session, claim })).await {
-        Ok(Answer::Ok) | Err(Error::NotFound) => Ok(()),
-        Ok(other) => Err(unexpected(&other)),
-        Err(error) => Err(error),
+        Err(Error::NotFound) => Ok(()),
+        released => Ok(released?.try_into()?),
     }
 }
 
@@ -298,10 +296,7 @@ pub async fn forget(client: &Client, right: &RightId) -> Result<Revision, Error>
 }
 
 pub fn written(answer: Answer) -> Result<Revision, Error> {
-    match answer {
-        Answer::Written(revision) => Ok(revision),
-        other => Err(unexpected(&other)),
-    }
+    Ok(answer.try_into()?)
 }
 
 /// Time limit for a claim. It is longer than a session lives without renewal, and the claim ends with its session.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{Add, Answer, CounterOperation, Operation, Query};
+use protocol::state::{Add, Answer, Counted, CounterOperation, Operation, Query};
 
 use super::claim::written;
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// A counter of 64 bits, which begins at zero.
@@ -141,8 +141,5 @@ impl IntoFuture for Addition {
 }
 
 fn counted(answer: Answer) -> Result<i64, Error> {
-    match answer {
-        Answer::Counted(counted) => Ok(counted.value),
-        other => Err(unexpected(&other)),
-    }
+    Ok(Counted::try_from(answer)?.value)
 }

@@ -12,7 +12,7 @@ use protocol::state::{Grant, Mode, RightId};
 use tokio::time::Instant;
 
 use super::claim::{ClaimHandle, ClaimRequest, Patience};
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::coordination::claim_watch::Watched;
 use crate::coordination::session::{Lost, Session};
 use crate::error::Error;

@@ -11,7 +11,7 @@ use protocol::state::{Mode, Operation, RightId, RightKind, RightOperation};
 use super::claim::{Patience, written};
 use super::held_right::{Acquire, HeldRight};
 use super::watch::look;
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// A queue of items, each for one consumer at a time.

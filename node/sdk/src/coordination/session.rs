@@ -7,7 +7,6 @@
 //!   also runs while the machine sleeps.
 //! * A session that is not renewed in time is lost. An ended session never becomes valid again.
 
-use std::any::Any;
 use std::future::IntoFuture;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -18,12 +17,12 @@ use actors::Clock;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::{GuardPolicy, Loss, Validity};
-use protocol::state::{About, Answer, ClientEnd, OpenSession, Operation};
+use protocol::state::{About, ClientEnd, OpenSession, Operation};
 use protocol::{ClaimId, SessionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::coordination::claim_watch::{ClaimWatch, Watched};
 use crate::error::Error;
 
@@ -122,7 +121,7 @@ impl Client {
         let began = Instant::now();
         // Other callers may hold the lock, one after the other, while they wait for the same answer.
         let mut shared = tokio::time::timeout(patience, self.shared().lock()).await.map_err(nobody)?;
-        if let Some(session) = shared.as_deref().and_then(stored).filter(|session| !session.is_lost()) {
+        if let Some(session) = shared.as_ref().filter(|session| !session.is_lost()) {
             return Ok(session.clone());
         }
         // The client inside the session has no shared session. Otherwise the session would own itself and would never
@@ -131,7 +130,7 @@ impl Client {
         let opening = bare.session(self.profile().application_session()).label("rights");
         match opening.within(patience.saturating_sub(began.elapsed())).await {
             Ok(session) => {
-                *shared = Some(Box::new(session.clone()));
+                *shared = Some(session.clone());
                 Ok(session)
             }
             // If the session was opened nevertheless, it owns nothing. So nothing was applied.
@@ -145,7 +144,7 @@ impl Client {
     /// Forgets the shared session after the cluster has reported its end. The next caller opens another one.
     pub(crate) async fn forget_shared(&self, session: SessionId) {
         let mut shared = self.shared().lock().await;
-        if shared.as_deref().and_then(stored).is_some_and(|known| known.id() == session) {
+        if shared.as_ref().is_some_and(|known| known.id() == session) {
             *shared = None;
         }
     }
@@ -346,9 +345,8 @@ impl Session {
         let closed = self.inside.client.write(operation).await;
         closing.is_done = matches!(closed, Ok(_) | Err(Error::NoSession(_)));
         match closed {
-            Ok(Answer::Ok) | Err(Error::NoSession(_)) => Ok(()),
-            Ok(other) => Err(unexpected(&other)),
-            Err(error) => Err(error),
+            Err(Error::NoSession(_)) => Ok(()),
+            closed => Ok(closed?.try_into()?),
         }
     }
 
@@ -393,11 +391,6 @@ impl std::fmt::Debug for Session {
             .field("expires_in", &self.expires_in())
             .finish_non_exhaustive()
     }
-}
-
-/// Returns the session that [`Client::shared_session`] has stored.
-fn stored(shared: &(dyn Any + Send + Sync)) -> Option<&Session> {
-    shared.downcast_ref()
 }
 
 /// Label of a session without a label.

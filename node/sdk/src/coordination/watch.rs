@@ -1,10 +1,10 @@
 //! Reads the state of a right, once or after every change.
 
 use futures_util::Stream;
-use protocol::state::{Answer, Query, RightId, RightView};
+use protocol::state::{Query, RightId, RightView};
 use protocol::{Fence, Revision};
 
-use crate::client::{Client, long, unexpected};
+use crate::client::{Client, ClientInternals as _, long};
 use crate::error::Error;
 
 /// Returns a right with all its holders. This may take several queries.
@@ -21,12 +21,12 @@ pub(crate) async fn changed(client: &Client, right: &RightId, after: Revision) -
 
 /// Returns a right with one page of its holders: those with fences greater than `after`.
 pub async fn page(client: &Client, right: &RightId, after: Fence) -> Result<RightView, Error> {
-    view(client.read(Query::Right { right: right.clone(), after }).await?)
+    Ok(client.read(Query::Right { right: right.clone(), after }).await?.try_into()?)
 }
 
 /// Waits until a right has changed since `after`, and returns it with the first page of its holders. Cancellation safe.
 pub async fn changed_page(client: &Client, right: &RightId, after: Revision) -> Result<RightView, Error> {
-    view(long(client, Query::AwaitRight { right: right.clone(), after }).await?)
+    Ok(long(client, Query::AwaitRight { right: right.clone(), after }).await?.try_into()?)
 }
 
 /// Returns a stream of a right with all its holders: the current state, and then the new one after changes. Some states
@@ -56,11 +56,4 @@ async fn complete(client: &Client, right: &RightId, mut view: RightView) -> Resu
         }
     }
     Ok(view)
-}
-
-fn view(answer: Answer) -> Result<RightView, Error> {
-    match answer {
-        Answer::Right(view) => Ok(*view),
-        other => Err(unexpected(&other)),
-    }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use protocol::NodeId;
 use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause};
 
+use crate::client::ClientInternals as _;
 use crate::handler::task_cx::TaskCx;
 
 /// An attempt that ended without a result, as the next attempt sees it.

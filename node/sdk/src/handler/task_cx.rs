@@ -91,49 +91,8 @@ impl TaskCx {
         }
     }
 
-    /// Sets the place for the reports of the attempt. Without it, its log is dropped.
-    #[doc(hidden)]
-    pub fn reporting_to(mut self, reports: Reports) -> Self {
-        self.reports = reports;
-        self
-    }
-
-    #[doc(hidden)]
-    pub fn in_trace(self, traceparent: Option<String>) -> Self {
-        Self { traceparent, ..self }
-    }
-
-    #[doc(hidden)]
-    pub fn traceparent(&self) -> Option<&str> {
-        self.traceparent.as_deref()
-    }
-
-    #[doc(hidden)]
-    pub fn reports(&self) -> &Reports {
-        &self.reports
-    }
-
     pub(crate) fn runtime(&self) -> Option<&Handle> {
         self.runtime.as_ref()
-    }
-
-    /// Returns the signal that ends the attempt.
-    #[doc(hidden)]
-    pub fn ending(&self) -> &Ending {
-        &self.ending
-    }
-
-    /// Asks for more time to end, if that is possible. Processes need longer than futures.
-    #[doc(hidden)]
-    pub fn need_time(&self) {
-        self.ending.needs_time.store(true, Ordering::SeqCst);
-    }
-
-    /// Returns the time that the handler has to end after it lost its right to run.
-    #[doc(hidden)]
-    pub fn grace(&self) -> Duration {
-        let Ending { has_time, needs_time, .. } = &self.ending;
-        if has_time.load(Ordering::SeqCst) && needs_time.load(Ordering::SeqCst) { LAST_WORDS } else { GRACE }
     }
 
     /// Returns the attempt: the task and the number of its run, displayed as `t42#2`.
@@ -341,27 +300,89 @@ impl TaskCx {
         state.map(Some).map_err(|error| TaskError::fatal(format!("cannot decode the checkpoint: {error}")))
     }
 
-    #[doc(hidden)]
-    pub fn report_progress(&self, now: TaskProgress) {
+    /// Reads the checkpoint of an earlier attempt.
+    pub(crate) async fn stored_checkpoint(&self, client: &Client) -> Result<Option<Bytes>, Error> {
+        self.reports.stored_checkpoint(client, self.attempt).await
+    }
+}
+
+/// The methods of [`TaskCx`] for the code that runs handlers. `tenure` does not re-export this trait.
+#[doc(hidden)]
+#[expect(async_fn_in_trait, reason = "callers use only `TaskCx`, so they see that its futures are `Send`")]
+pub trait TaskCxInternals {
+    /// Sets the place for the reports of the attempt. Without it, its log is dropped.
+    fn reporting_to(self, reports: Reports) -> Self;
+
+    /// Sets the span of the attempt.
+    fn in_trace(self, traceparent: Option<String>) -> Self;
+
+    /// Returns the span of the attempt, if its task has a trace.
+    fn traceparent(&self) -> Option<&str>;
+
+    /// Returns the log, progress and checkpoint of the attempt.
+    fn reports(&self) -> &Reports;
+
+    /// Returns the signal that ends the attempt.
+    fn ending(&self) -> &Ending;
+
+    /// Asks for more time to end, if that is possible. Processes need longer than futures.
+    fn need_time(&self);
+
+    /// Returns the time that the handler has to end after it lost its right to run.
+    fn grace(&self) -> Duration;
+
+    /// Stores the progress in the background.
+    fn report_progress(&self, now: TaskProgress);
+
+    /// Stores a checkpoint in any form. The caller checks its size.
+    async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error>;
+
+    /// Returns the effects of a successful attempt. They include the removal of the checkpoint.
+    fn take_effects(&self) -> Vec<TaskEffect>;
+}
+
+impl TaskCxInternals for TaskCx {
+    fn reporting_to(mut self, reports: Reports) -> Self {
+        self.reports = reports;
+        self
+    }
+
+    fn in_trace(self, traceparent: Option<String>) -> Self {
+        Self { traceparent, ..self }
+    }
+
+    fn traceparent(&self) -> Option<&str> {
+        self.traceparent.as_deref()
+    }
+
+    fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    fn ending(&self) -> &Ending {
+        &self.ending
+    }
+
+    fn need_time(&self) {
+        self.ending.needs_time.store(true, Ordering::SeqCst);
+    }
+
+    fn grace(&self) -> Duration {
+        let Ending { has_time, needs_time, .. } = &self.ending;
+        if has_time.load(Ordering::SeqCst) && needs_time.load(Ordering::SeqCst) { LAST_WORDS } else { GRACE }
+    }
+
+    fn report_progress(&self, now: TaskProgress) {
         // Without a runtime, the future that stores the progress cannot be started.
         let Some(runtime) = self.runtime() else { return };
         self.reports.set_progress(&self.client, self.attempt, runtime, now);
     }
 
-    /// Stores a checkpoint in any form. The caller checks its size.
-    #[doc(hidden)]
-    pub async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {
+    async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {
         self.reports.store_checkpoint(&self.client, self.task(), state).await
     }
 
-    /// Reads the checkpoint of an earlier attempt.
-    pub(crate) async fn stored_checkpoint(&self, client: &Client) -> Result<Option<Bytes>, Error> {
-        self.reports.stored_checkpoint(client, self.attempt).await
-    }
-
-    /// Returns the effects of a successful attempt. They include the removal of the checkpoint.
-    #[doc(hidden)]
-    pub fn take_effects(&self) -> Vec<TaskEffect> {
+    fn take_effects(&self) -> Vec<TaskEffect> {
         self.reports.remove_checkpoint(&self.effects, self.task());
         self.effects.take()
     }

@@ -1,11 +1,9 @@
 //! Undo tasks: an attempt records them before a side effect, and they run if it ends without a result.
 
-use protocol::state::{Answer, Operation, TaskSpec};
-use protocol::version::Version;
-use protocol::{Fence, TaskId};
+use protocol::state::TaskSpec;
 use serde::Serialize;
 
-use crate::client::{Client, unexpected};
+use crate::client::ClientInternals as _;
 use crate::error::Error;
 use crate::handler::task::TaskHandler;
 use crate::handler::task_cx::TaskCx;
@@ -66,17 +64,5 @@ impl TaskCx {
     /// See [`TaskCx::undo`].
     pub async fn undo_with(&self, by: TaskSpec) -> Result<(), Error> {
         self.client().undo_attempt(self.task(), self.fence(), by).await
-    }
-}
-
-impl Client {
-    /// Adds an undo record to a live attempt.
-    #[doc(hidden)]
-    pub async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
-        match self.write(Operation::Undo { task, fence, by: Box::new(by) }).await? {
-            Answer::Ok => Ok(()),
-            other => Err(unexpected(&other)),
-        }
     }
 }

@@ -27,7 +27,7 @@ use protocol::state::{Answer, Caller, ImportedKey, Operation, Query, ReadPath, T
 use protocol::version::Version;
 use protocol::{Revision, UnixTime};
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
 
 /// The keys of the cluster as a tree. Created by [`Client::tree`].
@@ -112,10 +112,7 @@ impl Tree {
     pub async fn read_after(&self, key: impl Into<String>, next: impl Into<String>) -> Result<PathView, Error> {
         self.client.require(Version::TREE).await?;
         let read = ReadPath { key: key.into(), caller: self.caller.clone(), after: next.into() };
-        match self.client.read(Query::Path(read)).await? {
-            Answer::Path(view) => Ok(*view),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.client.read(Query::Path(read)).await?.try_into()?)
     }
 
     /// Executes steps in order, all or none. Each step sees the effects of the earlier ones.
@@ -149,10 +146,7 @@ impl Tree {
     /// Stores keys of another system; see [`TreeImport`].
     #[doc(hidden)]
     pub async fn import(&self, above: Revision, keys: Vec<ImportedKey>) -> Result<Revision, Error> {
-        match self.write(TreeOperation::Import(TreeImport { above, date: date(), keys })).await? {
-            Answer::Written(revision) => Ok(revision),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.write(TreeOperation::Import(TreeImport { above, date: date(), keys })).await?.try_into()?)
     }
 
     async fn write(&self, operation: TreeOperation) -> Result<Answer, Error> {

@@ -30,7 +30,7 @@ use protocol::state::{HistoryEvent, HistoryLine, Operation, TaskState, TaskView}
 use protocol::{SessionId, TaskId};
 use tokio::sync::{mpsc, watch};
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// Returns a prefix for the once keys of tasks that are attached to this session (`s42`). Every call returns another

@@ -14,7 +14,7 @@ use protocol::state::{
 };
 use protocol::version::Version;
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
 use crate::tasks::search;
 use crate::tasks::search::Found;
@@ -124,27 +124,17 @@ impl Client {
         }
         let mut count = 0;
         for part in all.chunks(PAGE) {
-            match self.write(Operation::ForgetTasks(part.to_vec())).await? {
-                Answer::Count(removed) => count += removed,
-                other => return Err(unexpected(&other)),
-            }
+            count += u64::try_from(self.write(Operation::ForgetTasks(part.to_vec())).await?)?;
         }
         Ok(count)
     }
 
-    /// Returns the descriptions of tasks without their inputs, in the same order. The caller has checked the version of
-    /// the cluster.
-    #[doc(hidden)]
-    pub async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error> {
-        let mut found = Vec::with_capacity(tasks.len());
-        while found.len() < tasks.len() {
-            found.extend(self.describe_part(&tasks[found.len()..], false).await?);
-        }
-        Ok(found)
-    }
-
     /// Returns the descriptions of the first tasks, at least one, as many as fit into one answer.
-    async fn describe_part(&self, tasks: &[TaskId], with_input: bool) -> Result<Vec<Option<Description>>, Error> {
+    pub(crate) async fn describe_part(
+        &self,
+        tasks: &[TaskId],
+        with_input: bool,
+    ) -> Result<Vec<Option<Description>>, Error> {
         let tasks = tasks[..tasks.len().min(PAGE)].to_vec();
         match self.read(Query::Describe { tasks, with_input }).await? {
             Answer::Descriptions(found) if !found.is_empty() => Ok(found),

@@ -14,7 +14,7 @@ use protocol::state::{
 use protocol::version::Version;
 use protocol::{ClusterTime, NodeId, TaskId};
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {

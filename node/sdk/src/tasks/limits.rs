@@ -1,9 +1,9 @@
 //! Limits by name in the library: how many tasks run at once, and how many start in a time.
 
-use protocol::state::{Answer, Limit, LimitOperation, LimitView, Operation, Query};
+use protocol::state::{Limit, LimitOperation, LimitView, Operation, Query};
 use protocol::version::Version;
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
@@ -47,7 +47,7 @@ impl Client {
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn limits(&self, after: Option<String>, count: u32) -> Result<Vec<LimitView>, Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        limits(self.read(Query::Limits { after, limit: count }).await?)
+        Ok(self.read(Query::Limits { after, limit: count }).await?.try_into()?)
     }
 
     /// Returns the limit with this name.
@@ -64,7 +64,7 @@ impl Client {
     /// [`Error::NotFound`] if there is no such limit, and no task names it; see [`Error`].
     pub async fn limit(&self, name: impl Into<String>) -> Result<LimitView, Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        limits(self.read(Query::Limit(name.into())).await?)?.pop().ok_or(Error::NotFound)
+        Vec::try_from(self.read(Query::Limit(name.into())).await?)?.pop().ok_or(Error::NotFound)
     }
 
     /// Removes a limit. Tasks that wait for it may start.
@@ -86,12 +86,5 @@ impl Client {
     async fn change_limit(&self, operation: LimitOperation) -> Result<(), Error> {
         self.require(Version::LARGE_BACKLOG).await?;
         self.write(Operation::Limit(operation)).await.map(drop)
-    }
-}
-
-fn limits(answer: Answer) -> Result<Vec<LimitView>, Error> {
-    match answer {
-        Answer::Limits(limits) => Ok(limits),
-        other => Err(unexpected(&other)),
     }
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use protocol::NodeId;
-use protocol::state::{Answer, KindView, Operation, PauseOperation, PauseView, Query};
+use protocol::state::{KindView, Operation, PauseOperation, PauseView, Query};
 use protocol::version::Version;
 use tokio::time::Instant;
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
@@ -28,10 +28,7 @@ impl Client {
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn kinds(&self, after: Option<String>, limit: u32) -> Result<Vec<KindView>, Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        match self.read(Query::Kinds { after, limit }).await? {
-            Answer::Kinds(kinds) => Ok(kinds),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.read(Query::Kinds { after, limit }).await?.try_into()?)
     }
 
     /// Starts no attempt of this kind of task until [`resume_kind`](Self::resume_kind). Attempts that run continue, and
@@ -148,18 +145,12 @@ impl Client {
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn pauses(&self) -> Result<PauseView, Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        match self.read(Query::Pauses).await? {
-            Answer::Pauses(pauses) => Ok(pauses),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.read(Query::Pauses).await?.try_into()?)
     }
 
     async fn pause(&self, operation: PauseOperation) -> Result<(), Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        match self.write(Operation::Pause(operation)).await? {
-            Answer::Ok => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.write(Operation::Pause(operation)).await?.try_into()?)
     }
 }
 

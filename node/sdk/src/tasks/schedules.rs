@@ -9,7 +9,7 @@ use protocol::state::{Answer, Operation, Query, Schedule, ScheduleOperation, Sch
 use protocol::version::Version;
 use protocol::{TaskId, UnixTime};
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
 
 impl Client {
@@ -55,7 +55,7 @@ impl Client {
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleView>, Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        schedules(self.read(Query::Schedules { after, limit }).await?)
+        Ok(self.read(Query::Schedules { after, limit }).await?.try_into()?)
     }
 
     /// Returns the schedule with this name.
@@ -72,7 +72,7 @@ impl Client {
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn schedule(&self, name: impl Into<String>) -> Result<ScheduleView, Error> {
         self.require(Version::LARGE_BACKLOG).await?;
-        schedules(self.read(Query::Schedule(name.into())).await?)?.pop().ok_or(Error::NotFound)
+        Vec::try_from(self.read(Query::Schedule(name.into())).await?)?.pop().ok_or(Error::NotFound)
     }
 
     /// Removes a schedule. Its tasks continue.
@@ -168,13 +168,6 @@ fn first_tick(timing: &Timing) -> Result<UnixTime, Error> {
     }
     let now = unix_time(SystemTime::now());
     timing.after(now, cron::next).ok_or_else(|| Error::Invalid("the schedule has no date in the future".into()))
-}
-
-fn schedules(answer: Answer) -> Result<Vec<ScheduleView>, Error> {
-    match answer {
-        Answer::Schedules(schedules) => Ok(schedules),
-        other => Err(unexpected(&other)),
-    }
 }
 
 /// Returns a time as the cluster counts dates. A time before 1970 becomes 1970.

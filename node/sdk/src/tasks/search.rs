@@ -13,7 +13,7 @@ use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, Tas
 use protocol::version::Version;
 use protocol::{ClusterTime, TaskId};
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
 
 /// The conditions of a search page by page.

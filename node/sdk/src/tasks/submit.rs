@@ -8,16 +8,15 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use protocol::TaskId;
 use protocol::state::limits::{check_tasks, fitting};
-use protocol::state::{Answer, Delivery, Operation, Submitted, TaskPlan, TaskSpec, TaskState, TaskView, When};
+use protocol::state::{Delivery, Operation, Submitted, TaskPlan, TaskSpec, TaskState, TaskView, When};
 use protocol::version::Version;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
-use crate::handler::traces::SubmitSpan;
 use crate::tasks::schedules::unix_time;
 
 /// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and
@@ -180,27 +179,6 @@ impl Client {
         let (tasks, plans): (Vec<_>, Vec<_>) = tasks.into_iter().unzip();
         let plans = (0..).zip(plans).filter(|(_, plan)| *plan != TaskPlan::default()).collect();
         self.submit_planned_part(tasks, plans).await
-    }
-
-    /// Does the same for tasks whose plans are listed by their places.
-    #[doc(hidden)]
-    pub async fn submit_planned_part(
-        &self,
-        mut tasks: Vec<TaskSpec>,
-        plans: BTreeMap<u32, TaskPlan>,
-    ) -> Result<Vec<Submitted>, Error> {
-        if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
-            self.require(Version::LARGE_BACKLOG).await?;
-        }
-        let span = SubmitSpan::begin(self, &mut tasks).await;
-        let operation =
-            if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } };
-        let result = self.write(operation).await.and_then(|answer| match answer {
-            Answer::Submitted(submitted) => Ok(submitted),
-            other => Err(unexpected(&other)),
-        });
-        span.end(&result);
-        result
     }
 
     /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes.

@@ -20,7 +20,7 @@ use axum::response::{IntoResponse as _, Response};
 use protocol::access::{self, Access, NodeRequest, judge_effects};
 use protocol::state::{Answer, Operation, Purge, TaskEffect, TaskFilter, TaskSpec, TokenHash};
 use protocol::{SessionId, TaskId};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use security::audit;
 

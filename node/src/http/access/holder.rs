@@ -18,6 +18,7 @@ use protocol::access::Access;
 use protocol::state::limits::MAX_TOKENS;
 use protocol::state::{TokenHash, TokenView};
 use protocol::version::Version;
+use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 use sdk::os::service_thread::vital;
 use security::{Keyring, Token};

@@ -12,7 +12,7 @@ use axum::http::HeaderMap;
 use protocol::effects::Part;
 use protocol::state::{Answer as StateAnswer, NewJoinToken, Operation, TokenHash};
 use protocol::version::Version;
-use sdk::client::unexpected;
+use sdk::client::{ClientInternals as _, unexpected};
 use security::audit;
 
 use super::admission;

@@ -12,7 +12,7 @@ use protocol::access::{Forbidden, Reading, Request, Unnamed, judge, judge_schedu
 use protocol::client::{Consistency, Work};
 use protocol::state::{Answer, OpenSession, Operation, Query, RightOperation};
 use protocol::version::Version;
-use sdk::client::{Backend, Client};
+use sdk::client::{Backend, Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::holder::Holder;

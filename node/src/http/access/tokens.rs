@@ -11,6 +11,7 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use protocol::access::{Access, ClientRole};
+use sdk::client::ClientInternals as _;
 
 use super::admission;
 use crate::http::HttpState;

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use protocol::state::{Answer as StateAnswer, FrozenId, FrozenState, Query};
 use protocol::version::Version;
-use sdk::client::{Client, unexpected};
+use sdk::client::{Client, ClientInternals as _, unexpected};
 use sdk::error::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -20,7 +20,7 @@ use axum::response::sse::Event;
 use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
 use protocol::events::{self, EventId, EventPage};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::tasks::schedules::unix_time;
 
 use crate::cluster::node_access::{Member, name_of};

@@ -19,7 +19,7 @@ use protocol::state::{
 };
 use protocol::version::Version;
 use protocol::{ClusterId, NodeId};
-use sdk::client::unexpected;
+use sdk::client::{ClientInternals as _, unexpected};
 use security::audit;
 
 use super::status::not_running;

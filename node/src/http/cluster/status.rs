@@ -14,7 +14,7 @@ use futures_util::StreamExt as _;
 use protocol::effects::Part;
 use protocol::state::{Answer as StateAnswer, KindPause, NodeView, Query, Summary};
 use protocol::{ClusterId, ClusterTime, NodeId, replica};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::cluster::nodes::NodeEvent;
 
 use crate::cluster::node_access::{Identity, Member, Presence, name_of};

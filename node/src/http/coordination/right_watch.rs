@@ -27,7 +27,7 @@ use futures_util::future::{self, BoxFuture};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use protocol::state::{RightId, RightView, TokenHash};
 use protocol::{Fence, Revision};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::coordination::watch::{changed_page, page};
 use sdk::error::Error;
 use serde::Serialize;

@@ -31,7 +31,7 @@ use protocol::state::{
 };
 use protocol::version::Version;
 use protocol::{ClaimId, Fence, Revision, SessionId};
-use sdk::client::{Client, long, unexpected};
+use sdk::client::{Client, ClientInternals as _, long, unexpected};
 use sdk::coordination::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, release, written};
 use sdk::coordination::watch::{changed_page, page};
 

@@ -16,6 +16,7 @@ use axum::response::IntoResponse as _;
 use protocol::SessionId;
 use protocol::profile::shortened;
 use protocol::state::{About, OpenSession, SessionView};
+use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
 use crate::cluster::node_access::{Member, name_of};

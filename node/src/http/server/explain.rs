@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use axum::http::HeaderMap;
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::stale;

@@ -10,7 +10,7 @@ use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use protocol::TaskId;
 use protocol::state::TaskLimits;
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
 

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::TaskId;
 use protocol::state::{TaskState, TaskView};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::task;

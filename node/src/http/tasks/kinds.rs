@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use protocol::state::{Answer, Query};
+use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
 use crate::cluster::node_access::NodeAccess;

@@ -19,7 +19,7 @@ use protocol::state::{
     TaskView, When,
 };
 use protocol::version::Version;
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::{reports, traces};
 use sdk::tasks::explanation::Facts;

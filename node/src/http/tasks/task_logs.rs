@@ -28,7 +28,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use protocol::state::{HistoryEvent, TaskState, TaskView};
 use protocol::{Attempt, NodeId};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::handler::task_logs::Part;
 
 use super::task::{WAIT_MAX, about, task_id};

@@ -3,6 +3,7 @@
 use api::coordination::rights::KINDS;
 use protocol::access::ClientRole::{self, Admin, Observer, Operator, Submitter};
 use protocol::state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
+use sdk::client::ClientInternals as _;
 
 use super::two_teams::{TwoTeams, status, unlimited};
 use super::*;

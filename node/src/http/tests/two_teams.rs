@@ -7,8 +7,9 @@ use protocol::access::{Access, ClientRole};
 use protocol::master::Grant;
 use protocol::state::{Delivery, List, RightId, TaskSpec};
 use protocol::worker::Run;
+use sdk::client::ClientInternals as _;
 use sdk::handler::reports::Reports;
-use sdk::handler::task_cx::TaskCx;
+use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 
 use super::*;
 

@@ -4,7 +4,7 @@ use protocol::master::Grant;
 use protocol::state::Delivery;
 use protocol::worker::Run;
 use sdk::handler::reports::Reports;
-use sdk::handler::task_cx::TaskCx;
+use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use tokio_util::sync::CancellationToken;
 
 use super::*;

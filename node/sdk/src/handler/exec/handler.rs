@@ -30,7 +30,7 @@ use super::{Order, Report, wrapped_by};
 use crate::handler::effects::Effects;
 use crate::handler::janitor::Janitor;
 use crate::handler::task::RawHandler;
-use crate::handler::task_cx::TaskCx;
+use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 use crate::handler::word::Word;

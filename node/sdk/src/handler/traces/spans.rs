@@ -15,7 +15,7 @@ use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
 use protocol::version::Version;
 use protocol::worker::Run;
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// Lets work be a part of the caller's trace. An invalid `traceparent` is ignored.

@@ -5,10 +5,10 @@ use std::future::IntoFuture;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
 use protocol::Revision;
-use protocol::state::{Answer, KeyPage, List, Query, Value};
+use protocol::state::{KeyPage, List, Query, Value};
 
 use super::read;
-use crate::client::{Client, unexpected};
+use crate::client::Client;
 use crate::error::Error;
 
 /// Lists keys when it is awaited. Dropping the future ends the wait.
@@ -144,10 +144,9 @@ impl IntoFuture for Listing {
 
     fn into_future(self) -> Self::IntoFuture {
         async move {
-            match read(&self.client, Query::List(self.list), self.is_stale).await? {
-                Answer::Keys(KeyPage { entries, more, at }) => Ok(Page { entries, more, revision: at }),
-                other => Err(unexpected(&other)),
-            }
+            let KeyPage { entries, more, at } =
+                read(&self.client, Query::List(self.list), self.is_stale).await?.try_into()?;
+            Ok(Page { entries, more, revision: at })
         }
         .boxed()
     }

@@ -22,7 +22,7 @@ pub use requests::{Reading, Removing, Sequencing, Writing};
 pub use transaction::{KeyIs, Transacting, delete, get, held, is_live, put, rev_of};
 pub use watch::{Told, Watch, WatchEvent, Watching};
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// The key-value store of the cluster.
@@ -236,10 +236,7 @@ async fn read(client: &Client, query: Query, is_stale: bool) -> Result<Answer, E
 }
 
 async fn written(client: &Client, operation: Operation) -> Result<Revision, Error> {
-    match client.write(operation).await? {
-        Answer::Written(revision) => Ok(revision),
-        other => Err(crate::client::unexpected(&other)),
-    }
+    Ok(client.write(operation).await?.try_into()?)
 }
 
 /// Returns the precondition for a revision. Revision zero means that the key must not exist.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{Answer, Delete, Expect, Operation, Put, Query, Value};
+use protocol::state::{Delete, Expect, Operation, Put, Query, Value};
 use protocol::{Revision, SessionId};
 
 use super::{at, read, written};
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::coordination::session::Session;
 use crate::error::Error;
 
@@ -58,13 +58,7 @@ impl IntoFuture for Reading {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        async move {
-            match read(&self.client, Query::Get(self.key), self.is_stale).await? {
-                Answer::Value { found, .. } => Ok(found),
-                other => Err(unexpected(&other)),
-            }
-        }
-        .boxed()
+        async move { Ok(read(&self.client, Query::Get(self.key), self.is_stale).await?.try_into()?) }.boxed()
     }
 }
 
@@ -178,13 +172,7 @@ impl IntoFuture for Sequencing {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        async move {
-            match self.client.write(Operation::Put(self.put)).await? {
-                Answer::Sequenced { key, revision } => Ok((key, revision)),
-                other => Err(unexpected(&other)),
-            }
-        }
-        .boxed()
+        async move { Ok(self.client.write(Operation::Put(self.put)).await?.try_into()?) }.boxed()
     }
 }
 

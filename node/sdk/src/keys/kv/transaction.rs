@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::Revision;
-use protocol::state::{Answer, Condition, Delete, Expect, KeyOperation, Operation, Put, Transacted, Transaction};
+use protocol::state::{Condition, Delete, Expect, KeyOperation, Operation, Put, Transacted, Transaction};
 
 use super::at;
-use crate::client::{Client, unexpected};
+use crate::client::{Client, ClientInternals as _};
 use crate::coordination::Guard;
 use crate::coordination::session::Session;
 use crate::error::Error;
@@ -254,12 +254,6 @@ impl IntoFuture for Transacting {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        async move {
-            match self.client.write(Operation::Transact(self.transaction)).await? {
-                Answer::Transacted(transacted) => Ok(transacted),
-                other => Err(unexpected(&other)),
-            }
-        }
-        .boxed()
+        async move { Ok(self.client.write(Operation::Transact(self.transaction)).await?.try_into()?) }.boxed()
     }
 }

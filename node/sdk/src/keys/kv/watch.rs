@@ -19,7 +19,7 @@ use protocol::Revision;
 use protocol::state::{Changes, KeyChange, KeyEnd, KeyEvent, Value};
 
 use super::listing::{Listing, Page};
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// Starts a watch when it is awaited.

@@ -20,7 +20,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
 use super::{CONNECTIONS_MAX, GREETING, MESSAGE, NAMED_MAX, OTHERS_MAX, WatchMessage, address, is_trusted};
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// The socket on which processes of this machine register their sessions.

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use api::types::{KeyHistory, Schema};
 use protocol::Revision;
 use protocol::state::Value;
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::{document, watch};

@@ -19,7 +19,7 @@ use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
 use protocol::Revision;
 use protocol::state::{self, Changes, KeyEnd, KeyEvent};
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::keys::kv::{Page, Told, WatchEvent};
 use tokio::time::Instant;

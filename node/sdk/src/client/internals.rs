@@ -1,0 +1,274 @@
+//! The methods of [`Client`] that the node and the command line need, and applications do not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use protocol::access::Access;
+use protocol::client::{Consistency, Work};
+use protocol::events::{EventId, EventPage, EventsAfter};
+use protocol::state::{
+    Answer, Changes, Description, NewToken, OpenSession, Operation, PlanView, Query, Submitted, TaskPlan, TaskSpec,
+    TaskView, TokenHash, TokenOperation, TokenView, Watch,
+};
+use protocol::version::{Build, Version};
+use protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
+use security::{Token, audit};
+use tokio::time::Instant;
+
+use super::{Backend, Client, unexpected};
+use crate::error::Error;
+use crate::handler::traces::SubmitSpan;
+
+/// The private methods of [`Client`]. `tenure` does not re-export this trait, so its methods cannot clash with those
+/// that an application adds to the client.
+#[doc(hidden)]
+#[expect(async_fn_in_trait, reason = "callers use only `Client`, so they see that its futures are `Send`")]
+pub trait ClientInternals {
+    /// Returns the transport of the calls.
+    fn backend(&self) -> &dyn Backend;
+
+    /// Returns the timeout of each call.
+    fn patience(&self) -> Duration;
+
+    /// Returns the timers of the cluster.
+    fn profile(&self) -> Profile;
+
+    /// Sends a query with the consistency of this client. A refusal is an error.
+    async fn read(&self, query: Query) -> Result<Answer, Error>;
+
+    /// Sends a query that the asked node answers from its own state.
+    async fn read_stale(&self, query: Query) -> Result<Answer, Error>;
+
+    /// Executes an operation once. A refusal is an error.
+    async fn write(&self, operation: Operation) -> Result<Answer, Error>;
+
+    /// Returns true if the cluster has certainly reached this version. A process without the log does not know it.
+    async fn has_reached(&self, version: Version) -> bool;
+
+    /// Returns an error if the cluster does not understand the requests of this version. A node of an earlier release
+    /// would drop them without an answer.
+    async fn require(&self, version: Version) -> Result<(), Error>;
+
+    /// Returns the report about too many calls, with the number of calls that this process makes.
+    fn busy(&self) -> Diagnostic;
+
+    /// Returns the plan of a task, if it has one that is not fulfilled. The caller has checked the version of the
+    /// cluster.
+    async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error>;
+
+    /// Opens a session that the caller must renew.
+    async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error>;
+
+    /// Renews a session that was opened with [`Self::open_session`].
+    async fn renew_session(&self, session: SessionId) -> Result<(), Error>;
+
+    /// Waits for changes of keys after a revision. If there are none for some time, returns the revision that the asked
+    /// node has reached.
+    async fn changes(&self, prefix: &str, after: Revision, patience: Duration) -> Result<Changes, Error>;
+
+    /// Asks the master of this epoch to transfer the leadership, to the best voter if `to` is `None`.
+    async fn hand_over(&self, to: Option<NodeId>, epoch: Epoch) -> Result<Answer, Error>;
+
+    /// Returns the task as soon as it has ended, or its current state after `patience`.
+    async fn wait(&self, task: TaskId, patience: Duration) -> Result<TaskView, Error>;
+
+    /// Creates a token for a client whose own token has the name `by`, if it needs one.
+    async fn create_token_by(
+        &self,
+        by: Option<String>,
+        name: String,
+        access: Access,
+        ttl: Option<Duration>,
+    ) -> Result<Token, Error>;
+
+    /// Revokes a token for a client whose own token has the name `by`, if it needs one.
+    async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error>;
+
+    /// Returns the valid token with this hash, or all tokens. The caller has checked the version of the cluster.
+    async fn tokens_with(&self, with: Option<TokenHash>) -> Result<Vec<TokenView>, Error>;
+
+    /// Does the same as [`Client::events`] for the events that a client with this prefix may see.
+    async fn events_of(&self, prefix: &str, after: EventId, wait: Duration) -> Result<EventPage, Error>;
+
+    /// Adds an undo record to a live attempt.
+    async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error>;
+
+    /// Returns the descriptions of tasks without their inputs, in the same order. The caller has checked the version of
+    /// the cluster.
+    async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error>;
+
+    /// Does the same as [`Client::submit_planned`] for tasks whose plans are listed by their indexes.
+    async fn submit_planned_part(
+        &self,
+        tasks: Vec<TaskSpec>,
+        plans: BTreeMap<u32, TaskPlan>,
+    ) -> Result<Vec<Submitted>, Error>;
+}
+
+impl ClientInternals for Client {
+    fn backend(&self) -> &dyn Backend {
+        &*self.backend
+    }
+
+    fn patience(&self) -> Duration {
+        self.timeout
+    }
+
+    fn profile(&self) -> Profile {
+        self.profile
+    }
+
+    async fn read(&self, query: Query) -> Result<Answer, Error> {
+        self.call(Work::Read(query, self.consistency), self.timeout).await
+    }
+
+    async fn read_stale(&self, query: Query) -> Result<Answer, Error> {
+        self.call(Work::Read(query, Consistency::Stale), self.timeout).await
+    }
+
+    async fn write(&self, operation: Operation) -> Result<Answer, Error> {
+        if self.consistency == Consistency::Stale {
+            return Err(Error::Invalid("a client for stale reads cannot write".into()));
+        }
+        self.call(Work::Write(operation), self.timeout).await
+    }
+
+    async fn has_reached(&self, version: Version) -> bool {
+        self.backend.version().await.is_some_and(|reached| reached >= version)
+    }
+
+    async fn require(&self, version: Version) -> Result<(), Error> {
+        let is_understood = match self.backend.version().await {
+            Some(reached) => reached >= version,
+            // A process without the log knows only the builds of the nodes. If all of them are new enough and the
+            // version has not risen yet, the leader refuses what it must.
+            None => self.nodes().await?.iter().all(|node| Build::of(&node.offer).speaks >= version),
+        };
+        if is_understood {
+            return Ok(());
+        }
+        let why = format!("this needs cluster version {version}; the version rises when all nodes run this release");
+        Err(Error::Invalid(why))
+    }
+
+    fn busy(&self) -> Diagnostic {
+        let calls = self.backend.calls();
+        Diagnostic::from(Error::Busy).cause(format!("this process has {calls} calls in progress"))
+    }
+
+    async fn plan_of(&self, task: TaskId) -> Result<Option<PlanView>, Error> {
+        Ok(self.read(Query::Plan(task)).await?.try_into()?)
+    }
+
+    async fn open_session(&self, opening: OpenSession) -> Result<SessionId, Error> {
+        Ok(self.write(Operation::OpenSession(opening)).await?.try_into()?)
+    }
+
+    async fn renew_session(&self, session: SessionId) -> Result<(), Error> {
+        match self.call(Work::Renew(session), self.timeout).await? {
+            Answer::Renewed { ended } if ended.is_empty() => Ok(()),
+            Answer::Renewed { .. } => Err(Error::NoSession(session)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn changes(&self, prefix: &str, after: Revision, patience: Duration) -> Result<Changes, Error> {
+        let query = Query::Watch(Watch { prefix: prefix.into(), after });
+        Ok(self.call(Work::Read(query, Consistency::Stale), patience).await?.try_into()?)
+    }
+
+    async fn hand_over(&self, to: Option<NodeId>, epoch: Epoch) -> Result<Answer, Error> {
+        self.call(Work::HandOver { to, epoch }, self.timeout).await
+    }
+
+    async fn wait(&self, task: TaskId, patience: Duration) -> Result<TaskView, Error> {
+        if !patience.is_zero() {
+            match self.call(Work::Read(Query::Await(task), self.consistency), patience).await {
+                Ok(answer) => return Ok(answer.try_into()?),
+                // A task that takes longer is no error. The query below reports any real problem.
+                Err(Error::NoQuorum { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(self.read(Query::Task(task)).await?.try_into()?)
+    }
+
+    async fn create_token_by(
+        &self,
+        by: Option<String>,
+        name: String,
+        access: Access,
+        ttl: Option<Duration>,
+    ) -> Result<Token, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        let token = Token::generate();
+        let (role, prefix) = (access.role.to_string(), access.prefix.clone());
+        let new = NewToken { name: name.clone(), hash: TokenHash(Token::hash(token.as_str())), access, ttl };
+        let () = self.write(Operation::Token(TokenOperation::Create(new))).await?.try_into()?;
+        audit::record(&audit::Event::ClientTokenCreated { name, role, prefix, by });
+        Ok(token)
+    }
+
+    async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        let () = self.write(Operation::Token(TokenOperation::Revoke(name.clone()))).await?.try_into()?;
+        audit::record(&audit::Event::ClientTokenRevoked { name, by });
+        Ok(())
+    }
+
+    async fn tokens_with(&self, with: Option<TokenHash>) -> Result<Vec<TokenView>, Error> {
+        Ok(self.read(Query::Tokens { with }).await?.try_into()?)
+    }
+
+    async fn events_of(&self, prefix: &str, mut after: EventId, wait: Duration) -> Result<EventPage, Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        let began = Instant::now();
+        loop {
+            let left = wait.saturating_sub(began.elapsed());
+            let waits = !left.is_zero();
+            let query = Query::Events(EventsAfter { after, prefix: prefix.to_owned(), waits });
+            let patience = if waits { left } else { self.patience() };
+            match self.backend().call(Work::Read(query, Consistency::Stale), patience).await {
+                Ok(Answer::Events(page)) if waits && page.events.is_empty() && page.missing_up_to.is_none() => {
+                    after = page.next;
+                }
+                Ok(Answer::Events(page)) => return Ok(*page),
+                Ok(Answer::Refused(refused)) => return Err(refused.into()),
+                Ok(other) => return Err(unexpected(&other)),
+                // The wait has expired. The last query, which does not wait, reports any real problem.
+                Err(Error::NoQuorum { .. }) if waits => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error> {
+        self.require(Version::LARGE_BACKLOG).await?;
+        Ok(self.write(Operation::Undo { task, fence, by: Box::new(by) }).await?.try_into()?)
+    }
+
+    async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error> {
+        let mut found = Vec::with_capacity(tasks.len());
+        while found.len() < tasks.len() {
+            found.extend(self.describe_part(&tasks[found.len()..], false).await?);
+        }
+        Ok(found)
+    }
+
+    async fn submit_planned_part(
+        &self,
+        mut tasks: Vec<TaskSpec>,
+        plans: BTreeMap<u32, TaskPlan>,
+    ) -> Result<Vec<Submitted>, Error> {
+        if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
+            self.require(Version::LARGE_BACKLOG).await?;
+        }
+        let span = SubmitSpan::begin(self, &mut tasks).await;
+        let operation =
+            if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } };
+        let result = self.write(operation).await.and_then(|answer| Ok(answer.try_into()?));
+        span.end(&result);
+        result
+    }
+}
