@@ -42,15 +42,6 @@ impl Client {
 
     /// Lists all tokens, in the order of their names.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for token in client.tokens().await? {
-    ///     println!("{} is {}", token.name, token.access.role);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -61,13 +52,6 @@ impl Client {
 
     /// Revokes the token with this name. Nodes that reach a majority refuse it at once, and other nodes within five
     /// minutes.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.revoke_token("resizer").await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

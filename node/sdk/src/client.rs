@@ -105,15 +105,6 @@ impl Client {
 
     /// Returns a client that reads the state of the asked node, even if there is no quorum. Newer writes may be
     /// missing. This client cannot write, because a decision based on an old answer may be wrong.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let survivor = client.stale(); // works without a quorum
-    /// println!("{} orders", survivor.counter("orders").get().await?);
-    /// println!("{:?}", survivor.tasks(TaskId(0), 100).await?);
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn stale(mut self) -> Self {
         self.consistency = Consistency::Stale;
@@ -121,15 +112,6 @@ impl Client {
     }
 
     /// Sets the timeout of each call. The default is ten seconds.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let quick = client.timeout(Duration::from_millis(200));
-    /// assert!(quick.kv().get("a").await.is_ok_and(|found| found.is_none()));
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -166,15 +148,6 @@ impl Client {
 
     /// Lists tasks, at most `limit`, newest first. If `before` is given, only tasks with smaller ids are listed.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let [newest] = &client.newest_tasks(None, 1).await?[..] {
-    ///     println!("{} was submitted last", newest.id);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`Error`].
@@ -184,15 +157,6 @@ impl Client {
 
     /// Returns the quota and how much of it is taken, in bytes. The quota limits the memory that tasks, keys, rights
     /// and counters may take together on every node that holds them.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let room = client.quota().await?;
-    /// println!("{} of {} bytes are taken", room.taken, room.quota.0);
-    /// println!("unfinished tasks take {} of {} bytes", room.backlog, room.backlog_limit);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -204,13 +168,6 @@ impl Client {
 
     /// Sets the quota, in bytes: 64 MiB to 1 TiB. Every node that holds the data needs this much memory for it. If more
     /// is taken already, nothing is removed, but nothing can be added.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.set_quota(4 << 30).await?; // 4 GiB
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -254,14 +211,6 @@ impl Client {
 
     /// Lists the nodes that have a session.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let busy: u32 = client.nodes().await?.iter().map(|node| node.assigned).sum();
-    /// println!("{busy} attempts are under way");
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`Error`].
@@ -271,14 +220,6 @@ impl Client {
 
     /// Returns counts over the whole state, its revision and its hash.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let status = client.status().await?;
-    /// println!("{} tasks wait, {} are done", status.pending, status.done);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`Error`].
@@ -287,16 +228,6 @@ impl Client {
     }
 
     /// Lists client sessions with ids greater than `after`, at most `limit`.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::SessionId;
-    /// for session in client.sessions(SessionId(0), 100).await? {
-    ///     println!("{} owns {} keys", session.id, session.keys);
-    /// }
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -308,15 +239,6 @@ impl Client {
     /// Lists the rights that are in use, ordered by kind and name, at most `limit`. If `after` is given, the list
     /// begins behind it.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for line in client.rights(None, 100).await? {
-    ///     println!("{}: {} hold it, {} wait", line.right, line.holders, line.waiting);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`Error`].
@@ -325,14 +247,6 @@ impl Client {
     }
 
     /// Ends any client session at once, and with it everything that the session owns.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::SessionId;
-    /// client.end_session(SessionId(42)).await?; // removes its keys and rights, too
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

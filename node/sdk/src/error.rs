@@ -170,15 +170,6 @@ pub struct StartError(pub(crate) Box<Diagnostic>);
 
 impl Error {
     /// Returns true if the call may have been executed in spite of the error.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Err(error) = client.kv().put("a", "1").await {
-    ///     println!("{error}; it may be written: {}", error.maybe_applied());
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn maybe_applied(&self) -> bool {
         match self {
@@ -189,17 +180,6 @@ impl Error {
     }
 
     /// Returns true if the same call may succeed later.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// while let Err(error) = client.kv().put("a", "1").await {
-    ///     if !error.is_retryable() {
-    ///         return Err(error);
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::NoQuorum { .. } | Self::SessionExpired { .. } | Self::Busy)
@@ -207,17 +187,6 @@ impl Error {
 
     /// Returns the time to wait before a retry. Returns `None` if a retry cannot help or could execute the call twice.
     /// HTTP sends the same value in `Retry-After`.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Err(error) = client.kv().put("a", "1").await
-    ///     && let Some(pause) = error.retry_after()
-    /// {
-    ///     tokio::time::sleep(pause).await;
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         (self.is_retryable() && !self.maybe_applied()).then_some(RETRY_AFTER)
@@ -231,15 +200,6 @@ impl StartError {
     }
 
     /// Returns the full description: the failure, its causes and a hint.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// if let Err(error) = Node::builder("orders").slots(1_000_000).start().await {
-    ///     println!("{}", error.diagnostic().message);
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn diagnostic(&self) -> &Diagnostic {
         &self.0

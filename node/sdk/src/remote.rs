@@ -56,15 +56,6 @@ impl Client {
     ///
     /// The function returns before a connection exists. The first call waits for one, within its timeout.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let client = Client::connect("orders", ["127.0.0.1:7001", "127.0.0.1:7002"]).await?;
-    /// client.kv().put("greeting", "hello").await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`StartError`] if an address is invalid or the operating system refuses a resource.
@@ -78,17 +69,6 @@ impl Client {
     }
 
     /// Connects with other timers, or to nodes on other machines.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// # use tenure::ClientSettings;
-    /// let nodes = vec!["127.0.0.1:7001".into()];
-    /// let settings = ClientSettings { cluster: "orders".into(), nodes, profile: Profile::DEV, insecure: false };
-    /// let client = Client::connect_with(settings).await?;
-    /// # drop(client);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -90,15 +90,6 @@ pub(crate) struct Sightings {
 
 impl Members {
     /// Returns the members that the node sees, itself first.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// for member in node.members().snapshot() {
-    ///     println!("{} at {}", member.name, member.link);
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn snapshot(&self) -> Vec<Member> {
         member_tags::rows(&self.membership.members())
@@ -106,16 +97,6 @@ impl Members {
 
     /// Returns the next event, or `None` when the node has stopped. Cancellation safe: the next call returns an event
     /// that was not returned.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// let mut members = node.members();
-    /// while let Some(event) = members.next().await {
-    ///     println!("{event:?}");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn next(&mut self) -> Option<MemberEvent> {
         self.events.next().await
     }

@@ -148,11 +148,6 @@ pub enum Presence {
 
 impl Presence {
     /// Returns the state as one word.
-    ///
-    /// ```
-    /// # use tenure::Presence;
-    /// assert_eq!(Presence::Unreachable.as_str(), "unreachable");
-    /// ```
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

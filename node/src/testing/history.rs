@@ -65,13 +65,6 @@ impl History {
     /// Checks that each epoch has at most one master: only one node reported that it leads, and all nodes named the
     /// same one.
     ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.history().await?.assert_single_master_per_epoch();
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Panics
     ///
     /// If the check fails.
@@ -95,13 +88,6 @@ impl History {
 
     /// Checks that each task has at most one recorded result, from an attempt that was started. All clients must have
     /// seen the same end of the task, and it must not be granted after that.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.history().await?.assert_commits_at_most_once();
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Panics
     ///
@@ -137,13 +123,6 @@ impl History {
     /// Checks that every acknowledged task still exists and is pending, running or ended. Only a task that may run at
     /// most once may be [lost](crate::TaskEnd::Lost). Request the history before the records of the first tasks expire.
     ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.history().await?.assert_no_task_lost();
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Panics
     ///
     /// If the check fails.
@@ -166,13 +145,6 @@ impl History {
     /// to live, or were created in sequence; and the answers of lists, watches and stale reads. Histories that are too
     /// complex are skipped, and their number is printed on stderr.
     ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.history().await?.assert_linearizable();
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Panics
     ///
     /// If the check fails.
@@ -191,26 +163,12 @@ impl History {
 
     /// Returns the number of recorded calls, attempts and reports about the master. A test without any of them proves
     /// nothing.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// println!("{} calls were made", cluster.history().await?.len());
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn len(&self) -> usize {
         self.seen.calls.len() + self.seen.starts.len() + self.seen.views.len()
     }
 
     /// Returns true if nothing was recorded.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// assert!(!cluster.history().await?.is_empty(), "the test asked something");
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

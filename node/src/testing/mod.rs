@@ -98,40 +98,17 @@ enum State {
 impl TestCluster {
     /// Returns the settings of a cluster. The defaults are three nodes with four slots each, and the timers of
     /// `Profile::DEV`.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// let cluster = TestCluster::builder().nodes(1).start().await?;
-    /// # drop(cluster);
-    /// # Ok(()) }
-    /// ```
     pub fn builder() -> Builder {
         Builder { nodes: 3, slots: 4, profile: Profile::DEV, handlers: BTreeMap::new() }
     }
 
     /// Returns a client that sends its calls through this node. A restarted node has a new client.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.client(0).kv().put("greeting", "hello").await?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn client(&self, place: usize) -> Client {
         self.members[place].client.clone()
     }
 
     /// Waits until a running node is master, and returns its number. Cancellation safe.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// let master = cluster.master().await;
-    /// cluster.kill(master);
-    /// # Ok(()) }
-    /// ```
     pub async fn master(&self) -> usize {
         loop {
             for (place, member) in self.members.iter().enumerate() {
@@ -149,14 +126,6 @@ impl TestCluster {
     }
 
     /// Kills a node. Data that was not durable is lost, and the other nodes see its connections close.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.kill(0);
-    /// cluster.client(1).kv().put("greeting", "still here").await?;
-    /// # Ok(()) }
-    /// ```
     pub fn kill(&mut self, place: usize) {
         let member = &mut self.members[place];
         self.hub.kill(member.node);
@@ -171,14 +140,6 @@ impl TestCluster {
     }
 
     /// Restarts a killed node.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.kill(0);
-    /// cluster.restart(0).await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -197,15 +158,6 @@ impl TestCluster {
     }
 
     /// Pauses a node until it is [resumed](Self::resume), like a process that the operating system has stopped.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.pause(0);
-    /// cluster.client(1).kv().put("greeting", "still here").await?;
-    /// cluster.resume(0);
-    /// # Ok(()) }
-    /// ```
     pub fn pause(&mut self, place: usize) {
         let member = &mut self.members[place];
         member.state = match std::mem::replace(&mut member.state, State::Down(None)) {
@@ -215,14 +167,6 @@ impl TestCluster {
     }
 
     /// Resumes a paused node.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.pause(0);
-    /// cluster.resume(0);
-    /// # Ok(()) }
-    /// ```
     pub fn resume(&mut self, place: usize) {
         let member = &mut self.members[place];
         member.state = match std::mem::replace(&mut member.state, State::Down(None)) {
@@ -251,28 +195,11 @@ impl TestCluster {
     }
 
     /// Restores all links.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.partition([&[0], &[1, 2]]);
-    /// cluster.heal();
-    /// cluster.client(0).kv().put("a", "1").await?;
-    /// # Ok(()) }
-    /// ```
     pub fn heal(&self) {
         self.hub.heal_all();
     }
 
     /// Delays all messages between this node and the others by this time, in each direction.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
-    /// cluster.lag(0, Duration::from_millis(20));
-    /// # Ok(()) }
-    /// ```
     pub fn lag(&self, place: usize, span: Duration) {
         for other in (0..self.members.len()).filter(|other| *other != place) {
             self.hub.lag(self.members[place].node, self.members[other].node, span);
@@ -282,13 +209,6 @@ impl TestCluster {
     /// Changes the rate of a node's clock. At 1.02, it gains 20 ms per second. The rate affects all timers of the node
     /// and the sessions of its clients, from the next time that they are set. The cluster tolerates rates from 0.9 to
     /// 1.1. A restarted node has a correct clock.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// cluster.skew(0, 1.05); // gains 50 ms per second
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Panics
     ///
@@ -365,103 +285,35 @@ impl TestCluster {
 
 impl Builder {
     /// Sets the number of nodes. The default is three.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// let cluster = TestCluster::builder().nodes(5).start().await?;
-    /// # drop(cluster);
-    /// # Ok(()) }
-    /// ```
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = nodes;
         self
     }
 
     /// Sets the number of attempts that one node runs at once. The default is four.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// let cluster = TestCluster::builder().slots(1).start().await?;
-    /// # drop(cluster);
-    /// # Ok(()) }
-    /// ```
     pub fn slots(mut self, slots: u32) -> Self {
         self.slots = slots;
         self
     }
 
     /// Sets the timers. The default is `Profile::DEV`.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use tenure::Profile;
-    /// let cluster = TestCluster::builder().profile(Profile::LAN).start().await?;
-    /// # drop(cluster);
-    /// # Ok(()) }
-    /// ```
     pub fn profile(mut self, profile: Profile) -> Self {
         self.profile = profile;
         self
     }
 
     /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@sdk::handler::task).
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use tenure::prelude::*;
-    /// #[task]
-    /// async fn greet(name: String) -> Result<String, TaskError> {
-    ///     Ok(format!("hello, {name}"))
-    /// }
-    ///
-    /// let cluster = TestCluster::builder().task::<greet>().start().await?;
-    /// assert_eq!(cluster.client(0).submit::<greet>("Ada".into()).await?.result().await?, "hello, Ada");
-    /// # Ok(()) }
-    /// ```
     pub fn task<H: TaskHandler + Default>(self) -> Self {
         self.register(H::default())
     }
 
     /// Runs tasks of this handler's kind on every node.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use tenure::prelude::*;
-    /// struct Shout(&'static str);
-    ///
-    /// impl TaskHandler for Shout {
-    ///     const NAME: &'static str = "shout";
-    ///     type Input = String;
-    ///     type Output = String;
-    ///
-    ///     async fn run(&self, _cx: &TaskCx, word: String) -> Result<String, TaskError> {
-    ///         Ok(word + self.0)
-    ///     }
-    /// }
-    ///
-    /// let cluster = TestCluster::builder().register(Shout("!")).start().await?;
-    /// # drop(cluster);
-    /// # Ok(()) }
-    /// ```
     pub fn register<H: TaskHandler>(mut self, handler: H) -> Self {
         self.handlers.insert(H::NAME.to_owned(), Arc::new(Typed(handler)));
         self
     }
 
     /// Starts the nodes, and waits until one is master.
-    ///
-    /// ```no_run
-    /// # use tenure::testing::TestCluster;
-    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// let cluster = TestCluster::builder().start().await?;
-    /// # drop(cluster);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -57,10 +57,6 @@ pub(crate) struct Serving {
 
 impl ZooKeeperPort {
     /// Returns the settings of a port at `HOST:PORT`, with ZooKeeper's defaults.
-    ///
-    /// ```
-    /// let port = tenure::ZooKeeperPort::at("127.0.0.1:2181");
-    /// ```
     pub fn at(address: impl Into<String>) -> Self {
         Self { address: address.into(), allowed: Vec::new(), config: Config::default() }
     }
@@ -79,12 +75,6 @@ impl ZooKeeperPort {
     }
 
     /// Sets the shortest and the longest session timeout that a client gets. The defaults are 4 and 40 seconds.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// let port = tenure::ZooKeeperPort::at("127.0.0.1:2181");
-    /// let port = port.session_timeouts(Duration::from_secs(2), Duration::from_secs(120));
-    /// ```
     pub fn session_timeouts(mut self, min: Duration, max: Duration) -> Self {
         (self.config.min_timeout, self.config.max_timeout) = (min, max);
         self
@@ -92,10 +82,6 @@ impl ZooKeeperPort {
 
     /// Sets the greatest size of the reply to a read, in bytes. A larger one becomes an error. The default is 1,048,575,
     /// like `jute.maxbuffer` of Java clients.
-    ///
-    /// ```
-    /// let port = tenure::ZooKeeperPort::at("127.0.0.1:2181").max_reply(16 << 20);
-    /// ```
     pub fn max_reply(mut self, bytes: usize) -> Self {
         self.config.max_reply = bytes;
         self

@@ -72,19 +72,6 @@ impl Client {
     /// Returns a stream of the nodes that have a session. The master gives work only to these nodes. The stream begins
     /// with all of them and then reports changes. [`Node::members`](tenure::node::Node::members) lists the members that one
     /// node *sees*.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::NodeEvent;
-    /// let mut members = client.members();
-    /// while let Some(event) = members.next().await {
-    ///     if let NodeEvent::Down(node) = event? {
-    ///         println!("{} is given no work any more", node.offer.label);
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn members(&self) -> NodeSessions {
         NodeSessions::new(self.clone())
@@ -99,16 +86,6 @@ impl NodeSessions {
 
     /// Returns the next event, or `None` after an error. Cancellation safe: the next call returns an event that was not
     /// returned.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let mut members = client.members();
-    /// while let Some(event) = members.next().await {
-    ///     println!("{:?}", event?);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn next(&mut self) -> Option<Result<NodeEvent, Error>> {
         self.events.next().await
     }

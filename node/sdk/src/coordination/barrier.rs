@@ -68,14 +68,6 @@ impl Barrier {
     ///
     /// If the future is dropped, the claim is withdrawn in the background. It counts until the cluster has applied
     /// that, so the barrier may still open with it.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let pass = client.barrier("epoch-7", 3).wait().await?; // returns when three processes wait
-    /// # drop(pass);
-    /// # Ok(()) }
-    /// ```
     pub fn wait(&self) -> Acquire<Pass> {
         let right = RightId::new(RightKind::Barrier, self.name.as_str());
         let mode = Mode::Party { parties: self.parties };
@@ -85,16 +77,6 @@ impl Barrier {
 
 impl Pass {
     /// Returns true for exactly one process of each round.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let pass = client.barrier("epoch-7", 3).wait().await?;
-    /// if pass.is_leader() {
-    ///     println!("one of the three does this");
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.held.grant().fence == self.held.grant().round
@@ -104,14 +86,6 @@ impl Pass {
     /// of the common work.
     ///
     /// If the future is dropped, this process leaves nevertheless.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let pass = client.barrier("epoch-7", 3).wait().await?;
-    /// pass.leave().await?; // returns when all three have left
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -49,15 +49,6 @@ pub struct Addition {
 
 impl Client {
     /// Returns the counter with this name.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let end = client.counter("ids").add(100).once("request-9").await?; // ids end-99 to end belong to this client
-    /// # let _ = end;
-    /// # Ok(())
-    /// # }
-    /// ```
     #[must_use]
     pub fn counter(&self, name: impl AsRef<str>) -> Counter {
         Counter { client: self.clone(), name: name.as_ref().into() }
@@ -65,27 +56,13 @@ impl Client {
 }
 
 impl Counter {
-    /// Adds to the counter. The cluster refuses a sum that does not fit into 64 bits.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let end = client.counter("ids").add(100).await?;
-    /// println!("{} to {end} are ours", end - 99);
-    /// # Ok(()) }
-    /// ```
+    /// Adds to the counter. The cluster refuses a sum that does not fit into 64 bits. An addition of 100 that returns
+    /// `end` reserves the numbers from `end - 99` to `end`.
     pub fn add(&self, by: i64) -> Addition {
         Addition { client: self.client.clone(), add: Add { counter: self.name.clone(), by, once: None } }
     }
 
     /// Returns the value.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("{} so far", client.counter("ids").get().await?);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -95,13 +72,6 @@ impl Counter {
     }
 
     /// Removes the counter. Its value is zero again.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.counter("ids").remove().await?; // its value is zero again
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -92,28 +92,12 @@ impl Client {
 impl Election {
     /// Becomes the leader when it is awaited. It waits until all earlier candidates are served. Observers see `value`.
     /// Dropping the future withdraws the candidate.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let leadership = client.election("reporter").campaign("node-a").await?; // waits for its turn
-    /// # drop(leadership);
-    /// # Ok(()) }
-    /// ```
     pub fn campaign(&self, value: impl Into<Bytes>) -> Acquire<Leadership> {
         let make = |held| Leadership { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, make).value(value)
     }
 
     /// Returns the current leader, if there is one.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let is_led = client.election("reporter").leader().await?.is_some();
-    /// # let _ = is_led;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -152,14 +136,6 @@ impl Election {
 impl Leadership {
     /// Publishes another value.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let leadership = client.election("reporter").campaign("starting").await?;
-    /// leadership.proclaim("ready").await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::NotHeld`] if the leadership was lost, so that another process may lead; see [`Error`].
@@ -168,14 +144,6 @@ impl Leadership {
     }
 
     /// Gives up the leadership, and returns when the next candidate leads.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let leadership = client.election("reporter").campaign("node-a").await?;
-    /// leadership.resign().await?; // the next candidate leads when this returns
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

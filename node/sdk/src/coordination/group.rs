@@ -71,18 +71,6 @@ pub struct GroupMember {
 
 impl Client {
     /// Returns the group with this name. A process that dies leaves the group when its session ends.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let me = client.group("renderers").join(r#"{"gpu":1}"#).await?;
-    /// for member in client.group("renderers").members().await? {
-    ///     println!("{}: {:?}", member.session, member.value);
-    /// }
-    /// me.leave().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     #[must_use]
     pub fn group(&self, name: impl AsRef<str>) -> Group {
         Group { client: self.clone(), right: RightId::new(RightKind::Group, name.as_ref()) }
@@ -91,29 +79,12 @@ impl Client {
 
 impl Group {
     /// Joins the group when it is awaited. Other clients see `value`.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let me = client.group("renderers").join("gpu=1").await?;
-    /// # drop(me);
-    /// # Ok(()) }
-    /// ```
     pub fn join(&self, value: impl Into<Bytes>) -> Acquire<Membership> {
         let make = |held| Membership { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Member, Patience::Endless, make).value(value)
     }
 
     /// Lists all members. This takes one query for every 1,000 members or 1 MiB of their values.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Some(oldest) = client.group("renderers").members().await?.first() {
-    ///     println!("{:?} joined first", oldest.value);
-    /// }
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -142,15 +113,7 @@ impl Group {
 }
 
 impl Membership {
-    /// Publishes another value.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let me = client.group("renderers").join("gpu=1").await?;
-    /// me.set("gpu=2").await?; // watching clients get the new list
-    /// # Ok(()) }
-    /// ```
+    /// Publishes another value. Clients that watch the group get the new list.
     ///
     /// # Errors
     ///
@@ -160,14 +123,6 @@ impl Membership {
     }
 
     /// Leaves the group.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let me = client.group("renderers").join("gpu=1").await?;
-    /// me.leave().await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -37,13 +37,6 @@ use crate::coordination::session::Lost;
 /// fence that is smaller than one it has seen.
 pub trait Guard: Send + Sync {
     /// Returns the fence: the revision of this grant. It is greater than the fence of every earlier grant of any right.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(guard: impl Guard) {
-    /// println!("every write carries {}", guard.fence());
-    /// # }
-    /// ```
     fn fence(&self) -> Fence;
 
     /// Returns a condition for a transaction: it holds only if this grant is still valid when the transaction is
@@ -62,40 +55,14 @@ pub trait Guard: Send + Sync {
     /// Returns the time for which the right is certainly valid without another renewal of its session. Returns `None`
     /// if the right has ended. It ends with its session, or when its claim is released. Another client can release the
     /// claim in the session's name (`DELETE …/claims/c57`).
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(guard: impl Guard) {
-    /// match guard.valid_for() {
-    ///     Some(left) => println!("certainly ours for another {left:?}"),
-    ///     None => println!("it is over"),
-    /// }
-    /// # }
-    /// ```
     fn valid_for(&self) -> Option<Duration>;
 
     /// Waits until the right is lost, and returns the reason. Cancellation safe.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(guard: impl Guard) {
-    /// println!("stop: {}", guard.lost().await);
-    /// # }
-    /// ```
     fn lost(&self) -> impl Future<Output = Lost> + Send;
 
     /// Runs `work` while the right is valid. `work` is dropped 20 ms before the right ends, so a poll that takes less
     /// time returns before the end. After that it is never polled, even if the process wakes up from a pause. Dropping
     /// the future drops `work`, but keeps the right.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(guard: impl Guard) {
-    /// if let Err(lost) = guard.run(async { println!("alone") }).await {
-    ///     println!("dropped in time: {lost}");
-    /// }
-    /// # }
-    /// ```
     fn run<F>(&self, work: F) -> impl Future<Output = Result<F::Output, Lost>> + Send
     where
         F: Future + Send,

@@ -134,29 +134,12 @@ impl<G> Acquire<G> {
     ///
     /// The error is [`Error::NoQuorum`] if the cluster has not accepted the claim by then, or if it does not answer
     /// when the time is over. The second case is known only after the client's timeout.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let guard = client.lock("stock").wait(Duration::from_secs(5)).await?; // `Error::Held` if it is not free by then
-    /// # drop(guard);
-    /// # Ok(()) }
-    /// ```
     pub fn wait(mut self, patience: Duration) -> Self {
         self.patience = if patience.is_zero() { Patience::None } else { Patience::UpTo(patience) };
         self
     }
 
     /// Waits for the right without a time limit.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let guard = client.lock("stock").wait_long().await?;
-    /// # drop(guard);
-    /// # Ok(()) }
-    /// ```
     pub fn wait_long(mut self) -> Self {
         self.patience = Patience::Endless;
         self
@@ -179,28 +162,12 @@ impl<G> Acquire<G> {
     }
 
     /// Makes this session the owner of the right. The right ends with the session.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-    /// let guard = client.lock("stock").session(&session).await?; // ends with the session
-    /// # drop(guard);
-    /// # Ok(()) }
-    /// ```
     pub fn session(mut self, session: &Session) -> Self {
         self.session = Some(session.clone());
         self
     }
 
     /// Sets a value that other clients see next to the holder.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let guard = client.lock("stock").value("by the nightly job").await?;
-    /// # drop(guard);
-    /// # Ok(()) }
-    /// ```
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = value.into();
         self

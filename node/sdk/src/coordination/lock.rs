@@ -54,14 +54,6 @@ impl Client {
 
 impl Acquire<LockGuard> {
     /// Acquires the lock for reading. Several readers can hold it together.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let readers = (client.lock("stock").shared().await?, client.lock("stock").shared().await?);
-    /// # drop(readers);
-    /// # Ok(()) }
-    /// ```
     pub fn shared(self) -> Self {
         self.mode(Mode::Shared)
     }
@@ -69,14 +61,6 @@ impl Acquire<LockGuard> {
 
 impl LockGuard {
     /// Releases the lock, and returns when the next waiting claim has it.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let guard = client.lock("stock").await?;
-    /// guard.release().await?; // the next waiting claim has the lock when this returns
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -67,17 +67,7 @@ pub enum OnceError<E> {
 }
 
 impl Client {
-    /// Returns the one-time work with this key.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn migrate() -> Result<u32, std::io::Error> { Ok(7) }
-    /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let rows: u32 = client.once("migrate-v7").run(migrate).await?; // the same number for every caller
-    /// # let _ = rows;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// Returns the one-time work with this key. All callers get the same outcome.
     #[must_use]
     pub fn once(&self, key: impl AsRef<str>) -> Once {
         Once { client: self.clone(), right: RightId::new(RightKind::Once, key.as_ref()) }
@@ -90,14 +80,6 @@ impl Once {
     /// caller runs the work.
     ///
     /// An outcome may have at most 64 KiB as JSON. Store larger data elsewhere, and return a reference.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let rows: Result<u32, _> = client.once("migrate-v7").run(|| async { Ok::<_, std::io::Error>(7) }).await;
-    /// # drop(rows);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -122,15 +104,6 @@ impl Once {
     /// Returns the outcome, if it is recorded. It is JSON if [`run`](Self::run) has recorded it. An empty outcome,
     /// recorded by other means, counts as `null` in `run`.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if client.once("migrate-v7").outcome().await?.is_none() {
-    ///     println!("nobody has done it yet");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`Error`].
@@ -139,13 +112,6 @@ impl Once {
     }
 
     /// Deletes the outcome, so that the work can be done again.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.once("migrate-v7").forget().await?; // the work may run again
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -90,39 +90,17 @@ impl Client {
 
 impl Queue {
     /// Adds an item. Await the result to execute it; it returns the item's revision.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queue("thumbs").push("holiday.png").await?;
-    /// # Ok(()) }
-    /// ```
     pub fn push(&self, value: impl Into<Bytes>) -> Push {
         Push { queue: self.clone(), value: value.into(), priority: 0 }
     }
 
     /// Takes the first item when it is awaited. It waits until there is an item and all earlier claims are served.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let item = client.queue("thumbs").pop().await?; // waits for one
-    /// # drop(item);
-    /// # Ok(()) }
-    /// ```
     pub fn pop(&self) -> Acquire<Taken> {
         let make = |held| Taken { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, make)
     }
 
     /// Returns the number of items that no consumer has taken.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("{} wait for somebody", client.queue("thumbs").waiting_items().await?);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -135,13 +113,6 @@ impl Queue {
 impl Push {
     /// Sets the priority. Items with a higher priority come first, and older ones first among equals. The default is
     /// zero.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queue("thumbs").push("urgent.png").priority(5).await?; // before all items with a lower priority
-    /// # Ok(()) }
-    /// ```
     pub fn priority(mut self, priority: i32) -> Self {
         self.priority = priority;
         self
@@ -161,14 +132,6 @@ impl IntoFuture for Push {
 
 impl Taken {
     /// Returns the item's value.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let item = client.queue("thumbs").pop().await?;
-    /// println!("{:?}", item.value());
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn value(&self) -> &Bytes {
         static NOTHING: Bytes = Bytes::new();
@@ -176,28 +139,12 @@ impl Taken {
     }
 
     /// Returns the item's revision. It stays the same, even if the item is taken several times.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let item = client.queue("thumbs").pop().await?;
-    /// let name = format!("thumbs/{}.png", item.id()); // the same for every consumer
-    /// # drop(name);
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn id(&self) -> Revision {
         self.held.grant().item.as_ref().map_or(Revision(0), |item| item.id)
     }
 
     /// Removes the item from the queue for good.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queue("thumbs").pop().await?.done().await?; // no consumer gets it again
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -207,13 +154,6 @@ impl Taken {
     }
 
     /// Returns the item to its old place in the queue.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queue("thumbs").pop().await?.give_back().await?; // returns it to its old place
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

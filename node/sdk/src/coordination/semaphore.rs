@@ -43,17 +43,7 @@ pub struct Permit {
 }
 
 impl Client {
-    /// Returns a semaphore with `limit` permits.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let permit = client.semaphore("ffmpeg", 4).acquire(1).await?;
-    /// // at most four of these at a time, in the whole cluster
-    /// permit.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// Returns a semaphore with `limit` permits. The limit holds for the whole cluster.
     #[must_use]
     pub fn semaphore(&self, name: impl Into<String>, limit: u32) -> Semaphore {
         Semaphore { client: self.clone(), name: name.into(), limit }
@@ -62,14 +52,6 @@ impl Client {
 
 impl Semaphore {
     /// Acquires permits when it is awaited. It waits until enough permits are free and all earlier claims are served.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let permit = client.semaphore("ffmpeg", 4).acquire(2).await?; // waits until two are free
-    /// # drop(permit);
-    /// # Ok(()) }
-    /// ```
     pub fn acquire(&self, count: u32) -> Acquire<Permit> {
         let right = RightId::new(RightKind::Semaphore, self.name.as_str());
         let mode = Mode::Permits { count, limit: self.limit };
@@ -79,14 +61,6 @@ impl Semaphore {
 
 impl Permit {
     /// Releases the permits.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let permit = client.semaphore("ffmpeg", 4).acquire(1).await?;
-    /// permit.release().await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -98,15 +98,6 @@ impl Client {
     /// Opens a session and renews it in the background until it is dropped. `ttl` is the time for which the session
     /// stays valid without a renewal. With several seconds, it survives a change of the master.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let session = client.session(Duration::from_secs(6)).await?;
-    /// client.kv().put("workers/w1", "here").ephemeral(&session).await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// When awaited; see [`Error`].
@@ -152,15 +143,6 @@ impl Client {
 
 impl Opening {
     /// Sets the label of the session, for display.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let session = client.session(Duration::from_secs(6)).label("indexer").await?;
-    /// # drop(session);
-    /// # Ok(()) }
-    /// ```
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = label.into();
         self
@@ -170,15 +152,6 @@ impl Opening {
     /// connections close, and its address refuses new ones. This works only for clients of a node in the same process.
     ///
     /// Exclusive access then depends on such refusals being honest. Fences do not depend on it.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let session = client.session(Duration::from_secs(60)).fast_release().await?;
-    /// # drop(session);
-    /// # Ok(()) }
-    /// ```
     pub fn fast_release(mut self) -> Self {
         self.fast_release = true;
         self
@@ -217,28 +190,12 @@ impl IntoFuture for Opening {
 
 impl Session {
     /// Returns the session's id. Keys and rights show the id of their owner.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-    /// println!("tenure session kill {}", session.id());
-    /// # drop(client);
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.inside.id
     }
 
     /// Returns the time for which the session stays valid without a renewal.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-    /// assert!(session.expires_in() <= session.ttl());
-    /// # drop(client);
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.inside.ttl
@@ -246,29 +203,12 @@ impl Session {
 
     /// Returns the time for which the session is certainly valid without another renewal. It is zero if the session has
     /// ended.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-    /// println!("certainly ours for another {:?}", session.expires_in());
-    /// # drop(client);
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn expires_in(&self) -> Duration {
         self.validity().left(self.clock().now())
     }
 
     /// Returns true if the session has ended.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-    /// while !session.is_lost() {
-    ///     client.kv().put("heartbeat", "here").ephemeral(&session).await?;
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.expires_in().is_zero()
@@ -327,14 +267,6 @@ impl Session {
     /// Ends the session, and with it everything that it owns.
     ///
     /// If the future is dropped, the session ends nevertheless.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-    /// session.close().await?; // removes its keys and rights, too
-    /// # drop(client);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -86,13 +86,6 @@ pub enum EffectError {
 impl Effects {
     /// Sets a key, whatever its current value is. All effects of an attempt together may have 1 MiB.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// cx.effects().put("thumbs/cat", "small")?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`EffectError`].
@@ -102,13 +95,6 @@ impl Effects {
 
     /// Removes a key. A missing key is no error.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// cx.effects().delete("queue/cat")?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`EffectError`].
@@ -117,13 +103,6 @@ impl Effects {
     }
 
     /// Adds to a counter.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// cx.effects().add("resized", 1)?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

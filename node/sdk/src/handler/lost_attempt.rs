@@ -122,15 +122,6 @@ impl TaskCx {
     /// [`TaskHandler::recover`](crate::handler::task::TaskHandler::recover).
     ///
     /// If the cluster does not answer within two seconds, the end of the attempt is [`AttemptEnd::Unknown`].
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// if cx.previous().await.is_some() {
-    ///     println!("{} continues", cx.attempt());
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn previous(&self) -> Option<LostAttempt> {
         let present = self.attempt().number;
         if present <= 1 {

@@ -96,27 +96,12 @@ impl TaskCx {
     }
 
     /// Returns the attempt: the task and the number of its run, displayed as `t42#2`.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// println!("{} begins", cx.attempt()); // t42#1 begins
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn attempt(&self) -> Attempt {
         self.attempt
     }
 
     /// Returns the task's id.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// let folder = format!("results/{}", cx.task());
-    /// # drop(folder);
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn task(&self) -> TaskId {
         self.attempt.task
@@ -125,29 +110,13 @@ impl TaskCx {
     /// Returns the fence of this attempt. It is a number that grows with every grant of any right in the cluster. A
     /// storage system can remember the highest fence and refuse lower ones. Then an attempt that was replaced cannot
     /// write there.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// use tenure::fenced;
-    /// fenced::File::open("report.html", cx.fence())?.write(b"...")?; // fails if this attempt was replaced
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn fence(&self) -> Fence {
         self.fence
     }
 
     /// Returns a key that is the same in all attempts of this task. It is the submitter's key, or else the cluster's
-    /// name with the task's id.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// let key = cx.once_key().to_owned(); // for the header `Idempotency-Key` of a payment, say
-    /// # drop(key);
-    /// # Ok(()) }
-    /// ```
+    /// name with the task's id. It suits the header `Idempotency-Key` of a payment, for example.
     #[must_use]
     pub fn once_key(&self) -> &str {
         &self.once_key
@@ -157,13 +126,6 @@ impl TaskCx {
     ///
     /// Any other action of a handler may be repeated by another attempt, unless the target system remembers
     /// [`TaskCx::once_key`].
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// cx.effects().put("report", "done")?.add("reports", 1)?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn effects(&self) -> &Effects {
         &self.effects
@@ -205,17 +167,6 @@ impl TaskCx {
     }
 
     /// Returns true if the attempt has lost its right to run.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// for row in 0..1_000_000 {
-    ///     if row % 1_000 == 0 && cx.is_cancelled() {
-    ///         return Err(TaskError::retry("stopped"));
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.ending.cancel.is_cancelled()
@@ -223,28 +174,12 @@ impl TaskCx {
 
     /// Writes a line to the log of this attempt, which `tenure task logs` shows at once. The node keeps the log up to a
     /// size that [`Builder::task_logs`](tenure::node::builder::Builder::task_logs) sets.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// cx.log("42 of 1000 rows are invalid");
-    /// # Ok(()) }
-    /// ```
     pub fn log(&self, line: impl AsRef<str>) {
         self.reports.log().write_now(format!("{}\n", line.as_ref()).as_bytes());
     }
 
     /// Reports the progress of this attempt: the part that is done, from 0 to 1, and a short text. `tenure task ls` and
     /// `tenure task get` show it. It is stored at most once a second, so this may be called often.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// for frame in 0..100 {
-    ///     cx.progress(f64::from(frame) / 100.0, format!("frame {frame}"));
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn progress(&self, fraction: f64, text: impl Into<String>) {
         self.report_progress(TaskProgress::new(Some(fraction), text.into()));
     }
@@ -282,14 +217,6 @@ impl TaskCx {
 
     /// Returns the state that the last attempt of this task has stored with [`TaskCx::checkpoint`], or `None` if there is
     /// none.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// let done: Vec<String> = cx.resume().await?.unwrap_or_default();
-    /// # drop(done);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

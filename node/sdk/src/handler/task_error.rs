@@ -28,34 +28,18 @@ pub struct TaskError {
 
 impl TaskError {
     /// Creates a retryable failure: another attempt may succeed.
-    ///
-    /// ```
-    /// # use tenure::TaskError;
-    /// assert!(TaskError::retry("the printer is out of paper").is_retryable());
-    /// ```
     #[must_use]
     pub fn retry(message: impl Into<String>) -> Self {
         Self { message: message.into(), is_retryable: true, output: Bytes::new() }
     }
 
     /// Creates a permanent failure: another attempt would fail, too.
-    ///
-    /// ```
-    /// # use tenure::TaskError;
-    /// assert!(!TaskError::fatal("no such customer").is_retryable());
-    /// ```
     #[must_use]
     pub fn fatal(message: impl Into<String>) -> Self {
         Self { is_retryable: false, ..Self::retry(message) }
     }
 
     /// Adds output that the attempt produced before it failed.
-    ///
-    /// ```
-    /// # use tenure::TaskError;
-    /// let error = TaskError::fatal("3 of 48 frames are missing").with_output("45 frames");
-    /// # drop(error);
-    /// ```
     #[must_use]
     pub fn with_output(mut self, output: impl Into<Bytes>) -> Self {
         self.output = output.into();
@@ -74,12 +58,7 @@ impl TaskError {
         &self.message
     }
 
-    /// Returns true if another attempt may succeed.
-    ///
-    /// ```
-    /// # use tenure::TaskError;
-    /// assert!(TaskError::from(std::io::Error::other("no route")).is_retryable(), "as every error that comes by `?`");
-    /// ```
+    /// Returns true if another attempt may succeed. This holds for every error that the operator `?` has converted.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.is_retryable

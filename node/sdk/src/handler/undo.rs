@@ -51,14 +51,6 @@ impl TaskCx {
     /// Records a task that undoes a side effect, like [`TaskCx::undo`]. The [`TaskSpec`] sets its kind, its input in
     /// bytes, and all options but a once key.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
-    /// use tenure::TaskSpec;
-    /// cx.undo_with(TaskSpec { retries: 20, ..TaskSpec::new("refund", "payment 42") }).await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`TaskCx::undo`].

@@ -47,13 +47,6 @@ pub struct Tree {
 
 impl Client {
     /// Returns the keys as a tree. Its calls may do what access lists allow to anyone.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("{:?}", client.tree().read("config").await?.children);
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn tree(&self) -> Tree {
         Tree { client: self.clone(), caller: Caller::ANYONE }
@@ -77,14 +70,6 @@ impl Tree {
     }
 
     /// Reads a path with the first page of its children.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let limit = client.tree().read("config/limit").await?;
-    /// println!("{:?} is version {}", limit.value, limit.stat.version);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

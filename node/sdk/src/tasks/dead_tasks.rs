@@ -47,17 +47,6 @@ pub struct DeadTasks {
 impl Client {
     /// Lists tasks that failed for good and were not replayed, oldest first, at most `limit`.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// use tenure::DeadTasks;
-    ///
-    /// for task in client.dead_tasks(&DeadTasks::default(), 100).await? {
-    ///     println!("{}: {:?}", task.id, task.state);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -99,17 +88,6 @@ impl Client {
 
     /// Removes the records of dead tasks at once, and returns their number. Tasks in other states stay. If one of them
     /// is a replay, the task that it replays is removed, too.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// use tenure::DeadTasks;
-    ///
-    /// let dead = client.dead_tasks(&DeadTasks::default(), 1_000).await?;
-    /// let dead: Vec<TaskId> = dead.iter().map(|task| task.id).collect();
-    /// println!("{} records are removed", client.drop_tasks(&dead).await?);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -21,15 +21,6 @@ impl Client {
     /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
     /// the explanation says so and rests on the data of one node.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for reason in client.explain_task(TaskId(42)).await?.reasons {
-    ///     println!("{}", reason.text); // all 8 slots of the nodes that run `resize` are taken
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::NotFound`] if there is no such task; see [`Error`].

@@ -33,15 +33,6 @@ impl Client {
     /// Lists limits in the order of their names, at most `count`. If `after` is given, the list begins after this name.
     /// Names that tasks use and for which no limit is set are included.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for limit in client.limits(None, 100).await? {
-    ///     println!("{}: {} run, {} wait", limit.name, limit.taken, limit.waiting);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -52,13 +43,6 @@ impl Client {
 
     /// Returns the limit with this name.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("{} tasks wait", client.limit("ceph").await?.waiting);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::NotFound`] if there is no such limit, and no task names it; see [`Error`].
@@ -68,13 +52,6 @@ impl Client {
     }
 
     /// Removes a limit. Tasks that wait for it may start.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.remove_limit("ceph").await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -14,15 +14,6 @@ impl Client {
     /// Lists the kinds of task that have unfinished tasks or are paused, in the order of their names, at most `limit`.
     /// If `after` is given, the list begins after this name.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for kind in client.kinds(None, 100).await? {
-    ///     println!("{}: {} tasks wait, {} run", kind.kind, kind.pending, kind.assigned);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -34,13 +25,6 @@ impl Client {
     /// Starts no attempt of this kind of task until [`resume_kind`](Self::resume_kind). Attempts that run continue, and
     /// new tasks are accepted.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.pause_kind("resize").await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -50,13 +34,6 @@ impl Client {
 
     /// Accepts no new task of this kind until [`resume_kind`](Self::resume_kind). Those that exist continue.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.drain_kind("resize").await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -65,13 +42,6 @@ impl Client {
     }
 
     /// Accepts and starts tasks of this kind again.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.resume_kind("resize").await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -115,15 +85,6 @@ impl Client {
 
     /// Gives the worker of a node attempts again.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for node in client.pauses().await?.workers {
-    ///     client.resume_worker(node).await?;
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -132,13 +93,6 @@ impl Client {
     }
 
     /// Returns the kinds of task that are paused or draining, and the nodes whose workers are drained.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("{} kinds are paused or draining", client.pauses().await?.kinds.len());
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

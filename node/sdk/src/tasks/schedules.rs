@@ -41,15 +41,6 @@ impl Client {
 
     /// Lists schedules in the order of their names, at most `limit`. If `after` is given, the list begins after this name.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for schedule in client.schedules(None, 100).await? {
-    ///     println!("{}: {} dates were skipped", schedule.name, schedule.skipped);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
@@ -59,13 +50,6 @@ impl Client {
     }
 
     /// Returns the schedule with this name.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("the last task was {:?}", client.schedule("nightly").await?.last_task);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -77,13 +61,6 @@ impl Client {
 
     /// Removes a schedule. Its tasks continue.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.remove_schedule("nightly").await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
@@ -93,13 +70,6 @@ impl Client {
 
     /// Lets a schedule submit no tasks until [`resume_schedule`](Self::resume_schedule).
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.pause_schedule("nightly").await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
@@ -108,13 +78,6 @@ impl Client {
     }
 
     /// Lets a paused schedule continue with its next date. The dates during the pause submit nothing.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.resume_schedule("nightly").await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -126,14 +89,6 @@ impl Client {
     }
 
     /// Submits the task of a schedule at once, also if the schedule is paused. Returns the task.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let task = client.run_schedule("nightly").await?;
-    /// client.task(task).result().await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -101,16 +101,6 @@ impl Client {
     /// Clients that wait for a removed task see it as cancelled. Its record, and the room that it takes, last for
     /// another ten seconds. If the call fails midway, some tasks are removed already; call it again to remove the rest.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// use tenure::Purge;
-    ///
-    /// let reports = Purge { kind: Some("report".into()), reason: "wrong month".into(), ..Purge::default() };
-    /// println!("{} reports will not be made", client.purge_tasks(reports).await?);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].

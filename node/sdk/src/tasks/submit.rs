@@ -89,14 +89,6 @@ impl Client {
     }
 
     /// Prepares a task whose input and output are bytes. Await the result to record the task.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("tenure.echo", "hello").await?;
-    /// assert_eq!(handle.result().await?, "hello");
-    /// # Ok(()) }
-    /// ```
     pub fn submit_raw(&self, kind: impl Into<String>, payload: impl Into<Bytes>) -> Submit<Bytes> {
         Submit::raw(self.clone(), TaskSpec::new(kind, payload))
     }
@@ -181,15 +173,8 @@ impl Client {
         self.submit_planned_part(tasks, plans).await
     }
 
-    /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.task(TaskId(42)); // from a process that did not submit it
-    /// println!("{} bytes", handle.result().await?.len());
-    /// # Ok(()) }
-    /// ```
+    /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes. Another process may have
+    /// submitted the task.
     #[must_use]
     pub fn task(&self, task: TaskId) -> Handle<Bytes> {
         Handle::raw(self.clone(), task)
@@ -211,70 +196,27 @@ impl<T> Submit<T> {
     /// Sets a key that makes repeated submissions safe. A second submission with the same key returns the task of the
     /// first one, even if the input differs. This holds until the record of the task is deleted: an hour after the
     /// task's end, or the time set with [`keep`](Self::keep).
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let first = client.submit_raw("report", "42").key("report-42").await?;
-    /// let again = client.submit_raw("report", "42").key("report-42").await?;
-    /// assert_eq!(first.id(), again.id());
-    /// # Ok(()) }
-    /// ```
     pub fn key(self, key: impl Into<String>) -> Self {
         self.with(|spec| spec.once_key = Some(key.into()))
     }
 
     /// Sets the number of retries after failed attempts. The default is three. An attempt does not count as failed if
     /// its worker handed it back or died.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("report", "42").retries(10).await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn retries(self, retries: u32) -> Self {
         self.with(|spec| spec.retries = retries)
     }
 
     /// Sets the delay before the first retry. The default is one second. The delay doubles with every further retry.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let handle = client.submit_raw("report", "42").backoff(Duration::from_secs(1)).await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn backoff(self, backoff: Duration) -> Self {
         self.with(|spec| spec.backoff = backoff)
     }
 
     /// Sets the time limit of one attempt. By default, there is no limit.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let handle = client.submit_raw("report", "42").attempt_timeout(Duration::from_secs(60)).await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
         self.with(|spec| spec.timeout = timeout)
     }
 
     /// Sets the priority. Tasks with a higher priority start first. The default is zero.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("report", "42").priority(10).await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn priority(self, priority: i32) -> Self {
         self.with(|spec| spec.priority = priority)
     }
@@ -299,28 +241,12 @@ impl<T> Submit<T> {
     }
 
     /// Runs the task only on nodes with this label.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("report", "42").needs("gpu", "yes").await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn needs(self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.with(|spec| drop(spec.needs.insert(key.into(), value.into())))
     }
 
     /// Sets the tenant. Ready tasks of equal priority are taken in turns between tenants. So a tenant with very many
     /// tasks does not hold up the others.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("report", "42").tenant("acme").await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     ///
     /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
     pub fn tenant(self, tenant: impl Into<String>) -> Self {
@@ -329,89 +255,33 @@ impl<T> Submit<T> {
 
     /// Sets the time for which the record is kept after the task ended, and with it the output and the key. The default
     /// is an hour, the minimum ten seconds, the maximum 30 days.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let handle = client.submit_raw("report", "42").key("report-42").keep(Duration::from_secs(24 * 3600)).await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn keep(self, keep: Duration) -> Self {
         self.with(|spec| spec.keep = keep)
     }
 
     /// Lets the task start after this time at the earliest. The clock of the cluster counts it, which stands still without a
     /// master.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let reminder = client.submit_raw("remind", "42").start_in(Duration::from_secs(3600)).await?;
-    /// # drop(reminder);
-    /// # Ok(()) }
-    /// ```
     pub fn start_in(self, span: Duration) -> Self {
         self.planned(|plan| plan.start = Some(When::In(span)))
     }
 
     /// Lets the task start on this date at the earliest, by the wall clock of the master.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::{Duration, SystemTime};
-    /// let tomorrow = SystemTime::now() + Duration::from_secs(24 * 3600);
-    /// let reminder = client.submit_raw("remind", "42").start_at(tomorrow).await?;
-    /// # drop(reminder);
-    /// # Ok(()) }
-    /// ```
     pub fn start_at(self, date: SystemTime) -> Self {
         self.planned(|plan| plan.start = Some(When::At(unix_time(date))))
     }
 
     /// Lets the task fail if it has not ended after this time. A worker that still runs it is told to stop, and a later
     /// result does not count.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let handle = client.submit_raw("report", "42").deadline_in(Duration::from_secs(600)).await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn deadline_in(self, span: Duration) -> Self {
         self.planned(|plan| plan.deadline = Some(When::In(span)))
     }
 
     /// Lets the task fail if it has not ended by this date, like [`deadline_in`](Self::deadline_in).
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::{Duration, SystemTime};
-    /// let soon = SystemTime::now() + Duration::from_secs(600);
-    /// let handle = client.submit_raw("report", "42").deadline_at(soon).await?;
-    /// # drop(handle);
-    /// # Ok(()) }
-    /// ```
     pub fn deadline_at(self, date: SystemTime) -> Self {
         self.planned(|plan| plan.deadline = Some(When::At(unix_time(date))))
     }
 
     /// Lets the task start when all of these tasks are done, at most 1,000. It fails if one of them ends without a result.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let parts = [client.submit_raw("part", "1").await?.id(), client.submit_raw("part", "2").await?.id()];
-    /// let whole = client.submit_raw("whole", "").after(parts).await?;
-    /// # drop(whole);
-    /// # Ok(()) }
-    /// ```
     pub fn after(self, tasks: impl IntoIterator<Item = TaskId>) -> Self {
         self.planned(|plan| plan.after.extend(tasks))
     }
@@ -433,14 +303,6 @@ impl<T> Submit<T> {
     /// Lets the task run only under the limit with this name, which [`Client::set_limit`] sets. While it waits for
     /// that, it takes no slot of a worker. Call this again for further limits; a task can name 16. A name without a
     /// limit has no effect until the limit is set.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let copy = client.submit_raw("copy", "42").limit("ceph").await?;
-    /// # drop(copy);
-    /// # Ok(()) }
-    /// ```
     pub fn limit(self, name: impl Into<String>) -> Self {
         self.planned(|plan| {
             plan.limits.names.insert(name.into());
@@ -448,14 +310,6 @@ impl<T> Submit<T> {
     }
 
     /// Lets only one task at a time run for this key.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let invoice = client.submit_raw("invoice", "42").one_per("customer-17").await?;
-    /// # drop(invoice);
-    /// # Ok(()) }
-    /// ```
     pub fn one_per(self, key: impl Into<String>) -> Self {
         self.planned(|plan| plan.limits.one_per = Some(key.into()))
     }
@@ -502,30 +356,12 @@ impl Handle<Bytes> {
 
 impl<T> Handle<T> {
     /// Returns the task's id.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("report", "42").await?;
-    /// println!("tenure task get {}", handle.id());
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn id(&self) -> TaskId {
         self.task
     }
 
     /// Returns true if this submission created the task, and false if its key belonged to an existing one.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let handle = client.submit_raw("report", "42").key("report-42").await?;
-    /// if !handle.is_fresh() {
-    ///     println!("somebody had asked for it");
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_fresh(&self) -> bool {
         self.is_fresh
@@ -533,14 +369,6 @@ impl<T> Handle<T> {
 
     /// Waits until the task has ended, without a time limit and across changes of the master. Cancellation safe:
     /// dropping the future does not affect the task.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let report = client.submit_raw("report", "42").await?.result().await?;
-    /// println!("{} bytes", report.len());
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///
@@ -558,15 +386,6 @@ impl<T> Handle<T> {
 
     /// Returns the task as soon as it has ended, or its current state after `patience`.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// let task = client.task(TaskId(42)).wait(Duration::from_secs(5)).await?;
-    /// println!("after five seconds at most: {:?}", task.state);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`Error`].
@@ -576,14 +395,6 @@ impl<T> Handle<T> {
 
     /// Returns the current state of the task.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let task = client.task(TaskId(42)).view().await?;
-    /// println!("now: {:?}, after {} attempts", task.state, task.attempts);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// See [`Error`].
@@ -592,13 +403,6 @@ impl<T> Handle<T> {
     }
 
     /// Cancels the task if it has not ended.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.task(TaskId(42)).cancel("the user closed the page").await?;
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

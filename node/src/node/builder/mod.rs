@@ -85,14 +85,6 @@ enum Wrapping {
 
 impl Node {
     /// Returns a builder for a node of the cluster with this name.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").ephemeral().start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn builder(cluster: impl Into<String>) -> Builder {
         Builder::new(cluster.into())
     }
@@ -144,14 +136,6 @@ impl Builder {
     /// later one counts.
     ///
     /// In all paths of the builder, `~` at the beginning stands for the home folder.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").data_dir("/var/lib/orders").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn data_dir(mut self, folder: impl Into<PathBuf>) -> Self {
         let folder = folder.into();
         self.named_folder = Some(folder.clone());
@@ -164,28 +148,12 @@ impl Builder {
     ///
     /// If all voters store their data on disk, an ephemeral node becomes a voter only if an operator promotes it by
     /// name.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").ephemeral().start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn ephemeral(mut self) -> Self {
         self.storage = Storage::Memory;
         self
     }
 
     /// Sets the address at which other nodes reach this node, over TCP and UDP. Port 0, the default, picks a free port.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").listen("127.0.0.1:7001").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.listen = address.into();
         self
@@ -210,14 +178,6 @@ impl Builder {
     ///
     /// Every process of this machine can use a loopback address. At other addresses, the node speaks HTTPS, and clients
     /// need a token ([`Client::create_token`](crate::Client::create_token)). This needs [`Builder::secret_file`].
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").http("127.0.0.1:8001").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn http(mut self, address: impl Into<String>) -> Self {
         self.http = Some(address.into());
         self
@@ -225,14 +185,6 @@ impl Builder {
 
     /// Tells the other nodes that this one serves HTTP at this address. The default is the address of
     /// [`Builder::http`], or the host of [`Builder::advertise`] if the server listens at all addresses of the machine.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").http("127.0.0.1:8001").advertise_http("10.0.0.7:80").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn advertise_http(mut self, address: impl Into<String>) -> Self {
         self.advertise_http = Some(address.into());
         self
@@ -258,78 +210,30 @@ impl Builder {
 
     /// Sets the number of listed nodes that are voters. The default is all, up to seven. The value is used only when
     /// the cluster is created.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let list = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003", "127.0.0.1:7004"];
-    /// let node = Node::builder("orders").listen(list[3]).join(list).voters(3).start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn voters(mut self, voters: u8) -> Self {
         self.voters = Some(voters);
         self
     }
 
     /// Adds a label to this node. Tasks can require a label. The label `name` is the node's name, for display.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").label("name", "n1").label("gpu", "yes").start().await?;
-    /// # drop(node);
-    /// let client = Client::connect("orders", ["127.0.0.1:7001"]).await?;
-    /// client.submit_raw("render", "42").needs("gpu", "yes").await?;
-    /// # Ok(()) }
-    /// ```
     pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.labels.insert(key.into(), value.into());
         self
     }
 
     /// Sets the number of attempts that may run on this node at once. The default is one per processor.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").slots(8).start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn slots(mut self, slots: u32) -> Self {
         self.slots = slots;
         self
     }
 
     /// Selects all timers: `Profile::DEV`, `Profile::LAN` (the default) or `Profile::WAN`.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").profile(Profile::WAN).start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn profile(mut self, profile: Profile) -> Self {
         self.profile = profile;
         self
     }
 
     /// Runs tasks of this kind. `H` is the name of a function with [`#[task]`](macro@sdk::handler::task).
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// #[task]
-    /// async fn greet(name: String) -> Result<String, TaskError> {
-    ///     Ok(format!("hello, {name}"))
-    /// }
-    ///
-    /// let node = Node::builder("orders").task::<greet>().start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn task<H: TaskHandler + Default>(self) -> Self {
         self.register(H::default())
     }
@@ -411,14 +315,6 @@ impl Builder {
     /// Encrypts all traffic between nodes, with the secret in this file. Only processes with the same secret can join.
     /// `tenure secret new > orders.secret` creates the file. Copy it to every machine.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").listen("10.0.0.7:7001").secret_file("orders.secret").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// [`Node::reload_secret`] reads the file again. Clients in other processes use [`Client::connect_with_secret`].
     ///
     /// [`Client::connect_with_secret`]: crate::Client::connect_with_secret
@@ -457,14 +353,6 @@ impl Builder {
     ///
     /// A worker runs tasks and can use the cluster, but it holds no log and never votes. `tenure node remove` ends it
     /// at once.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").listen("10.0.0.9:7001").join_token_file("worker.token").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn join_token_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.join_token = Some(file.into());
         self
@@ -472,29 +360,12 @@ impl Builder {
 
     /// Allows addresses outside this machine although traffic is not encrypted, and accepts HTTP requests for every host
     /// name. With a secret, this concerns only HTTP.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").listen("10.0.0.7:7001").insecure().start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn insecure(mut self) -> Self {
         self.is_insecure = true;
         self
     }
 
     /// Sets the time after which another member replaces a voter that does not answer. The default is five minutes.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
-    /// let node = Node::builder("orders").replace_after(Duration::from_secs(3600)).start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn replace_after(mut self, silence: Duration) -> Self {
         self.replace_after = silence;
         self
@@ -506,14 +377,6 @@ impl Builder {
     /// The node then deletes most of the log before the snapshot. A node that was away for longer receives the snapshot
     /// instead of the entries. A small number causes more writes. A large number needs more disk space, and more time
     /// at the next start.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").snapshot_every(100_000).start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn snapshot_every(mut self, entries: u64) -> Self {
         self.compaction = Compaction::every(entries);
         self
@@ -524,14 +387,6 @@ impl Builder {
     ///
     /// The output is in the data folder. An ephemeral node keeps at most 4 MiB and 64 MiB, in memory. See
     /// [`TaskCx::log`](crate::TaskCx::log).
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").task_logs(16 << 20, 256 << 20).start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn task_logs(mut self, attempt: u64, all: u64) -> Self {
         self.task_logs = task_logs::Limits { attempt, node: all };
         self
@@ -541,14 +396,6 @@ impl Builder {
     ///
     /// The spans go to the global tracer provider, which the application installs. A submission joins the current span of
     /// its caller, with or without this setting. In a handler, the current span is that of the attempt.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").traces().start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     #[cfg(feature = "otel")]
     pub fn traces(mut self) -> Self {
         self.is_tracing = true;
@@ -557,29 +404,12 @@ impl Builder {
 
     /// Makes clients of [`Builder::http`] use a token on loopback, too. So other users of this machine have no access. This
     /// needs [`Builder::secret_file`], because these users could otherwise connect like another node.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let builder = Node::builder("orders").http("127.0.0.1:8001").secret_file("orders.secret");
-    /// let node = builder.require_token().start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn require_token(mut self) -> Self {
         self.needs_token = true;
         self
     }
 
     /// Serves HTTPS instead of HTTP at a loopback address, too. This needs [`Builder::secret_file`].
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").http("127.0.0.1:8001").https().secret_file("orders.secret").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn https(mut self) -> Self {
         self.is_https = true;
         self
@@ -588,15 +418,6 @@ impl Builder {
     /// Serves HTTP at a Unix socket, too. Only root and the user of this process can use it. They need no token, and may
     /// do everything. This needs [`Builder::http`]. A node with HTTPS or tokens has such a socket by default: `http.sock` in
     /// its data folder.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let builder = Node::builder("orders").http("127.0.0.1:8001").secret_file("orders.secret");
-    /// let node = builder.require_token().http_socket("/run/orders/http.sock").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn http_socket(mut self, path: impl Into<PathBuf>) -> Self {
         self.http_socket = Some(path.into());
         self
@@ -604,14 +425,6 @@ impl Builder {
 
     /// Answers the clients of ZooKeeper at this address. They see the keys of the cluster as their tree. Only a node that
     /// holds the log serves them. [`ZooKeeperPort`] has further settings.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").zookeeper("127.0.0.1:2181").start().await?;
-    /// # drop(node);
-    /// # Ok(()) }
-    /// ```
     pub fn zookeeper(mut self, port: impl Into<ZooKeeperPort>) -> Self {
         self.zookeeper = Some(port.into());
         self
@@ -619,14 +432,6 @@ impl Builder {
 
     /// Starts the node. The node is running when this returns, but may not be in a cluster yet. [`Node::ready`] waits
     /// for that.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::builder("orders").ephemeral().start().await?;
-    /// node.ready().await; // waits until the node is in a cluster with a master
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

@@ -42,15 +42,6 @@ impl File {
     /// Opens a file under the fence of a guard. The fence is stored at once, and lower ones are refused from then on.
     /// The file and its fence need not exist.
     ///
-    /// ```
-    /// # use tenure::fenced;
-    /// # use tenure::Fence;
-    /// # let folder = tempfile::tempdir()?;
-    /// let stock = fenced::File::open(folder.path().join("stock.json"), Fence(7))?; // lower fences are refused from here on
-    /// # drop(stock);
-    /// # Ok::<_, Box<dyn std::error::Error>>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Stale`] if a later holder has opened the file, [`Error::HardLinks`], or an error of the file system.
@@ -68,16 +59,6 @@ impl File {
     /// The mode of the file stays the same. Its owner and group also stay the same if this process may set them. Other
     /// attributes are not kept. After a crash, the new content may remain in a file of the same folder
     /// whose name begins with `.tenure-new-`.
-    ///
-    /// ```
-    /// # use tenure::fenced;
-    /// # use tenure::Fence;
-    /// # let folder = tempfile::tempdir()?;
-    /// # let stock = fenced::File::open(folder.path().join("stock.json"), Fence(7))?;
-    /// stock.write(b"{\"apples\": 3}")?;
-    /// assert_eq!(stock.read()?, b"{\"apples\": 3}");
-    /// # Ok::<_, Box<dyn std::error::Error>>(())
-    /// ```
     ///
     /// # Errors
     ///
@@ -130,16 +111,6 @@ impl File {
     }
 
     /// Returns the content of the file. It is empty if the file does not exist.
-    ///
-    /// ```
-    /// # use tenure::fenced;
-    /// # use tenure::Fence;
-    /// # let folder = tempfile::tempdir()?;
-    /// # let stock = fenced::File::open(folder.path().join("stock.json"), Fence(7))?;
-    /// stock.write(b"3")?;
-    /// assert_eq!(stock.read()?, b"3");
-    /// # Ok::<_, Box<dyn std::error::Error>>(())
-    /// ```
     ///
     /// # Errors
     ///

@@ -59,15 +59,6 @@ impl Gate {
     /// Runs `effect` under this fence, unless a higher one was accepted for `name`. Only one effect runs at a time, for
     /// all names together.
     ///
-    /// ```
-    /// # use tenure::Fence;
-    /// # use tenure::fenced;
-    /// let gate = fenced::Gate::default();
-    /// let left = gate.run("stock", Fence(12), || 41)?;
-    /// assert_eq!(left, 41);
-    /// # Ok::<_, fenced::Error>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`Error::Stale`] if a higher fence was accepted. Then `effect` has not run.

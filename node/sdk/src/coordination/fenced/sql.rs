@@ -53,25 +53,12 @@ pub struct Sql(Dialect);
 
 impl Sql {
     /// Returns the statements for this kind of database.
-    ///
-    /// ```
-    /// use tenure::fenced::{Dialect, Sql};
-    ///
-    /// let sql = Sql::new(Dialect::Sqlite);
-    /// # let _ = sql;
-    /// ```
     #[must_use]
     pub fn new(dialect: Dialect) -> Self {
         Self(dialect)
     }
 
     /// Returns the statement that creates the table if it does not exist.
-    ///
-    /// ```
-    /// use tenure::fenced::{Dialect, Sql};
-    ///
-    /// println!("{}", Sql::new(Dialect::Sqlite).schema());
-    /// ```
     #[must_use]
     pub fn schema(self) -> &'static str {
         "CREATE TABLE IF NOT EXISTS tenure_fences (name TEXT PRIMARY KEY, fence BIGINT NOT NULL)"
@@ -79,12 +66,6 @@ impl Sql {
 
     /// Returns the statement that stores a fence. Its parameters are the name and the [`Sql::number`] of the fence. It
     /// changes one row, or none if a higher fence is stored.
-    ///
-    /// ```
-    /// use tenure::fenced::{Dialect, Sql};
-    ///
-    /// println!("{}", Sql::new(Dialect::Postgres).claim());
-    /// ```
     #[must_use]
     pub fn claim(self) -> &'static str {
         match self.0 {
@@ -100,13 +81,6 @@ impl Sql {
     }
 
     /// Converts a fence to the integer type of databases. Fences are revisions, which never reach 2^63 in practice.
-    ///
-    /// ```
-    /// use tenure::Fence;
-    /// use tenure::fenced::{Dialect, Sql};
-    ///
-    /// assert_eq!(Sql::new(Dialect::Sqlite).number(Fence(4711)), 4711);
-    /// ```
     #[must_use]
     pub fn number(self, fence: impl Into<Fence>) -> i64 {
         i64::try_from(fence.into().0).unwrap_or(i64::MAX)

@@ -57,14 +57,6 @@ impl Listing {
     }
 
     /// Begins after this key.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let page = client.kv().list("workers/").after("workers/w1").await?;
-    /// # drop(page);
-    /// # Ok(()) }
-    /// ```
     pub fn after(mut self, key: impl Into<String>) -> Self {
         self.list.after = key.into();
         self
@@ -72,42 +64,18 @@ impl Listing {
 
     /// Sets the maximum number of keys. The default and the upper limit are 1,000. A page has fewer keys if their
     /// values are large.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let page = client.kv().list("workers/").limit(10).await?;
-    /// # drop(page);
-    /// # Ok(()) }
-    /// ```
     pub fn limit(mut self, limit: u32) -> Self {
         self.list.limit = limit;
         self
     }
 
     /// Lists only the keys. Their values are empty.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let page = client.kv().list("workers/").keys_only().await?;
-    /// # drop(page);
-    /// # Ok(()) }
-    /// ```
     pub fn keys_only(mut self) -> Self {
         self.list.keys_only = true;
         self
     }
 
     /// Reads the state that the asked node has applied. Newer writes may be missing, and no quorum is needed.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let page = client.kv().list("workers/").stale().await?; // also without a quorum
-    /// # drop(page);
-    /// # Ok(()) }
-    /// ```
     pub fn stale(mut self) -> Self {
         self.is_stale = true;
         self

@@ -57,13 +57,6 @@ pub struct Kv {
 
 impl Client {
     /// Returns the key-value store of the cluster.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().put("greeting", "hello").await?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn kv(&self) -> Kv {
         Kv::new(self.clone())
@@ -77,15 +70,6 @@ impl Kv {
 
     /// Reads a key's value and revisions. Await the result to execute it.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Some(found) = client.kv().get("config/limit").await? {
-    ///     println!("{:?}, set at {}", found.value, found.modified);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// When awaited: see [`Error`].
@@ -96,14 +80,6 @@ impl Kv {
     /// Sets a key. Await the result to execute it. Without an owner and a time to live, the key is permanent, even if
     /// it had one of them before.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let revision = client.kv().put("config/limit", "10").await?;
-    /// # let _ = revision;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// When awaited: [`Error::Conflict`] if a precondition does not hold, [`Error::NoSession`] if the owner's session
@@ -113,15 +89,8 @@ impl Kv {
     }
 
     /// Creates a key whose name is the prefix and the revision of its creation, in twenty digits. So the names have the
-    /// order of creation. Await the result to execute it; it returns the name and the revision.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let (key, _) = client.kv().create_seq("jobs/job-", "x").await?;
-    /// println!("{key}"); // jobs/job-00000000000000000042
-    /// # Ok(()) }
-    /// ```
+    /// order of creation. Await the result to execute it; it returns the name and the revision. An example is
+    /// `jobs/job-00000000000000000042`.
     ///
     /// # Errors
     ///
@@ -156,13 +125,6 @@ impl Kv {
 
     /// Removes a key. Await the result to execute it.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().delete("config/limit").await?;
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// When awaited: [`Error::NotFound`] if there is no such key, [`Error::Conflict`] if a precondition does not hold;
@@ -174,15 +136,6 @@ impl Kv {
     /// Lists the keys that begin with `prefix`, in order. Await the result for one page, or use [`Listing::stream`] for
     /// all keys.
     ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for (key, value) in client.kv().list("workers/").await?.entries {
-    ///     println!("{key} was set at {}", value.modified);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     ///
     /// When awaited: see [`Error`].
@@ -192,15 +145,6 @@ impl Kv {
 
     /// Reads and writes several keys in one step. Await the result to execute it. Transactions are strictly
     /// serializable: each one takes effect at one point in time between its call and its answer.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::kv::{put, rev_of};
-    /// let done = client.kv().txn().when(rev_of("a").is_absent()).then(put("a", "1")).then(put("b", "2")).await?;
-    /// println!("both, or none: {}", done.held);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     ///

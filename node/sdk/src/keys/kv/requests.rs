@@ -39,14 +39,6 @@ impl Reading {
     }
 
     /// Reads the state that the asked node has applied. Newer writes may be missing, and no quorum is needed.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let found = client.kv().get("config/limit").stale().await?; // also without a quorum
-    /// # drop(found);
-    /// # Ok(()) }
-    /// ```
     pub fn stale(mut self) -> Self {
         self.is_stale = true;
         self
@@ -84,51 +76,22 @@ impl Writing {
         Self { client, put }
     }
 
-    /// Sets the key only if it does not exist.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().put("config/limit", "10").if_absent().await?; // `Error::Conflict` if the key exists
-    /// # Ok(()) }
-    /// ```
+    /// Sets the key only if it does not exist. Otherwise the error is [`Error::Conflict`].
     pub fn if_absent(self) -> Self {
         self.expect(Expect::Absent)
     }
 
     /// Sets the key only if it exists.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().put("config/limit", "11").if_present().await?;
-    /// # Ok(()) }
-    /// ```
     pub fn if_present(self) -> Self {
         self.expect(Expect::Present)
     }
 
     /// Sets the key only if it is at this revision. Revision zero means that the key must not exist.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let first = client.kv().put("config/limit", "10").await?;
-    /// client.kv().put("config/limit", "11").if_at(first).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn if_at(self, revision: Revision) -> Self {
         self.expect(at(revision))
     }
 
     /// Sets the key only if this precondition holds.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().put("config/limit", "11").expect(Expect::Present).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn expect(mut self, expect: Expect) -> Self {
         self.put.expect = expect;
         self
@@ -181,40 +144,17 @@ macro_rules! ends {
     ($($name:ident)*) => {$(
         impl $name {
             /// Makes this session the owner of the key. The key is removed when the session ends.
-            ///
-            /// ```no_run
-            /// # use tenure::prelude::*;
-            /// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-            /// client.kv().put("workers/w1", "here").ephemeral(&session).await?;
-            /// # Ok(()) }
-            /// ```
             pub fn ephemeral(self, session: &Session) -> Self {
                 self.owner(session.id())
             }
 
             /// Makes the session with this id the owner of the key. The session may belong to another process.
-            ///
-            /// ```no_run
-            /// # use tenure::prelude::*;
-            /// # async fn example(client: Client) -> Result<(), Error> {
-            /// # use tenure::SessionId;
-            /// client.kv().put("workers/w1", "here").owner(SessionId(42)).await?; // a session of another process
-            /// # Ok(()) }
-            /// ```
             pub fn owner(mut self, session: SessionId) -> Self {
                 self.put.owner = Some(session);
                 self
             }
 
             /// Removes the key after this time, measured in cluster time, unless it is written again.
-            ///
-            /// ```no_run
-            /// # use tenure::prelude::*;
-            /// # async fn example(client: Client) -> Result<(), Error> {
-            /// # use std::time::Duration;
-            /// client.kv().put("cache/a", "x").ttl(Duration::from_secs(60)).await?;
-            /// # Ok(()) }
-            /// ```
             pub fn ttl(mut self, ttl: Duration) -> Self {
                 self.put.ttl = Some(ttl);
                 self
@@ -250,26 +190,11 @@ impl Removing {
     }
 
     /// Removes the key only if it is at this revision.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let first = client.kv().put("config/limit", "10").await?;
-    /// client.kv().delete("config/limit").if_at(first).await?; // only if the key has not changed since
-    /// # Ok(()) }
-    /// ```
     pub fn if_at(self, revision: Revision) -> Self {
         self.expect(Expect::Revision(revision))
     }
 
     /// Removes the key only if this precondition holds.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.kv().delete("config/limit").expect(Expect::Present).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn expect(mut self, expect: Expect) -> Self {
         self.delete.expect = expect;
         self

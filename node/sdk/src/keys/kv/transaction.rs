@@ -51,27 +51,11 @@ pub struct Transacting {
 pub struct KeyIs(String);
 
 /// Begins a condition on a key.
-///
-/// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// # use tenure::kv::{put, rev_of};
-/// client.kv().txn().when(rev_of("a").is_present()).then(put("b", "1")).await?;
-/// # Ok(()) }
-/// ```
 pub fn rev_of(key: impl Into<String>) -> KeyIs {
     KeyIs(key.into())
 }
 
 /// Creates a condition that holds while a session exists.
-///
-/// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client, session: Session) -> Result<(), Error> {
-/// # use tenure::kv::{is_live, put};
-/// client.kv().txn().when(is_live(&session)).then(put("report", "done")).await?;
-/// # Ok(()) }
-/// ```
 #[must_use]
 pub fn is_live(session: &Session) -> Condition {
     Condition::Lives(session.id())
@@ -93,99 +77,42 @@ pub fn held(guard: &impl Guard) -> Condition {
     guard.condition()
 }
 
-/// Creates a step that reads a key, including changes by earlier steps.
-///
-/// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// # use tenure::kv::{get};
-/// let done = client.kv().txn().then(get("a")).then(get("b")).await?; // both at the same revision
-/// # drop(done);
-/// # Ok(()) }
-/// ```
+/// Creates a step that reads a key, including changes by earlier steps. All steps of a transaction read at the same
+/// revision.
 pub fn get(key: impl Into<String>) -> KeyOperation {
     KeyOperation::Get(key.into())
 }
 
 /// Creates a step that sets a key.
-///
-/// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// # use tenure::kv::{put};
-/// client.kv().txn().then(put("a", "1")).then(put("b", "2")).await?; // both, or none
-/// # Ok(()) }
-/// ```
 pub fn put(key: impl Into<String>, value: impl Into<Bytes>) -> KeyOperation {
     KeyOperation::Put(Put::new(key, value))
 }
 
 /// Creates a step that removes a key. A missing key is no error.
-///
-/// ```no_run
-/// # use tenure::prelude::*;
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// # use tenure::kv::{delete, put};
-/// client.kv().txn().then(delete("old/name")).then(put("new/name", "1")).await?;
-/// # Ok(()) }
-/// ```
 pub fn delete(key: impl Into<String>) -> KeyOperation {
     KeyOperation::Delete(Delete { key: key.into(), expect: Expect::Any })
 }
 
 impl KeyIs {
     /// Holds if the key is at this revision. Revision zero means that the key must not exist.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::kv::{put, rev_of};
-    /// let first = client.kv().put("a", "1").await?;
-    /// client.kv().txn().when(rev_of("a").eq(first)).then(put("a", "2")).await?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn eq(self, revision: Revision) -> Condition {
         Condition::Key { key: self.0, expect: at(revision) }
     }
 
     /// Holds if the key does not exist.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::kv::{put, rev_of};
-    /// client.kv().txn().when(rev_of("a").is_absent()).then(put("a", "1")).await?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_absent(self) -> Condition {
         Condition::Key { key: self.0, expect: Expect::Absent }
     }
 
     /// Holds if the key exists.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::kv::{delete, rev_of};
-    /// client.kv().txn().when(rev_of("b").is_present()).then(delete("a")).await?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn is_present(self) -> Condition {
         Condition::Key { key: self.0, expect: Expect::Present }
     }
 
     /// Holds if the key has exactly this value.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::kv::{put, rev_of};
-    /// client.kv().txn().when(rev_of("state").has_value("draft")).then(put("state", "final")).await?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn has_value(self, value: impl Into<Bytes>) -> Condition {
         Condition::Value { key: self.0, value: value.into() }
@@ -205,29 +132,12 @@ impl Transacting {
     }
 
     /// Adds a condition. All conditions must hold.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::kv::{put, rev_of};
-    /// let done = client.kv().txn().when(rev_of("a").is_absent()).then(put("a", "1")).await?;
-    /// println!("all conditions held: {}", done.held);
-    /// # Ok(()) }
-    /// ```
     pub fn when(mut self, condition: Condition) -> Self {
         self.transaction.when.push(condition);
         self
     }
 
     /// Adds a step that is executed if all conditions hold.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # use tenure::kv::{put};
-    /// client.kv().txn().then(put("a", "1")).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn then(mut self, step: KeyOperation) -> Self {
         self.transaction.then.push(step);
         self

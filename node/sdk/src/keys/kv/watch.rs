@@ -137,14 +137,6 @@ impl Watching {
 
     /// Begins with a snapshot of the current keys, followed by all changes since then. Together with
     /// [`Watching::from`], the snapshot is sent only if the changes since that revision are no longer stored.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let watch = client.kv().watch("workers/").with_snapshot().await?; // begins with the current keys
-    /// # drop(watch);
-    /// # Ok(()) }
-    /// ```
     pub fn with_snapshot(mut self) -> Self {
         self.has_snapshot = true;
         self
@@ -152,15 +144,6 @@ impl Watching {
 
     /// Begins after this revision. If the changes since then are no longer stored, the first event is
     /// [`WatchEvent::Resync`].
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let written = client.kv().put("workers/w1", "here").await?;
-    /// let watch = client.kv().watch("workers/").from(written).await?; // all changes after that write
-    /// # drop(watch);
-    /// # Ok(()) }
-    /// ```
     pub fn from(mut self, revision: Revision) -> Self {
         self.after = Some(revision);
         self
@@ -192,16 +175,6 @@ impl IntoFuture for Watching {
 impl Watch {
     /// Returns the next event. Cancellation safe: the next call returns an event that was not returned. The watch ends
     /// after an error that a retry cannot solve.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let mut watch = client.kv().watch("workers/").await?;
-    /// while let Some(event) = watch.next().await {
-    ///     println!("{:?}", event?);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn next(&mut self) -> Option<Result<WatchEvent, Error>> {
         self.events.next().await.map(|told| told.map(|told| told.event))
     }
