@@ -215,7 +215,8 @@ async fn a_node_alone_is_a_cluster_that_runs_tasks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_was_let_in_once_hears_of_no_refusal_any_more() {
     let foreign = Node::builder("foreign").ephemeral().profile(Profile::DEV).start().await.unwrap();
-    let own = sdk::os::ports::free(1).unwrap()[0].to_string();
+    let ports = sdk::os::ports::reserve(1).unwrap();
+    let own = ports[0].address.to_string();
     let client = Client::connect("single", [foreign.address().to_string(), own.clone()]).await.unwrap();
     let client = client.timeout(Duration::from_millis(100));
     while !matches!(client.status().await, Err(Error::NotLetIn(_))) {}
@@ -272,8 +273,8 @@ async fn forward(outer: SocketAddr, inner: SocketAddr, peer: SocketAddr) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_behind_another_address_is_reached_at_the_one_that_it_advertises() {
-    let free = sdk::os::ports::free(3).unwrap();
-    let (inner, outer, other) = (free[0], free[1], free[2]);
+    let ports = sdk::os::ports::reserve(3).unwrap();
+    let (inner, outer, other) = (ports[0].address, ports[1].address, ports[2].address);
     forward(outer, inner, other).await;
     // On many systems, the first address of this name is that of IPv6, where no node listens.
     let join = [format!("localhost:{}", outer.port()), other.to_string()];

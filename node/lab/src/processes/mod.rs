@@ -26,7 +26,7 @@ use child::Child;
 pub use netns::{Network, NetworkError};
 use nix::sys::signal::Signal;
 use protocol::version::Version;
-use sdk::os::ports;
+pub use sdk::os::ports::{Reserved as ReservedPort, reserve as reserve_ports};
 use serde::de::DeserializeOwned;
 
 /// The settings of a cluster to start.
@@ -109,6 +109,8 @@ pub struct Processes {
     folder: PathBuf,
     /// Removes the folder when it is dropped.
     temporary: Option<tempfile::TempDir>,
+    /// Keeps other clusters from the ports of a node that is down.
+    _ports: Vec<ReservedPort>,
 }
 
 /// One node of the cluster.
@@ -166,7 +168,8 @@ impl Processes {
         std::fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
         let for_nodes = if settings.network.is_none() { settings.nodes * 2 } else { 0 };
         let for_zookeeper = if settings.zookeeper.is_some_and(|first| first.port() == 0) { settings.nodes } else { 0 };
-        let mut free = ports::free(for_nodes + for_zookeeper).map_err(io("find free ports"))?;
+        let ports = reserve_ports(for_nodes + for_zookeeper).map_err(io("find free ports"))?;
+        let mut free: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
         let spare = free.split_off(for_nodes);
         let zookeeper = |place: usize| {
             let first = settings.zookeeper?;
@@ -191,7 +194,7 @@ impl Processes {
                 child: None,
             })
             .collect();
-        let mut processes = Self { settings, nodes, folder, temporary };
+        let mut processes = Self { settings, nodes, folder, temporary, _ports: ports };
         for place in 0..processes.nodes.len() {
             processes.restart(place)?;
         }
@@ -512,15 +515,6 @@ pub async fn ask<T: DeserializeOwned>(http: SocketAddr, path: &str) -> Option<T>
         Ok((200, body)) => serde_json::from_str(&body).ok(),
         _ => None,
     }
-}
-
-/// Finds loopback addresses with different free ports, for servers that are started later.
-///
-/// # Errors
-///
-/// If there are none.
-pub fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
-    ports::free(count)
 }
 
 /// Adds the failed action to an error of the operating system.

@@ -5,38 +5,57 @@
 //! the range that the kernel uses for outgoing connections. Otherwise a connection of another program could take the
 //! port while the node is down.
 //!
+//! Clusters on one machine must not take each other's ports either. So only even ports are chosen, and the UDP port
+//! after each of them is its marker: a port counts as free only if its marker can be bound, too.
+//!
 //! # Invariants
 //!
-//! * A returned port is free for TCP and UDP while it is held. Afterwards, another program may take it. The start of a
-//!   cluster is then repeated with other ports.
+//! * No search, in any process, returns a port while a [`Reserved`] for it exists.
+//! * Other programs do not know the markers. If one takes a port, the start of a cluster is repeated with other ports.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-/// A reserved port, which no other program can take.
+/// A bound port, which no other program can take.
 pub struct Held {
+    /// The address of both sockets.
     pub address: SocketAddr,
+    /// The socket for UDP. It alone keeps the port from other searches.
     pub datagrams: UdpSocket,
     _stream: TcpListener,
+    marker: UdpSocket,
 }
 
-/// Finds a free port and reserves it.
+/// A port for a server that starts later, or several times. The server can bind it, but no search finds it.
+#[derive(Debug)]
+pub struct Reserved {
+    /// The address for the server.
+    pub address: SocketAddr,
+    _marker: UdpSocket,
+}
+
+/// Finds a free port and binds it.
 pub fn hold(ip: IpAddr) -> io::Result<Held> {
     let low = ephemeral_low().clamp(FIRST + 1000, 60_000);
     for _ in 0..TRIES {
-        let address = SocketAddr::from((ip, rand::random_range(FIRST..low)));
+        let port = 2 * rand::random_range(FIRST / 2..low / 2);
+        let address = SocketAddr::from((ip, port));
+        let Ok(marker) = UdpSocket::bind((ip, port + 1)) else { continue };
         let Ok(stream) = TcpListener::bind(address) else { continue };
         let Ok(datagrams) = UdpSocket::bind(address) else { continue };
-        return Ok(Held { address, datagrams, _stream: stream });
+        return Ok(Held { address, datagrams, _stream: stream, marker });
     }
     Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free ports at {ip}")))
 }
 
-/// Finds `count` loopback addresses with different free ports.
-pub fn free(count: usize) -> io::Result<Vec<SocketAddr>> {
-    // All ports stay reserved until the last one is found, so that none is found twice.
-    let held: Vec<Held> = (0..count).map(|_| hold(Ipv4Addr::LOCALHOST.into())).collect::<io::Result<_>>()?;
-    Ok(held.iter().map(|held| held.address).collect())
+/// Reserves `count` different free ports of the loopback address.
+///
+/// # Errors
+///
+/// If there are not so many.
+pub fn reserve(count: usize) -> io::Result<Vec<Reserved>> {
+    let reserved = |Held { address, marker, .. }| Reserved { address, _marker: marker };
+    (0..count).map(|_| hold(Ipv4Addr::LOCALHOST.into()).map(reserved)).collect()
 }
 
 /// Returns the first port of the range for outgoing connections.
@@ -58,10 +77,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_free_and_different() {
-        let ports: BTreeSet<_> = free(12).expect("there are free ports").into_iter().collect();
-        assert_eq!(ports.len(), 12);
-        assert!(ports.iter().all(|address| address.ip().is_loopback()));
+    fn a_reserved_port_is_not_found_again() {
+        // Without the markers, about ten of the later searches would find a reserved port.
+        let reserved = reserve(120).expect("there are free ports");
+        let ports: BTreeSet<_> = reserved.iter().map(|port| port.address).collect();
+        assert_eq!(ports.len(), reserved.len());
+        assert!((0..1_000).all(|_| !ports.contains(&hold(Ipv4Addr::LOCALHOST.into()).unwrap().address)));
     }
 
     #[test]

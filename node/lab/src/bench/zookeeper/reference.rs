@@ -9,19 +9,19 @@ use std::process::{Child, Command, Stdio};
 use api::diagnostic::{Code, Diagnostic};
 use tempfile::TempDir;
 
-use crate::processes::free_addresses;
+use crate::processes::{ReservedPort, reserve_ports};
 
 /// Three servers on loopback. Dropping them kills their processes.
 pub(super) struct Ensemble {
     servers: [Option<Child>; 3],
     /// For each server: the ports for clients, for followers and for elections.
-    ports: Vec<SocketAddr>,
+    ports: Vec<ReservedPort>,
     folder: TempDir,
 }
 
 impl Ensemble {
     pub(super) fn start() -> Result<Self, Diagnostic> {
-        let (ports, folder) = (free_addresses(9).map_err(failed)?, tempfile::tempdir().map_err(failed)?);
+        let (ports, folder) = (reserve_ports(9).map_err(failed)?, tempfile::tempdir().map_err(failed)?);
         let mut ensemble = Self { servers: [None, None, None], ports, folder };
         for place in 0..3 {
             ensemble.configure(place).map_err(failed)?;
@@ -32,7 +32,7 @@ impl Ensemble {
 
     /// Returns the addresses for clients.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        self.ports.iter().copied().step_by(3).collect()
+        self.ports.iter().step_by(3).map(|port| port.address).collect()
     }
 
     /// Fails if a server has ended by itself.
@@ -63,9 +63,11 @@ impl Ensemble {
         let folder = self.folder.path().join(place.to_string());
         fs::create_dir(&folder)?;
         fs::write(folder.join("myid"), (place + 1).to_string())?;
-        let line = |(number, ports): (u8, &[SocketAddr])| format!("server.{number}={}:{}\n", ports[1], ports[2].port());
+        let line = |(number, ports): (u8, &[ReservedPort])| {
+            format!("server.{number}={}:{}\n", ports[1].address, ports[2].address.port())
+        };
         let servers: String = (1..).zip(self.ports.chunks(3)).map(line).collect();
-        let own = self.ports[3 * place];
+        let own = self.ports[3 * place].address;
         let (ip, port, data) = (own.ip(), own.port(), folder.display());
         fs::write(
             folder.join("zoo.cfg"),
