@@ -21,6 +21,7 @@ pub mod openapi;
 pub mod parse;
 pub mod paths;
 pub mod problem;
+mod request;
 pub mod secret_files;
 pub mod signpost;
 pub mod tasks;

@@ -11,7 +11,8 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 
-use super::{BODY_MAX, Cluster, MARGIN_MAX, Request, root_cause};
+use super::exchange::{BODY_MAX, MARGIN_MAX, root_cause};
+use super::{Cluster, Request};
 use crate::diagnostic::{Code, Diagnostic};
 
 /// A long answer of one node.

@@ -1,0 +1,168 @@
+//! One request to one node: its credentials, its share of the time, and the meaning of a failure.
+
+use std::borrow::Cow;
+use std::time::{Duration, Instant};
+
+use axum::http::{self, Method, header};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+
+use super::{Cluster, Reply, Request, bare, trust};
+use crate::diagnostic::{Code, Diagnostic};
+use crate::problem::ONLY_HTTPS;
+use crate::trace_context;
+
+/// The reason why one node gave no usable answer.
+pub(super) enum Failure {
+    /// Another try would change nothing, or would not be safe.
+    Final(Diagnostic),
+    /// Another try may succeed. The request was certainly not carried out, or is safe to repeat.
+    Later(Diagnostic),
+    /// No answer.
+    Unreached(Unreached),
+}
+
+/// The reason for a missing answer.
+pub(super) struct Unreached {
+    pub(super) why: String,
+    /// True if the request may have arrived.
+    pub(super) sent: bool,
+    /// True if the time ran out.
+    pub(super) is_late: bool,
+    /// The remedy, if the node runs and this client did not accept its certificate.
+    pub(super) remedy: Option<&'static str>,
+}
+
+impl Cluster {
+    /// Asks one node. A client with several secrets proves one after the other, because the node may have only one of
+    /// them while the secret is replaced.
+    pub(super) async fn ask(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+        let Some(keyring) = self.credentials.keyring() else { return self.reach(node, request, left).await };
+        let (begin, mut tried) = (Instant::now(), 0);
+        loop {
+            let keys = keyring.keys();
+            let answer = self.reach(node, request, left.saturating_sub(begin.elapsed())).await;
+            tried += 1;
+            let is_refused = matches!(&answer, Err(Failure::Final(why)) if why.code == Code::Unauthorized);
+            if !is_refused || tried >= keys.ids().len() {
+                return answer;
+            }
+            keyring.try_next_secret(&keys);
+        }
+    }
+
+    /// Asks one node at its address, or on the way that its signpost names.
+    async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+        let way = self.local_way(node).await;
+        match self.exchange(node, way.as_deref().unwrap_or(node), request, left).await {
+            Err(Failure::Unreached(why)) => {
+                self.local.iter().for_each(|local| local.forget(node));
+                Err(Failure::Unreached(why))
+            }
+            // A node that starts accepts connections before it has a signpost.
+            Err(Failure::Final(why)) if way.is_none() && is_protected(&why) && self.local_way(node).await.is_some() => {
+                Err(Failure::Later(why))
+            }
+            answer => answer,
+        }
+    }
+
+    /// Returns the address at which this client reaches a protected node on its own machine.
+    pub(super) async fn local_way(&self, node: &str) -> Option<String> {
+        self.local.as_ref()?.way_to(bare(node), &self.credentials).await
+    }
+
+    /// Sends a request to a node at the address `at`, and reads the answer.
+    async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+        // The node gives up on the cluster before this client gives up on the node, because the node's error says
+        // more than a missing answer. A repeatable request does not stay with one node for long, as that node may be
+        // frozen.
+        let margin = MARGIN_MAX.min(left / 4);
+        let share = if request.is_repeatable { (left / 2).min(SHARE_MAX) } else { left - margin };
+        let patience = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
+        let message = self.message(request, at, share).map_err(Failure::Final)?;
+        let is_anonymous = !message.headers().contains_key(header::AUTHORIZATION);
+        let broken = |error: &(dyn std::error::Error + 'static), sent| {
+            Failure::Unreached(Unreached { why: root_cause(error), sent, is_late: false, remedy: trust::remedy(error) })
+        };
+        let exchange = async {
+            let response = self.http.request(message).await.map_err(|error| broken(&error, !error.is_connect()))?;
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, BODY_MAX).collect().await.map_err(|error| broken(error.as_ref(), true))?;
+            Ok((head, body.to_bytes()))
+        };
+        let (head, body) = tokio::time::timeout(patience, exchange).await.map_err(|_| {
+            let why = format!("no answer within {patience:.1?}");
+            Failure::Unreached(Unreached { why, sent: true, is_late: true, remedy: None })
+        })??;
+        if head.status.as_u16() < 400 {
+            return Ok(Reply { status: head.status, headers: head.headers, body, node: node.to_owned() });
+        }
+        let mut diagnostic = Diagnostic::from_problem(head.status.as_u16(), &body);
+        if diagnostic.code == Code::Unauthorized && is_anonymous && self.credentials.has_token() {
+            diagnostic = diagnostic.cause(format!("the token was not sent, because HTTP to {node} is not encrypted"));
+        }
+        let is_safe = request.is_repeatable || !diagnostic.maybe_applied;
+        if diagnostic.code.is_retryable() && is_safe {
+            return Err(Failure::Later(diagnostic));
+        }
+        Err(Failure::Final(diagnostic))
+    }
+
+    /// Returns the message for a node, with the credentials of this client.
+    pub(super) fn message(
+        &self,
+        request: &Request,
+        node: &str,
+        share: Duration,
+    ) -> Result<http::Request<Full<Bytes>>, Diagnostic> {
+        let origin = self.credentials.origin(bare(node));
+        let mut message = self.checked_for_reads(request)?.to_http(&origin, share)?;
+        if let Some(value) = self.credentials.header(message.uri()) {
+            message.headers_mut().insert(header::AUTHORIZATION, value);
+        }
+        if let Some(span) = &self.traceparent {
+            message.headers_mut().insert(trace_context::HEADER, span.clone());
+        }
+        Ok(message)
+    }
+
+    /// Returns the request. With `--stale`, it asks for the data of a single node, and only reads are allowed.
+    fn checked_for_reads<'a>(&self, request: &'a Request) -> Result<Cow<'a, Request>, Diagnostic> {
+        if !self.is_stale {
+            return Ok(Cow::Borrowed(request));
+        }
+        if request.method != Method::GET {
+            return Err(Diagnostic::new(Code::Usage, "--stale is only for verbs that read").hint("leave out --stale"));
+        }
+        let link = if request.path.contains('?') { '&' } else { '?' };
+        Ok(Cow::Owned(Request { path: format!("{}{link}stale", request.path), ..request.clone() }))
+    }
+}
+
+/// Returns true if a node has refused a request because it wants HTTPS or a token.
+fn is_protected(refusal: &Diagnostic) -> bool {
+    refusal.code == Code::Unauthorized || refusal.message == ONLY_HTTPS
+}
+
+/// Returns the innermost error of a chain: "connection refused" says more than "client error".
+pub(super) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut inner = error;
+    while let Some(source) = inner.source() {
+        inner = source;
+    }
+    let text = match inner.downcast_ref::<std::io::Error>().map(std::io::Error::kind) {
+        Some(std::io::ErrorKind::ConnectionRefused) => "connection refused".to_owned(),
+        _ => inner.to_string(),
+    };
+    text.chars().take(200).collect()
+}
+
+/// Maximum time that one node may search for the master before another node is asked.
+const SHARE_MAX: Duration = Duration::from_secs(3);
+
+/// Maximum time that a node may take beyond the time that it was given.
+pub(super) const MARGIN_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum size of an answer in bytes. A batch of task views can be long.
+pub(super) const BODY_MAX: usize = 64 * 1024 * 1024;

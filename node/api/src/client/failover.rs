@@ -1,0 +1,186 @@
+//! Failover: a request goes to one node after the other, until one answers or the time has run out.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::exchange::{Failure, Unreached};
+use super::silence::Silence;
+use super::{Cluster, Reply, Request};
+use crate::diagnostic::{Code, Diagnostic};
+
+impl Cluster {
+    /// Sends a request to one node after the other until one answers.
+    ///
+    /// # Errors
+    ///
+    /// The last error that a node answered, or that no node was reached. `maybe_applied` is true if the request may
+    /// have been carried out.
+    pub async fn send(&self, request: Request) -> Result<Reply, Diagnostic> {
+        let begin = Instant::now();
+        let mut answered: Option<Diagnostic> = None;
+        let mut failing_since = None;
+        for round in 0u32.. {
+            let mut unreached = Vec::with_capacity(self.nodes.len());
+            let first = self.preferred.load(Ordering::Relaxed);
+            for step in 0..self.nodes.len() {
+                let place = (first + step) % self.nodes.len();
+                let left = self.timeout.saturating_sub(begin.elapsed());
+                if left.is_zero() {
+                    break;
+                }
+                match self.ask(&self.nodes[place], &request, left).await {
+                    Ok(reply) => {
+                        self.preferred.store(place, Ordering::Relaxed);
+                        self.silence.iter().for_each(Silence::end);
+                        return Ok(reply);
+                    }
+                    Err(Failure::Final(diagnostic)) => return Err(diagnostic),
+                    // Another node may be on the side of a network partition that has a quorum.
+                    Err(Failure::Later(diagnostic)) => answered = Some(diagnostic),
+                    Err(Failure::Unreached(why)) => {
+                        // The next request begins with another node, because it may have less time than this one.
+                        self.preferred.store((place + 1) % self.nodes.len(), Ordering::Relaxed);
+                        let is_final = why.sent && !request.is_repeatable;
+                        unreached.push((&*self.nodes[place], why));
+                        if is_final {
+                            return Err(self.unanswered(&unreached));
+                        }
+                    }
+                }
+                let silent = failing_since.get_or_insert_with(Instant::now).elapsed();
+                if let Some(silence) = &self.silence {
+                    let why = answered.as_ref().map(|why| why.message.clone());
+                    let why = why.unwrap_or_else(|| self.unreachable(&unreached).message);
+                    silence.lasts(silent, &why, self.timeout.saturating_sub(begin.elapsed()));
+                }
+            }
+            let is_hopeless = unreached.iter().filter(|(_, why)| !why.sent).count() == self.nodes.len();
+            let pause = backoff(round);
+            let is_over = (is_hopeless && !self.is_patient) || begin.elapsed() + pause >= self.timeout;
+            if !is_over {
+                tokio::time::sleep(pause).await;
+            }
+            // A last round without enough time would give a less useful error than this round.
+            if is_over || begin.elapsed() + ROUND_MIN >= self.timeout {
+                return Err(answered.unwrap_or_else(|| self.unreachable(&unreached)));
+            }
+        }
+        unreachable!("the loop ends by returning")
+    }
+
+    /// Asks exactly one node, once.
+    ///
+    /// # Errors
+    ///
+    /// The error that the node answered, or that the node was not reached.
+    pub async fn send_to(&self, node: &str, request: Request) -> Result<Reply, Diagnostic> {
+        self.ask(node, &request, self.timeout).await.map_err(|failure| match failure {
+            Failure::Final(diagnostic) | Failure::Later(diagnostic) => diagnostic,
+            Failure::Unreached(why) => {
+                let is_open = why.sent && !request.is_repeatable;
+                if is_open { self.unanswered(&[(node, why)]) } else { self.unreachable(&[(node, why)]) }
+            }
+        })
+    }
+
+    /// Returns the error for a request that the last node received but did not answer.
+    fn unanswered(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
+        let is_late = unreached.last().is_some_and(|(_, why)| why.is_late);
+        let what = if is_late { "no answer in time" } else { "the connection broke before the answer came" };
+        let diagnostic = Diagnostic::new(Code::Deadline, what).hint("check if it was done before you repeat it");
+        with_causes(diagnostic, unreached).maybe_applied(true)
+    }
+
+    fn unreachable(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
+        let is_late = unreached.iter().any(|(_, why)| why.is_late);
+        let diagnostic = match (is_late, &*self.nodes) {
+            (true, _) => Diagnostic::new(Code::Deadline, "no answer in time")
+                .hint("the node may be frozen or disconnected; choose another one with --node"),
+            (false, nodes) => {
+                let message = match nodes {
+                    [one] => format!("no node was reached at {one}"),
+                    nodes => format!("none of {} nodes was reached", nodes.len()),
+                };
+                Diagnostic::new(Code::Unreachable, message).hint(
+                    "is it running? start a cluster with `tenure dev`, or name a node with --node HOST:PORT (its HTTP address)",
+                )
+            }
+        };
+        let remedy = unreached.iter().find_map(|(_, why)| why.remedy);
+        with_causes(remedy.into_iter().fold(diagnostic, Diagnostic::hint), unreached)
+    }
+}
+
+fn with_causes(diagnostic: Diagnostic, unreached: &[(&str, Unreached)]) -> Diagnostic {
+    unreached.iter().fold(diagnostic, |diagnostic, (node, why)| diagnostic.cause(format!("{node}  {}", why.why)))
+}
+
+/// Returns the pause after a round: at most 20 ms at first, later at most 500 ms. It is random, so that many clients
+/// do not return at the same time.
+fn backoff(round: u32) -> Duration {
+    let full = (20u64 << round.min(5)).min(500);
+    Duration::from_millis(full / 2 + rand::random_range(0..=full / 2))
+}
+
+/// Minimum time that must be left to ask all nodes once more.
+const ROUND_MIN: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn refused_connections_name_every_address_and_exit_with_3() {
+        // Bound, so that no other process can listen on these ports, but not listening.
+        let sockets = [(); 2].map(|()| {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            socket
+        });
+        let [one, two] = sockets.each_ref().map(|socket| socket.local_addr().unwrap().to_string());
+        let error = Cluster::new([one.clone(), two.clone()]).get::<Value>("/v1/status").await.unwrap_err();
+        assert_eq!(error.code.exit(), 3);
+        assert_eq!(error.causes, [format!("{one}  connection refused"), format!("{two}  connection refused")]);
+        assert!(!error.maybe_applied);
+        let patient = Cluster::new([one, two]).timeout(Duration::from_secs(1)).patient();
+        assert_eq!(
+            patient.get::<Value>("/v1/status").await.unwrap_err().causes,
+            error.causes,
+            "the last round is a whole one"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_write_that_may_have_arrived_is_not_sent_again() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let node = listener.local_addr().unwrap().to_string();
+        let accepted = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut head = [0; 64];
+            tokio::io::AsyncReadExt::read(&mut stream, &mut head).await.unwrap();
+            drop(stream);
+            listener
+        });
+        let error = Cluster::new([node]).send(Request::post("/v1/tasks")).await.unwrap_err();
+        assert!(error.maybe_applied && error.code == Code::Deadline, "{error:?}");
+        drop(accepted.await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_node_that_says_nothing_costs_a_part_of_the_time_and_is_not_asked_first_again() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let well = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let nodes = [&silent, &well].map(|node| node.local_addr().unwrap().to_string());
+        let router = axum::Router::new().route("/v1/status", axum::routing::get(async || "{}"));
+        let served = tokio::spawn(async move { axum::serve(well, router).await });
+        let cluster = Cluster::new(nodes).timeout(Duration::from_secs(20));
+        cluster.get::<Value>("/v1/status").await.unwrap();
+        let asked = silent.accept().await;
+        cluster.get::<Value>("/v1/status").await.unwrap();
+        let again = tokio::time::timeout(Duration::ZERO, silent.accept()).await;
+        assert!(asked.is_ok() && again.is_err(), "it was asked first again");
+        served.abort();
+    }
+}

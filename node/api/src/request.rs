@@ -1,0 +1,125 @@
+//! A request to a cluster, before a client has chosen a node for it.
+
+use std::time::Duration;
+
+use axum::http::{self, HeaderValue, Method};
+use bytes::Bytes;
+use http_body_util::Full;
+use serde::Serialize;
+
+use crate::diagnostic::{Code, Diagnostic};
+
+/// A request, not yet bound to a node.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    pub(crate) headers: Vec<(&'static str, String)>,
+    pub(crate) body: Bytes,
+    pub(crate) is_repeatable: bool,
+    /// Time that a good answer may take because the node waits for something.
+    pub(crate) wait: Duration,
+}
+
+impl Request {
+    /// Reads a path.
+    #[must_use]
+    pub fn get(path: impl Into<String>) -> Self {
+        Self { is_repeatable: true, ..Self::new(Method::GET, path) }
+    }
+
+    /// Writes to a path. The request is sent again only if it was certainly not carried out, or if it is
+    /// [`Request::repeatable`].
+    #[must_use]
+    pub fn new(method: Method, path: impl Into<String>) -> Self {
+        Self {
+            method,
+            path: path.into(),
+            headers: Vec::new(),
+            body: Bytes::new(),
+            is_repeatable: false,
+            wait: Duration::ZERO,
+        }
+    }
+
+    /// Posts to a path.
+    #[must_use]
+    pub fn post(path: impl Into<String>) -> Self {
+        Self::new(Method::POST, path)
+    }
+
+    /// Sets a JSON body.
+    #[must_use]
+    pub fn json(mut self, value: &impl Serialize) -> Self {
+        self.body = serde_json::to_vec(value).expect("requests are plain data").into();
+        self.header("content-type", "application/json")
+    }
+
+    /// Sets a body of plain bytes.
+    #[must_use]
+    pub fn bytes(mut self, body: impl Into<Bytes>) -> Self {
+        self.body = body.into();
+        self.header("content-type", "application/octet-stream")
+    }
+
+    /// Adds a header. A value that no header can hold is refused when the request is sent.
+    #[must_use]
+    pub fn header(mut self, name: &'static str, value: &str) -> Self {
+        self.headers.push((name, value.to_owned()));
+        self
+    }
+
+    /// Marks the request as safe to repeat, because it carries a once key or has the same effect each time.
+    #[must_use]
+    pub fn repeatable(mut self) -> Self {
+        self.is_repeatable = true;
+        self
+    }
+
+    /// Sets the time that a good answer may take because the request asks the node to wait for something.
+    #[must_use]
+    pub fn waits(mut self, wait: Duration) -> Self {
+        self.wait = wait;
+        self
+    }
+
+    pub(crate) fn to_http(&self, origin: &str, share: Duration) -> Result<http::Request<Full<Bytes>>, Diagnostic> {
+        let mut message = http::Request::builder()
+            .method(self.method.clone())
+            .uri(format!("{origin}{}", self.path))
+            .header("x-timeout-ms", share.as_millis().to_string())
+            .body(Full::new(self.body.clone()))
+            .map_err(|error| Diagnostic::new(Code::Usage, format!("`{origin}` is not an address: {error}")))?;
+        for (name, value) in &self.headers {
+            let value = HeaderValue::from_str(value).map_err(|_| {
+                Diagnostic::new(Code::Usage, format!("`{}` cannot be sent in an HTTP header", value.escape_debug()))
+            })?;
+            message.headers_mut().insert(*name, value);
+        }
+        Ok(message)
+    }
+}
+
+/// Escapes a part of a path or query: every character that has a meaning there.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            out.push(char::from(byte));
+        } else {
+            out.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_escape_what_has_a_meaning() {
+        assert_eq!(escape("a/b c?ü"), "a%2Fb%20c%3F%C3%BC");
+    }
+}
