@@ -9,7 +9,6 @@ use std::process::Stdio;
 
 use api::types::{NewTask, TaskState};
 use nix::sys::signal::Signal;
-use protocol::version::Version;
 use security::Secret;
 
 use crate::access::secrets;
@@ -26,9 +25,9 @@ impl Machine {
     fn start(&self, flags: &[&str]) -> Running {
         let data = format!("--data={}", self.folder.join("data").display());
         let always = ["node", "--cluster=test", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--allow-exec", &data];
-        let labels = ["--label=name=w1", "--label=place=edge"];
+        let more = ["--profile=wan", "--label=name=w1", "--label=place=edge"];
         let log = File::options().append(true).create(true).open(self.log()).expect("the folder is there");
-        let mut node = command(&[&always[..], &labels, flags].concat(), &self.folder);
+        let mut node = command(&[&always[..], &more, flags].concat(), &self.folder);
         let node = node.env_remove("TENURE_SECRET_FILE").stdout(Stdio::null()).stderr(log).spawn();
         Running(node.expect("the binary is there"))
     }
@@ -66,7 +65,6 @@ fn a_worker_without_the_secret_works_until_it_is_removed() {
         settings.nodes = 2;
         settings.flags = vec![format!("--secret={}", secret.display()), format!("--audit-log={}", audit.display())];
     });
-    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
     let https = cluster.processes.https();
     let ask = |words: &[&str]| tenure(&[words, &["--node", &https[0]]].concat(), folder.path());
 
@@ -114,15 +112,11 @@ fn a_worker_renews_its_certificate_under_load_when_the_secret_is_replaced() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (file, old, new) = (folder.path().join("test.secret"), secrets::secret(), secrets::secret());
     secrets::write(&file, &[&old]);
-    let cluster = TestCluster::with(|settings| {
-        settings.flags = vec![format!("--secret={}", file.display())];
-        settings.profile = "wan".into();
-    });
-    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the cluster version does not rise");
+    let cluster = TestCluster::with(|settings| settings.flags = vec![format!("--secret={}", file.display())]);
     let machine = Machine { folder: folder.path().to_owned() };
     let token = folder.path().join("worker.token");
     std::fs::write(&token, out(&ask(&cluster, &["join-token", "new"]))).expect("the folder is there");
-    let worker = machine.start(&["--profile=wan", &format!("--join-token={}", token.display())]);
+    let worker = machine.start(&[&format!("--join-token={}", token.display())]);
     run_there(&cluster);
 
     let (before, clients) = (cluster.master_after(0), Clients::with_timeout(&cluster, PATIENCE));
@@ -139,7 +133,7 @@ fn a_worker_renews_its_certificate_under_load_when_the_secret_is_replaced() {
     // New connections use the last certificate.
     worker.signal(Signal::SIGTERM);
     ends(&cluster, worker);
-    let _worker = machine.start(&["--profile=wan"]);
+    let _worker = machine.start(&[]);
     run_there(&cluster);
 }
 
@@ -150,7 +144,6 @@ fn a_token_admits_one_of_several_workers_while_the_master_is_killed() {
     let new = tenure(&["secret", "new", secret.to_str().expect("a plain path")], folder.path());
     assert!(new.status.success(), "{}", err(&new));
     let mut cluster = TestCluster::with(|settings| settings.flags = vec![format!("--secret={}", secret.display())]);
-    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
     let created = tenure(&["join-token", "new", "--node", &cluster.processes.https()[0]], folder.path());
     assert!(created.status.success(), "{}", err(&created));
     let file = folder.path().join("worker.token");

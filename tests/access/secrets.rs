@@ -4,7 +4,6 @@ use std::fs::{File, Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use api::types::TaskState;
 use nix::sys::signal::{Signal, kill};
@@ -12,7 +11,7 @@ use nix::unistd::Pid;
 use security::Secret;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{Clients, PATIENCE, Running, TestCluster, command, skipped, tenure};
+use crate::support::{Clients, PATIENCE, Running, TestCluster, comes_true, command, skipped, tenure};
 
 pub fn secret() -> String {
     Secret::generate().to_text().to_string()
@@ -52,14 +51,12 @@ fn three_nodes_elect_work_and_replace_their_secret_under_load() {
     write(&file, &[old]);
     let mut cluster = TestCluster::with(|settings| {
         settings.flags = vec![format!("--secret={}", file.display()), format!("--audit-log={}", audit.display())];
-        // A busy machine must not cause an election.
-        settings.profile = "wan".into();
     });
     let before = cluster.master_after(0);
     let task = cluster.submit_script("true");
     assert_eq!(cluster.ended(&task).state, TaskState::Done);
 
-    let clients = Clients::start(&cluster);
+    let clients = Clients::with_timeout(&cluster, PATIENCE);
     clients.go_on(&cluster, 60);
     for secrets in [&[old, new][..], &[new, old], &[new]] {
         replace(&cluster, &file, secrets);
@@ -157,11 +154,7 @@ fn a_node_that_starts_is_not_ended_by_the_signal_to_read_its_files_again() {
     let mut node = command(&args, folder.path());
     node.env_remove("TENURE_SECRET_FILE").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut node = Running(node.spawn().expect("the binary is there"));
-    let begin = Instant::now();
-    while !handles_hangups(node.pid()) {
-        assert!(begin.elapsed() < PATIENCE, "it does not handle the signal");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    assert!(comes_true(|| handles_hangups(node.pid())), "it does not handle the signal");
     node.signal(Signal::SIGHUP);
     drop(node.0.stdin.take());
     assert_eq!(node.code(), Some(2), "there was no token");

@@ -39,7 +39,6 @@ fn check_packets(flags: Vec<String>, expected: &[&str]) {
     let prepare = |settings: &mut Settings| {
         // The capture begins before the nodes start.
         capture.get_or_init(Capture::start);
-        settings.profile = "wan".into();
         settings.flags = flags;
         settings.flags.push(format!("--label=name={NAME}"));
     };
@@ -148,9 +147,8 @@ fn new_secret(folder: &Path, name: &str) -> String {
     format!("--secret={file}")
 }
 
-/// Gives the nodes a secret, logs for [`refusals`], and timeouts that a busy machine can keep.
+/// Gives the nodes a secret, and logs for [`refusals`].
 fn protect(settings: &mut Settings, secret: &str) {
-    settings.profile = "wan".into();
     settings.flags = vec![secret.to_owned(), "--log-format=json".into()];
 }
 

@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use api::client::Request;
 use api::types::{Claim, Counter, NewClaim, Part, RosterStatus, Task, TaskState};
 use axum::http::Method;
-use protocol::version::Version;
 use serde_json::Value;
 use tenure::diagnostic::Code;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{PATIENCE, TestCluster, tenure};
+use crate::support::{TestCluster, tenure};
 
 #[test]
 fn a_backup_brings_everything_back_after_all_disks_are_lost() {
@@ -20,8 +19,6 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
         settings.nodes = 4;
         settings.flags = vec!["--voters=3".into()];
     });
-    let has_risen = |place| cluster.answer(place).version.is_none_or(|version| version >= Version::LARGE_BACKLOG.0);
-    cluster.until("the cluster version has risen", || (0..4).all(has_risen));
     let folder = |place| cluster.processes.folder().join(cluster.processes.label(place));
     let folders: [PathBuf; 4] = [0, 1, 2, 3].map(folder);
     let file = cluster.processes.folder().join("test.backup");
@@ -107,7 +104,6 @@ fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let folder = cluster.processes.folder().join(cluster.processes.label(0));
     let [older, newer] = ["older", "newer"].map(|name| cluster.processes.folder().join(name));
-    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the version rises");
     let session = cluster.open_session("holder");
     save(&cluster, 0, &older);
     let mut fences = vec![lock(&cluster, "first")];

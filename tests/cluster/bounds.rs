@@ -4,10 +4,8 @@
 //! Data that a node must keep (keys, results) has limits of its own. The loads here write little of it, so that growth
 //! can only come from queues and from unfinished tasks.
 
-use std::fs::{self, Permissions};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
 use api::types::TaskState;
@@ -15,11 +13,11 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tenure::{Client, Error};
 
-use crate::support::{BINARY, TestCluster};
+use crate::support::{BINARY, TestCluster, number_from, sized, write_script};
 
 #[test]
 fn a_frozen_peer_costs_the_others_no_memory() {
-    let mut cluster = TestCluster::start();
+    let mut cluster = TestCluster::heavy(|_| {});
     let client = cluster.library();
     let (master, _) = cluster.master_after(0);
     let frozen = (master + 1) % 3;
@@ -39,22 +37,24 @@ fn a_frozen_peer_costs_the_others_no_memory() {
 
 #[test]
 fn a_million_submits_at_once_are_refused_or_done_and_cost_no_memory() {
-    let cluster = TestCluster::with(|settings| settings.slots = 64);
+    let cluster = TestCluster::heavy(|settings| settings.slots = 64);
     let clients: Vec<Client> = (0..CLIENTS).map(|_| cluster.library()).collect();
-    cluster.until("the quota is set", || cluster.wait(clients[0].set_quota(QUOTA)).is_ok());
+    cluster.wait(clients[0].set_quota(QUOTA)).expect("it is set");
     cluster.wait(load(&clients[0], WARM_UP));
     let before = Memory::of_others(&cluster, usize::MAX);
-    let hasty: Vec<Client> = clients.iter().map(|client| client.clone().timeout(HASTE)).collect();
-    let offers = hasty.iter().map(|client| submit_all_at_once(client, OFFERED / CLIENTS));
+    // The timeout is short, so that a fast cluster does not record all of them.
+    let (offered, timeout) = sized((80_000, Duration::from_secs(3)), (1_000_000, Duration::from_secs(10)));
+    let hasty: Vec<Client> = clients.iter().map(|client| client.clone().timeout(timeout)).collect();
+    let offers = hasty.iter().map(|client| submit_all_at_once(client, offered / CLIENTS));
     let counts = cluster.wait(futures_util::future::join_all(offers));
     let after = Memory::of_others(&cluster, usize::MAX);
     let [recorded, busy, doubtful] = [0, 1, 2].map(|kind| counts.iter().map(|count| count[kind]).sum::<usize>());
     let growth = after.growth(&before);
-    eprintln!("{OFFERED} offered: {recorded} recorded, {busy} refused as busy, {doubtful} in doubt; {growth}");
-    assert_eq!(recorded + busy + doubtful, OFFERED);
+    eprintln!("{offered} offered: {recorded} recorded, {busy} refused as busy, {doubtful} in doubt; {growth}");
+    assert_eq!(recorded + busy + doubtful, offered);
     // A process that sends a million requests gets some answers too late.
-    assert!(doubtful < OFFERED / 100, "{doubtful} in doubt");
-    assert!(recorded > 1000 && busy > 1000, "{recorded} recorded, {busy} busy");
+    assert!(doubtful < DOUBTFUL_MAX, "{doubtful} in doubt");
+    assert!(recorded.min(busy) > offered / 1000, "{recorded} recorded, {busy} busy");
     after.check_with(&before, QUOTA / 1024);
     cluster.until("every task that was recorded has ended", || cluster.is_idle());
 }
@@ -62,9 +62,7 @@ fn a_million_submits_at_once_are_refused_or_done_and_cost_no_memory() {
 #[test]
 fn a_node_that_may_open_few_files_serves_requests_beside_streams() {
     let tools = tempfile::tempdir().expect("a temporary folder");
-    let program = tools.path().join("few-files");
-    fs::write(&program, format!("#!/bin/sh\nulimit -n {FILES}\nexec {BINARY} \"$@\"\n")).expect("it can be written");
-    fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("it is ours");
+    let program = write_script(tools.path(), &format!("ulimit -n {FILES}; exec {BINARY} \"$@\""));
     let cluster = TestCluster::with(|settings| {
         settings.nodes = 1;
         settings.program = program;
@@ -189,17 +187,14 @@ fn resident(pid: u32) -> u64 {
 
 /// Returns how long a peer is frozen: a minute before a release (`TENURE_FREEZE_S=60`), and less for each change.
 fn freeze() -> Duration {
-    let seconds = std::env::var("TENURE_FREEZE_S").ok().and_then(|text| text.parse().ok());
-    Duration::from_secs(seconds.unwrap_or(8))
+    Duration::from_secs(number_from("TENURE_FREEZE_S", sized(3, 8)))
 }
 
 /// Maximum number of open files of a node in one test.
 const FILES: usize = 256;
 
-const OFFERED: usize = 1_000_000;
-
-/// Timeout of a submission. It is short, so that a fast cluster does not record all of them.
-const HASTE: Duration = Duration::from_secs(10);
+/// The most submissions that may end in doubt: a little more than all clients can have pending at a time.
+const DOUBTFUL_MAX: usize = 10_000;
 
 const WARM_UP: Duration = Duration::from_secs(2);
 

@@ -11,7 +11,10 @@ fn a_copy_of_a_node_that_runs_ends_and_names_its_original() {
     cluster.put("before", "1").expect("a whole cluster acknowledges");
     let folder = cluster.processes.folder().to_owned();
     for place in 0..3 {
+        // The files must not change while they are copied, as in a snapshot of the disk.
+        cluster.processes.pause(place);
         copy(&folder.join(cluster.processes.label(place)), &folder.join("copy"));
+        cluster.processes.resume(place);
         let data = folder.join("copy").to_str().expect("a path of this test").to_owned();
         let start = ["node", "--cluster", "test", "--data", &data, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"];
         let output = command(&start, &folder.join("context")).output().expect("the binary is there");

@@ -1,7 +1,6 @@
 //! Tests of the events of a cluster, with real processes.
 
 use api::types::{ClusterEvent, ClusterEvents};
-use protocol::version::Version;
 use serde_json::Value;
 
 use crate::command_line::{ask, err, out};
@@ -17,8 +16,6 @@ fn story(cluster: &TestCluster, place: usize) -> Vec<ClusterEvent> {
 #[test]
 fn the_story_of_a_lost_master_is_the_same_at_the_other_nodes() {
     let mut cluster = TestCluster::start();
-    let has_risen = |place| cluster.status(place).is_some_and(|now| now.version >= Some(Version::LARGE_BACKLOG.0));
-    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
     let (master, epoch) = cluster.master_after(0);
     let lost = cluster.answer(master).node;
     let last = story(&cluster, master).last().expect("there are events").id.clone();

@@ -1,7 +1,6 @@
 //! Tests of clusters that grow, shrink, replace nodes and transfer leadership during writes.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use api::client::{Cluster, Request};
 use api::types::{Part, RosterStatus, Seat, Task, TaskState, TransferTarget, Transferred};
@@ -9,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::support::sockets::links;
-use crate::support::{TestCluster, Writer};
+use crate::support::{PATIENCE, TestCluster, Writer};
 
 /// Starts a cluster in which the first `voters` nodes vote.
 fn cluster(nodes: usize, voters: u8, flags: &[&str]) -> TestCluster {
@@ -21,7 +20,7 @@ fn cluster(nodes: usize, voters: u8, flags: &[&str]) -> TestCluster {
 }
 
 fn post<T: DeserializeOwned>(cluster: &TestCluster, path: &str, body: &impl Serialize) -> T {
-    let http = cluster.http().timeout(Duration::from_secs(20)).patient();
+    let http = cluster.http().patient();
     cluster.wait(http.post(path, body)).unwrap_or_else(|error| panic!("{path}: {error:?}"))
 }
 
@@ -31,7 +30,7 @@ fn change(cluster: &TestCluster, node: &str, verb: &str) {
 }
 
 fn roster(cluster: &TestCluster) -> RosterStatus {
-    let http = cluster.http().timeout(Duration::from_secs(20)).patient();
+    let http = cluster.http().patient();
     cluster.wait(http.get("/v1/roster")).expect("somebody answers")
 }
 
@@ -204,8 +203,7 @@ fn mastership_is_handed_to_the_heir_that_was_named() {
 
 #[test]
 fn a_master_that_is_told_to_stop_hands_over_first() {
-    // These long timeouts give a slow transfer target time to take over.
-    let mut cluster = TestCluster::with(|settings| settings.profile = "wan".into());
+    let mut cluster = TestCluster::start();
     let writer = Writer::start(&cluster);
     writer.goes_on(&cluster);
     let (master, epoch) = cluster.master_after(0);
@@ -248,7 +246,7 @@ fn members_beyond_the_voters_run_tasks_and_serve_whoever_asks_them() {
     for place in members {
         let key = format!("through-{place}");
         cluster.put_at(place, &key, "yes").expect("any node takes a write");
-        let alone = Cluster::new([cluster.processes.http(place).to_string()]).timeout(Duration::from_secs(20));
+        let alone = Cluster::new([cluster.processes.http(place).to_string()]).timeout(PATIENCE);
         let roster: RosterStatus = cluster.wait(alone.patient().get("/v1/roster")).expect("any node answers");
         assert_eq!(roster.voters.len(), 3);
     }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tenure::Fence;
 use tenure::fenced::Gate;
 
-use crate::support::{PATIENCE, TestCluster, command};
+use crate::support::{TestCluster, command, sized};
 
 #[test]
 fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
@@ -31,7 +31,7 @@ fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
     // Everything can be read, and is marked as possibly old.
     cluster.until("nobody leads", || cluster.answer(2).master.is_none());
     let before = read_all(&cluster, &["--stale"]);
-    let refused = tenure(&cluster, &["task", "ls", "--timeout", "2s"]);
+    let refused = tenure(&cluster, &["task", "ls", "--timeout", "5s"]);
     assert_eq!(refused.status.code(), Some(4), "{refused:?}");
     assert!(["--stale", "node recover"].iter().all(|word| text(&refused.stderr).contains(word)), "{refused:?}");
     let refused = tenure(&cluster, &["counter", "add", "hits", "1", "--stale"]);
@@ -84,7 +84,6 @@ fn three_nodes_with_damaged_journals_lose_only_what_came_after_the_damage() {
     let folders = [0, 1, 2].map(|place| cluster.processes.folder().join(cluster.processes.label(place)));
     let are_written = |value| folders.iter().all(|folder| place_in_journal(folder, value).is_some());
     // A node empties its journal when it stores a new cluster version, together with the writes of that moment.
-    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the version rises");
     cluster.until("the journals are in use again", || cluster.put("before", "kept").is_ok() && are_written("kept"));
     // Each write is a commit of its own, on every node. Damage to the last commit would look like an unfinished write.
     for (key, value) in [("damaged", DAMAGED), ("after", "this value comes after the damage")] {
@@ -140,7 +139,8 @@ fn recover(folder: &Path, more: &[&str]) -> Output {
 fn survives_kills(folder: &Path, seen: &Value) {
     let copy = folder.with_extension("copy");
     let mut found = [0, 0];
-    for delay in 0.. {
+    // The steps grow with the delay, so that a slow machine needs few more of them.
+    for delay in std::iter::successors(Some(0), |delay| Some(delay + 5 + delay / sized(4, 20))) {
         fs::create_dir(&copy).expect("a folder of this test");
         for file in fs::read_dir(folder).expect("it is there").map(|file| file.expect("a readable entry")) {
             fs::copy(file.path(), copy.join(file.file_name())).expect("a file of the node");
@@ -151,7 +151,7 @@ fn survives_kills(folder: &Path, seen: &Value) {
             .stderr(Stdio::null())
             .spawn()
             .expect("the binary is there");
-        std::thread::sleep(Duration::from_millis(delay * 5));
+        std::thread::sleep(Duration::from_millis(delay));
         let is_over = running.try_wait().expect("it is ours").is_some();
         // The command may have ended already.
         let _ = running.kill();

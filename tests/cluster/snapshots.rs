@@ -3,8 +3,6 @@
 //!
 //! The nodes here write a snapshot after a few entries, so that a short load has the effect of weeks.
 
-use std::time::Duration;
-
 use api::types::{Part, Status};
 use futures_util::future::join_all;
 
@@ -12,7 +10,7 @@ use crate::support::{TestCluster, Writer, put};
 
 #[test]
 fn log_and_file_stay_bounded_under_endless_writes() {
-    let mut cluster = cluster();
+    let mut cluster = TestCluster::heavy(|settings| settings.flags = vec![format!("--snapshot-every={EVERY}")]);
     // The file grows in large steps, so it gets its size before the measurement.
     let early = fill(&cluster, 0..100);
     until_compacted(&cluster, &[0, 1, 2], GENESIS);
@@ -123,10 +121,6 @@ fn a_node_with_an_empty_disk_is_sent_the_state_and_votes_again() {
     until_equal(&cluster);
 }
 
-fn cluster() -> TestCluster {
-    cluster_with_snapshots_every(EVERY)
-}
-
 fn cluster_with_snapshots_every(entries: u64) -> TestCluster {
     TestCluster::with(|settings| settings.flags = vec![format!("--snapshot-every={entries}")])
 }
@@ -194,7 +188,7 @@ fn fill(cluster: &TestCluster, rounds: std::ops::Range<usize>) -> u64 {
 }
 
 fn write_all<'a>(cluster: &TestCluster, writes: impl Iterator<Item = (String, &'a str)>) {
-    let http = cluster.http().timeout(Duration::from_secs(20)).patient();
+    let http = cluster.http().patient();
     let writes = writes.map(|(key, value)| http.send(put(&key, value).repeatable()));
     for answer in cluster.wait(join_all(writes)) {
         answer.unwrap_or_else(|error| panic!("a quorum is here: {error:?}"));

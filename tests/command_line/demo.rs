@@ -2,16 +2,15 @@
 
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Instant;
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{PATIENCE, Running, Turn, command, has_context, tenure};
+use crate::support::{Running, Turn, comes_true, command, has_context, tenure};
 
 #[test]
 fn the_demo_passes_all_its_checks_while_its_master_is_killed_and_paused() {
-    let _turn = Turn::take();
+    let _turn = Turn::take_heavy();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let out = folder.path().join("out");
     let args = ["demo", "--no-ui", "-o", "json", "--out", out.to_str().expect("plain words")];
@@ -54,7 +53,7 @@ fn no_process_outlives_a_demo_that_is_killed() {
     let nodes = nodes_of(&demo);
     demo.signal(Signal::SIGKILL);
     demo.code();
-    until("all nodes are gone", || nodes.iter().all(|node| !is_there(node)));
+    assert!(comes_true(|| nodes.iter().all(|node| !is_there(node))), "a node is left: {nodes:?}");
 }
 
 #[test]
@@ -82,7 +81,7 @@ fn start(folder: &Path) -> Running {
         .stderr(Stdio::null())
         .spawn();
     let demo = Running(demo.expect("the binary is there"));
-    until("the demo has written its context", || has_context(folder));
+    assert!(comes_true(|| has_context(folder)), "the demo writes no context");
     demo
 }
 
@@ -111,14 +110,6 @@ fn fields(pid: u32) -> Option<Vec<String>> {
     let (_, rest) = text.rsplit_once(')')?;
     let fields: Vec<String> = rest.split_whitespace().map(str::to_owned).collect();
     (fields.len() > STARTED).then_some(fields)
-}
-
-fn until(what: &str, is_so: impl Fn() -> bool) {
-    let begin = Instant::now();
-    while !is_so() {
-        assert!(begin.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
 }
 
 const STATE: usize = 0;

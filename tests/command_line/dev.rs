@@ -1,7 +1,7 @@
 //! Tests of `tenure dev`, a cluster that keeps running, and of the figures that `bench` prints.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use api::types::Status;
@@ -9,7 +9,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::support::{Running, Turn, command, tenure};
+use crate::command_line::{err, out};
+use crate::support::{Running, Turn, command, is_long, sized, skipped, tenure};
 
 #[test]
 fn a_dev_cluster_is_found_without_flags_and_brings_killed_nodes_back() {
@@ -61,7 +62,7 @@ fn a_dev_cluster_of_one_node_works_too() {
 
 #[test]
 fn a_dev_cluster_can_have_many_nodes_and_names_its_limit() {
-    let _turn = Turn::take();
+    let _turn = Turn::take_heavy();
     let folder = tempfile::tempdir().expect("a temporary folder");
     for number in ["0", "51", "1000", "many"] {
         let refused = tenure(&["dev", "-n", number], folder.path());
@@ -69,17 +70,18 @@ fn a_dev_cluster_can_have_many_nodes_and_names_its_limit() {
         assert_eq!(refused.status.code(), Some(2), "{said}");
         assert!(said.contains(&format!("'{number}'")) && said.contains("1 to 50 nodes"), "{said}");
     }
-    let mut dev = command(&["dev", "-n", "20", "-o", "jsonl"], folder.path());
+    let count = sized(11, 20);
+    let mut dev = command(&["dev", "-n", &count.to_string(), "-o", "jsonl"], folder.path());
     let dev = dev.stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
     let mut dev = Running(dev.expect("the binary is there"));
     let mut line = String::new();
     BufReader::new(dev.0.stdout.take().expect("it is a pipe")).read_line(&mut line).expect("it speaks");
     let cluster: Value = serde_json::from_str(&line).expect("one document");
     let nodes = cluster["nodes"].as_array().expect("a list");
-    let labels: Vec<String> = (1..=20).map(|number| format!("n{number}")).collect();
+    let labels: Vec<String> = (1..=count).map(|number| format!("n{number}")).collect();
     assert!(nodes.iter().map(|node| &node["label"]).eq(&labels), "{cluster}");
     let addresses = nodes.iter().flat_map(|node| [&node["link"], &node["http"]]);
-    assert_eq!(addresses.map(Value::to_string).collect::<BTreeSet<_>>().len(), 40, "{cluster}");
+    assert_eq!(addresses.map(Value::to_string).collect::<BTreeSet<_>>().len(), 2 * count, "{cluster}");
     assert_eq!(tenure(&["submit", "tenure.echo", "7", "--wait"], folder.path()).stdout, b"7");
     dev.signal(Signal::SIGINT);
     assert_eq!(dev.code(), Some(0));
@@ -112,37 +114,31 @@ fn the_cluster_that_was_started_last_is_asked_and_the_one_before_when_that_has_e
 }
 
 #[test]
+fn bench_prints_the_figures_of_keys_and_tasks() {
+    let _turn = Turn::take_heavy();
+    bench("kv", &KV);
+    bench("tasks", &TASKS);
+}
+
+#[test]
+fn bench_prints_the_figures_of_failovers_and_idle_nodes() {
+    let _turn = Turn::take();
+    bench("failover", &FAILOVER);
+    bench("node", &NODE);
+}
+
+#[test]
 fn bench_prints_every_figure_with_its_target() {
-    let names = [
-        "failover.master_killed.median",
-        "failover.master_paused.max",
-        "failover.graceful.median",
-        "failover.both_killed.max",
-        "failover.master_killed_task.median",
-        "kv.write_1.p50",
-        "kv.write_1.cpu",
-        "kv.write_512.per_s",
-        "kv.read_lin_128.per_s",
-        "tasks.1.p50",
-        "tasks.256.disk",
-        "tasks.batch_finish.per_s",
-        "txn_1.p50",
-        "txn_128.per_s",
-        "watch.write_to_notify.p50",
-        "session.holder_killed.median",
-        "session.rss_each",
-        "watch.rss_each",
-        "lock.handover.holder_killed.median",
-        "lock.handover.holder_frozen.max",
-        "node.rss_idle",
-        "node.cpu_idle",
-        "node.start_to_first_write.median",
-    ];
-    bench("all", &names);
+    if !is_long() {
+        return skipped("`bench primitives` waits for a minute, so `bench all` runs only with TENURE_LONG=1");
+    }
+    let _turn = Turn::take_heavy();
+    bench("all", &[&KV[..], &TASKS, &FAILOVER, &NODE, &PRIMITIVES].concat());
 }
 
 #[test]
 fn bench_compares_clusters_with_and_without_a_secret() {
+    let _turn = Turn::take_heavy();
     let kinds = ["open", "encrypted", "ratio"];
     let names = ["kv.write_1.p50", "kv.write_128.per_s", "tasks.256.per_s"];
     let names = names.map(|name| kinds.map(|kind| format!("secure.{name}.{kind}"))).concat();
@@ -151,17 +147,14 @@ fn bench_compares_clusters_with_and_without_a_secret() {
 
 /// Runs a benchmark briefly, and checks that it prints these figures.
 fn bench(name: &str, figures: &[&str]) {
-    let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let args = ["bench", name, "--rounds", "1", "--length", "200ms", "-o", "json"];
     let mut bench = command(&args, folder.path());
-    let bench = bench.env_remove("TENURE_SECRET_FILE").stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-    let mut bench = Running(bench.expect("the binary is there"));
-    let mut text = String::new();
-    bench.0.stdout.take().expect("it is a pipe").read_to_string(&mut text).expect("it is text");
+    let bench = bench.env_remove("TENURE_SECRET_FILE").output().expect("the binary is there");
+    let text = out(&bench);
     // Exit code 1 means that a target was missed. That depends on this machine, not on the program.
-    assert!(matches!(bench.code(), Some(0 | 1)), "{text}");
-    let document: Value = serde_json::from_str(&text).expect("one document");
+    assert!(matches!(bench.status.code(), Some(0 | 1)), "{text}\n{}", err(&bench));
+    let document: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {}", err(&bench)));
     let printed = document["figures"].as_array().expect("a list");
     for name in figures {
         let figure = printed.iter().find(|figure| figure["name"] == *name).unwrap_or_else(|| panic!("{name}: {text}"));
@@ -169,3 +162,28 @@ fn bench(name: &str, figures: &[&str]) {
         assert_eq!(figure["pass"].is_boolean(), figure["target"].is_number(), "{figure}");
     }
 }
+
+const KV: [&str; 4] = ["kv.write_1.p50", "kv.write_1.cpu", "kv.write_512.per_s", "kv.read_lin_128.per_s"];
+
+const TASKS: [&str; 3] = ["tasks.1.p50", "tasks.256.disk", "tasks.batch_finish.per_s"];
+
+const FAILOVER: [&str; 5] = [
+    "failover.master_killed.median",
+    "failover.master_paused.max",
+    "failover.graceful.median",
+    "failover.both_killed.max",
+    "failover.master_killed_task.median",
+];
+
+const NODE: [&str; 3] = ["node.rss_idle", "node.cpu_idle", "node.start_to_first_write.median"];
+
+const PRIMITIVES: [&str; 8] = [
+    "txn_1.p50",
+    "txn_128.per_s",
+    "watch.write_to_notify.p50",
+    "session.holder_killed.median",
+    "session.rss_each",
+    "watch.rss_each",
+    "lock.handover.holder_killed.median",
+    "lock.handover.holder_frozen.max",
+];

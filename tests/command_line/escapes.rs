@@ -1,21 +1,22 @@
 //! Tests of control characters in the output of the command line.
 
-use std::fs::File;
 use std::io::Read as _;
 
 use api::escaping::is_control;
-use nix::pty::openpty;
 use serde_json::Value;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{Running, TestCluster, command, tenure};
+use crate::support::{Running, Terminal, TestCluster, command, tenure};
 
 #[test]
 fn texts_of_clients_are_escaped_and_their_values_are_not() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
-    // Limits need a cluster version, which rises soon after the start.
-    cluster.until("the limit is set", || ask(&cluster, &["limit", "set", NAME, "--at-once", "1"]).status.success());
-    for args in [&["kv", "put", NAME, NAME][..], &["submit", NAME, "--queue"], &["submit", "tenure.echo", NAME]] {
+    for args in [
+        &["limit", "set", NAME, "--at-once", "1"][..],
+        &["kv", "put", NAME, NAME],
+        &["submit", NAME, "--queue"],
+        &["submit", "tenure.echo", NAME],
+    ] {
         let done = ask(&cluster, args);
         assert!(done.status.success(), "{args:?}: {}", err(&done));
     }
@@ -77,13 +78,13 @@ fn assert_escaped(text: &str) {
 /// Returns the text that a command sends to a terminal, with plain line breaks.
 fn on_terminal(cluster: &TestCluster, args: &[&str]) -> String {
     let context = tempfile::tempdir().expect("a temporary folder");
-    let terminal = openpty(None, None).expect("a terminal");
+    let mut terminal = Terminal::open();
     let nodes = cluster.processes.https().join(",");
-    let child = command(args, context.path()).env("TENURE_NODES", nodes).stdout(terminal.slave).spawn();
+    let child = command(args, context.path()).env("TENURE_NODES", nodes).stdout(terminal.command).spawn();
     let _running = Running(child.expect("the binary is there"));
     let mut text = Vec::new();
     // A terminal reports its end as an error.
-    let _ = File::from(terminal.master).read_to_end(&mut text);
+    let _ = terminal.user.read_to_end(&mut text);
     String::from_utf8_lossy(&text).replace("\r\n", "\n")
 }
 

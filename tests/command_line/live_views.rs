@@ -2,16 +2,14 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use nix::pty::openpty;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{Running, TestCluster, command};
+use crate::support::{Running, Terminal, TestCluster, command};
 
 /// A command with a terminal of its own.
 struct OnTerminal {
@@ -22,12 +20,12 @@ struct OnTerminal {
 
 impl OnTerminal {
     fn start(cluster: &TestCluster, args: &[&str]) -> Self {
-        let terminal = openpty(None, None).expect("a terminal");
-        let end = |fd: &OwnedFd| Stdio::from(fd.try_clone().expect("a descriptor"));
+        let terminal = Terminal::open();
+        let end = || Stdio::from(terminal.command.try_clone().expect("a descriptor"));
         let mut command = command(args, cluster.processes.folder());
-        command.env("TERM", "xterm").stdin(end(&terminal.slave)).stdout(end(&terminal.slave)).stderr(Stdio::null());
+        command.env("TERM", "xterm").stdin(end()).stdout(end()).stderr(Stdio::null());
         let running = Running(command.spawn().expect("the binary is there"));
-        let keys = File::from(terminal.master);
+        let keys = terminal.user;
         let (mut screen, shown) = (keys.try_clone().expect("a descriptor"), Arc::<Mutex<Vec<u8>>>::default());
         let written = shown.clone();
         std::thread::spawn(move || {

@@ -10,7 +10,7 @@ use api::types::{Document, Status, Task, TaskState};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::support::{BINARY, Running, TestCluster, Turn, command, tenure};
+use crate::support::{BINARY, Running, TestCluster, Turn, command, lan, tenure};
 
 /// Runs a command against a cluster.
 pub fn ask(cluster: &TestCluster, args: &[&str]) -> Output {
@@ -248,14 +248,7 @@ fn a_node_ends_well_when_its_terminal_is_closed() {
     for _ in 0..2 {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), Signal::SIGHUP).expect("it runs");
     }
-    let begin = std::time::Instant::now();
-    let ended = loop {
-        if let Some((status, log)) = cluster.processes.ended(0) {
-            break (status.to_string(), log);
-        }
-        assert!(begin.elapsed() < crate::support::PATIENCE, "it does not end");
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    };
+    let ended = cluster.until_ended(0);
     assert!(ended.0.contains("exit status: 0"), "{ended:?}");
 }
 
@@ -287,7 +280,7 @@ fn without_a_quorum_it_is_said_what_is_known_and_no_command_waits_beyond_its_tim
 
 #[test]
 fn a_command_has_as_long_to_end_as_its_session_allows() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::with(lan);
     let lock =
         |args: &[&str]| ask(&cluster, &[&["lock", "a"], args, &["--", "sh", "-c", "sleep 1.2; echo done"]].concat());
     let output = lock(&[]);
@@ -366,7 +359,7 @@ impl Watch {
 
 #[test]
 fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answers() {
-    let mut cluster = TestCluster::start();
+    let mut cluster = TestCluster::with(lan);
     let people = Watch::start(&cluster, "people", &[]);
     let program = Watch::start(&cluster, "program", &["-o", "json", "--timeout", "5s"]);
     people.until(&cluster, &["n3", "alive"]);

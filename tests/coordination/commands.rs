@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use serde_json::json;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{BINARY, Ledger, TestCluster, command, skipped};
+use crate::support::{BINARY, TestCluster, command, skipped};
 
 /// Starts a command against a cluster.
 fn start(cluster: &TestCluster, args: &[&str]) -> Child {
@@ -32,11 +32,10 @@ fn map(cluster: &TestCluster, args: &[&str], input: &[u8]) -> Output {
     child.wait_with_output().expect("it ends")
 }
 
-/// Waits until the process whose id is the last line of a ledger has ended.
-fn until_gone(cluster: &TestCluster, what: &str, pids: &Ledger) {
-    let line = pids.lines().pop().expect("the command has begun");
+/// Waits until the process with this id has ended.
+fn until_gone(cluster: &TestCluster, what: &str, pid: &str) {
     cluster.until(what, || {
-        let stat = std::fs::read_to_string(format!("/proc/{line}/stat")).unwrap_or_default();
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with('Z'))
     });
 }
@@ -45,8 +44,7 @@ fn until_gone(cluster: &TestCluster, what: &str, pids: &Ledger) {
 fn what_a_command_wrote_arrives_as_it_is_however_it_ended() {
     let cluster = TestCluster::start();
     let script = r#"printf 'caf\351 %s' "$0"; printf 'caf\351 why\n' >&2; case $0 in late) exec sleep 600;; *) exit "$0";; esac"#;
-    for (line, limit, said) in [("0", "1h", ""), ("3", "1h", "exit code 3"), ("late", "500ms", "timed out after 500ms")]
-    {
+    for (line, limit, said) in [("0", "1h", ""), ("3", "1h", "exit code 3"), ("late", "3s", "timed out after 3s")] {
         let args = ["-q", "map", "--retries=0", "--attempt-timeout", limit, "--", "sh", "-c", script];
         let output = map(&cluster, &args, line.as_bytes());
         assert_eq!(output.stdout, [b"caf\xe9 ", line.as_bytes()].concat());
@@ -106,7 +104,7 @@ fn a_command_ends_with_whoever_waits_for_it() {
         cluster.until("it has begun", || begun.lines().len() > count);
         signal(&child, end);
         child.wait().expect("it ends");
-        until_gone(&cluster, &format!("{args:?} got {end}"), &begun);
+        until_gone(&cluster, &format!("{args:?} got {end}"), &begun.lines()[count]);
     }
 
     // The reader of the pipe closes it, and the next output would come much later.
@@ -115,14 +113,14 @@ fn a_command_ends_with_whoever_waits_for_it() {
     cluster.until("it has begun", || begun.lines().len() > 4);
     drop(child.stdout.take());
     assert_eq!(child.wait().expect("it ends").code(), Some(141));
-    until_gone(&cluster, "nobody reads", &begun);
+    until_gone(&cluster, "nobody reads", &begun.lines()[4]);
 
     // If a node is killed, everything that its commands have started ends too.
     let id = cluster.submit_script(&script);
     cluster.until("it has begun", || begun.lines().len() > 5);
     let worker = cluster.worker_of(&id);
     cluster.processes.kill(worker);
-    until_gone(&cluster, "its node was killed", &Ledger::new(begun.path().to_owned()));
+    until_gone(&cluster, "its node was killed", &begun.lines()[5]);
     cancel(&cluster, &id);
 }
 

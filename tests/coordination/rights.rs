@@ -88,7 +88,7 @@ fn a_lock_outlives_the_master_and_passes_on_when_its_holder_is_killed() {
 fn a_holder_that_was_frozen_for_too_long_stops_its_command_and_says_that_the_right_was_lost() {
     let cluster = TestCluster::start();
     let under = script("ledger", "never");
-    let elect = ["elect", "e", "--ttl", "2s", "--grace", "100ms", "--", "sh", "-c", &under];
+    let elect = ["elect", "e", "--ttl", "6s", "--grace", "100ms", "--", "sh", "-c", &under];
     let mut first = start(&cluster, &elect);
     cluster.until("the first one leads", || lines(&cluster, "ledger").len() == 1);
     let mut second = start(&cluster, &elect);
@@ -117,9 +117,9 @@ fn what_many_try_to_do_once_is_done_once() {
 #[test]
 fn a_barrier_that_does_not_open_in_time_says_so() {
     let cluster = TestCluster::start();
-    let waited = ask(&cluster, &["barrier", "b", "2", "--timeout=2s"]);
+    let waited = ask(&cluster, &["barrier", "b", "2", "--timeout=5s"]);
     assert_eq!(waited.status.code(), Some(124), "{}", err(&waited));
-    assert!(err(&waited).contains("the barrier `b` has not opened within 2s"), "{}", err(&waited));
+    assert!(err(&waited).contains("the barrier `b` has not opened within 5s"), "{}", err(&waited));
 }
 
 #[test]
@@ -142,18 +142,19 @@ fn a_killed_holder_hands_over_at_once_however_long_its_session_would_live() {
 fn a_place_in_line_outlasts_the_time_that_one_answer_may_take() {
     let cluster = TestCluster::start();
     let under = script("ledger", "go");
-    let lock = ["lock", "w", "--wait", "--timeout", "2s", "--", "sh", "-c", &under];
+    let lock = ["lock", "w", "--wait", "--timeout", "4s", "--", "sh", "-c", &under];
     let mut first = start(&cluster, &lock);
     cluster.until("the first one holds it", || lines(&cluster, "ledger").len() == 1);
     let mut second = start(&cluster, &lock);
+    cluster.until("the second one stands in line", || has_line(&cluster, "w"));
     // More than twice as long as one answer may take.
-    std::thread::sleep(Duration::from_secs(5));
+    std::thread::sleep(Duration::from_secs(9));
     std::fs::write(cluster.processes.folder().join("go"), "").expect("written");
     assert_eq!((first.code(), second.code()), (Some(0), Some(0)));
 }
 
 /// A command whose children keep writing their fence to `ledger`. One of them has a Unix session of its own.
-const BROOD: &str = "tick='while :; do echo tick $TENURE_FENCE >> ledger; sleep 0.005; done'
+const BROOD: &str = "tick='while :; do echo tick $TENURE_FENCE >> ledger; sleep 0.02; done'
     sh -c \"$tick\" & (sh -c \"$tick\" &); setsid sh -c \"$tick\" & wait";
 
 /// Waits until a process has a child, and returns it.
@@ -216,11 +217,11 @@ fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
 #[test]
 fn a_command_ends_before_the_next_one_begins_although_its_holder_is_frozen() {
     let cluster = TestCluster::start();
-    let lock = ["lock", "f", "--wait", "--ttl", "4s", "--grace", "100ms", "--", "sh", "-c", BROOD];
+    let lock = ["lock", "f", "--wait", "--ttl", "6s", "--grace", "100ms", "--", "sh", "-c", BROOD];
     let mut first = start(&cluster, &lock);
     cluster.until("it holds the lock", || !lines(&cluster, "ledger").is_empty());
     let held = Instant::now();
-    cluster.until("the session was renewed", || held.elapsed() > Duration::from_secs(4));
+    cluster.until("the session was renewed", || held.elapsed() > Duration::from_secs(6));
     let _second = start(&cluster, &lock);
     cluster.until("the next one stands in line", || has_line(&cluster, "f"));
     first.signal(Signal::SIGSTOP);

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{ChildStdout, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use tenure::Lost;
@@ -91,8 +91,10 @@ fn a_session_outlives_the_node_that_carried_it_and_the_master() {
     let (master, epoch) = cluster.master_after(0);
     cluster.processes.kill(master);
     cluster.master_after(epoch);
-    let left = session.expires_in();
-    cluster.until("it is renewed through others", || session.expires_in() > left);
+    let end = Instant::now() + session.expires_in();
+    cluster.until("it is renewed through others", || {
+        Instant::now() + session.expires_in() > end + Duration::from_secs(1) && !session.is_lost()
+    });
     assert_eq!(cluster.sessions("roams").len(), 1);
     cluster.wait(session.close()).expect("it is closed");
     assert!(cluster.sessions("roams").is_empty());

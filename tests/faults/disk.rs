@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -11,7 +10,7 @@ use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
 
-use crate::support::{BINARY, TestCluster, Turn, skipped, tenure};
+use crate::support::{BINARY, TestCluster, Turn, skipped, tenure, write_script};
 
 #[test]
 fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
@@ -23,7 +22,7 @@ fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
         let key = format!("before-{number}");
         cluster.until("the write is acknowledged", || cluster.put(&key, ROTTING).is_ok());
     }
-    end(&mut cluster, place);
+    cluster.stop(place);
     let folder = cluster.processes.folder().join(cluster.processes.label(place));
     rot(&folder.join("tenure.redb"));
     cluster.processes.restart(place).expect("it starts again");
@@ -57,7 +56,7 @@ fn a_node_without_a_list_that_lost_its_log_founds_nothing_and_joins_the_others_a
             cluster.until("the write is acknowledged", || cluster.put(&format!("{harm}-{number}"), ROTTING).is_ok());
         }
         let before = id(&cluster).expect("it runs");
-        end(&mut cluster, place);
+        cluster.stop(place);
         if harm == "gone" {
             for file in ["tenure.redb", "tenure.journal"] {
                 fs::remove_file(folder.join(file)).expect("it is there");
@@ -133,16 +132,13 @@ fn with_small_disk(name: &str, mib: u32) -> Option<(TempDir, PathBuf)> {
         return None;
     }
     let tools = tempfile::tempdir().expect("a temporary folder");
-    let wrapper = tools.path().join("small-disk");
     // Each step replaces the process of the one before, so the node keeps its process id.
     let script = format!(
-        "#!/bin/sh\n\
-         case \"$1 $5\" in \"node \"*/{name}) mkdir -p \"$5\" && exec unshare -m sh -c \
+        "case \"$1 $5\" in \"node \"*/{name}) mkdir -p \"$5\" && exec unshare -m sh -c \
          'mount -t tmpfs -o size={mib}m tenure \"$0\" && exec \"$@\"' \"$5\" {BINARY} \"$@\";; esac\n\
-         exec {BINARY} \"$@\"\n"
+         exec {BINARY} \"$@\""
     );
-    fs::write(&wrapper, script).expect("it can be written");
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("it is ours");
+    let wrapper = write_script(tools.path(), &script);
     Some((tools, wrapper))
 }
 
@@ -238,14 +234,6 @@ fn the_files_of_tasks_give_way_to_the_log() {
     cluster.until("its progress has given way", || free() > 6 << 20);
     let log = fs::read_to_string(cluster.processes.log(0)).expect("it has a log");
     assert!(log.contains("short of space") && !log.contains("disk full"), "{log}");
-}
-
-/// Stops a node gracefully, and waits until it has ended.
-fn end(cluster: &mut TestCluster, place: usize) {
-    cluster.processes.ask_to_end(place);
-    while cluster.processes.is_alive(place) {
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
 }
 
 /// Flips a bit in every copy of the test value, because it is not known which one the log uses.

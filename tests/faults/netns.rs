@@ -17,11 +17,11 @@ use nix::sys::signal::Signal;
 use tenure::diagnostic::Diagnostic;
 
 use crate::coordination::sessions::witnessed;
-use crate::support::{BINARY, Clients, Running, TestCluster, put, skipped};
+use crate::support::{BINARY, Clients, Running, TestCluster, lan, put, sized, skipped};
 
 #[test]
 fn a_master_cut_off_acknowledges_nothing_and_follows_when_it_is_back() {
-    on_a_network_with(3, patient, |network, cluster| {
+    on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
         let (old, epoch) = cluster.master_after(0);
         clients.go_on(cluster, 60);
@@ -44,7 +44,7 @@ fn a_master_cut_off_acknowledges_nothing_and_follows_when_it_is_back() {
 
 #[test]
 fn a_follower_cut_off_burns_no_epoch_and_serves_again() {
-    on_a_network_with(3, patient, |network, cluster| {
+    on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
         let (master, epoch) = cluster.master_after(0);
         let follower = (master + 1) % 3;
@@ -76,7 +76,7 @@ fn a_master_whom_nobody_hears_is_replaced() {
 /// Cuts one direction of the master's connection. The other nodes elect a new master, and the old one acknowledges
 /// nothing.
 fn replaced_when(may_pass: fn(usize, usize, usize) -> bool) {
-    on_a_network_with(3, patient, |network, cluster| {
+    on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
         let (old, epoch) = cluster.master_after(0);
         clients.go_on(cluster, 60);
@@ -93,7 +93,7 @@ fn replaced_when(may_pass: fn(usize, usize, usize) -> bool) {
 
 #[test]
 fn two_halves_joined_by_one_node_go_on() {
-    on_a_network_with(5, patient, |network, cluster| {
+    on_a_network(5, |network, cluster| {
         let clients = Clients::start(cluster);
         let (master, epoch) = cluster.master_after(0);
         let joint = (master + 1) % 5;
@@ -114,7 +114,7 @@ fn two_halves_joined_by_one_node_go_on() {
 
 #[test]
 fn a_ring_of_five_of_which_each_hears_its_neighbours_goes_on() {
-    on_a_network_with(5, patient, |network, cluster| {
+    on_a_network(5, |network, cluster| {
         let clients = Clients::start(cluster);
         let (master, epoch) = cluster.master_after(0);
         clients.go_on(cluster, 60);
@@ -131,11 +131,11 @@ fn a_ring_of_five_of_which_each_hears_its_neighbours_goes_on() {
 
 #[test]
 fn a_fifth_of_all_packets_lost_costs_time_and_nothing_else() {
-    on_a_network(3, |network, cluster| {
+    on_a_network_with(3, lan, |network, cluster| {
         let clients = Clients::start(cluster);
         clients.go_on(cluster, 60);
         network.lose(20).expect("the rules are set");
-        clients.go_on(cluster, 200);
+        clients.go_on(cluster, sized(60, 200));
         network.lose(0).expect("the rules are set");
         cluster.until("all are ready", || (0..3).all(|place| cluster.is_ready(place)));
         clients.go_on(cluster, 60);
@@ -195,7 +195,7 @@ fn a_quorum_lost_and_regained_loses_nothing() {
 
 #[test]
 fn a_master_frozen_and_cut_off_meanwhile_wakes_up_as_a_follower() {
-    on_a_network_with(3, patient, |network, cluster| {
+    on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
         let (old, epoch) = cluster.master_after(0);
         clients.go_on(cluster, 60);
@@ -250,11 +250,6 @@ pub fn alone(cluster: &TestCluster, place: usize, key: &str) -> Result<(), Diagn
 fn presence(cluster: &TestCluster, at: usize, of: usize) -> Option<Presence> {
     let answer: Members = cluster.wait(cluster.processes.get(at, "/v1/members")).unwrap_or_default();
     answer.members.into_iter().find(|member| member.label == cluster.processes.label(of))?.state
-}
-
-/// Sets timeouts that a busy machine can keep, for tests in which the master must stay.
-fn patient(settings: &mut Settings) {
-    settings.profile = "wan".into();
 }
 
 /// Runs a test with a cluster on a network of its own, or prints why it was skipped.

@@ -1,17 +1,11 @@
 //! Tests with masters and workers that die, freeze and come back.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::types::{Counter, Delivery, Member, Members, NewTask, Task, TaskEventKind, TaskState};
 
-use crate::support::{TestCluster, shell};
-
-/// Starts a cluster with long timeouts. A busy machine then loses no worker, only a kill does. So attempts can be
-/// counted.
-fn patient_cluster() -> TestCluster {
-    TestCluster::with(|settings| settings.profile = "wan".into())
-}
+use crate::support::{TestCluster, comes_true, shell, sized};
 
 #[test]
 fn a_killed_master_loses_no_acknowledged_write() {
@@ -46,7 +40,7 @@ fn a_killed_master_loses_no_acknowledged_write() {
 
 #[test]
 fn a_task_survives_its_worker_that_dies_before_the_effect() {
-    let mut cluster = patient_cluster();
+    let mut cluster = TestCluster::start();
     let (started, effects) = (cluster.ledger("started"), cluster.ledger("effects"));
     let script = format!("{}; {}; {}", started.append("x"), effects.until_open(), effects.append("$TENURE_ATTEMPT"));
     let task = cluster.submit_script(&script);
@@ -65,7 +59,7 @@ const DIES: &str = "case $TENURE_ATTEMPT in *'#1') kill -9 $PPID; exec sleep 600
 
 #[test]
 fn a_worker_that_dies_between_work_and_report_did_it_twice_and_is_recorded_once() {
-    let mut cluster = patient_cluster();
+    let mut cluster = TestCluster::start();
     let work = cluster.ledger("work");
     let task = cluster.submit_script(&format!("{}; {DIES}", work.append("$TENURE_ONCE_KEY $TENURE_FENCE")));
     assert_eq!(cluster.ended(&task).state, TaskState::Done);
@@ -102,7 +96,7 @@ fn a_worker_that_dies_between_work_and_report_did_it_twice_and_is_recorded_once(
 
 #[test]
 fn a_task_that_may_run_once_is_lost_with_its_worker_and_never_runs_again() {
-    let mut cluster = patient_cluster();
+    let mut cluster = TestCluster::start();
     let work = cluster.ledger("work");
     let script = format!("{}; {DIES}", work.append("x"));
     let task = cluster.submit(NewTask { delivery: Some(Delivery::AtMostOnce), ..shell(&script) });
@@ -115,13 +109,11 @@ fn a_task_that_may_run_once_is_lost_with_its_worker_and_never_runs_again() {
 /// Waits until a node has died, and starts it again.
 fn revive(cluster: &mut TestCluster) {
     let mut dead = None;
-    let begin = std::time::Instant::now();
-    while dead.is_none() {
-        assert!(begin.elapsed() < crate::support::PATIENCE, "no node died");
+    comes_true(|| {
         dead = (0..cluster.processes.len()).find(|place| !cluster.processes.is_alive(*place));
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    cluster.processes.restart(dead.expect("waited for it")).expect("it starts again");
+        dead.is_some()
+    });
+    cluster.processes.restart(dead.expect("a node dies")).expect("it starts again");
     cluster.ready();
 }
 
@@ -157,10 +149,7 @@ fn a_node_on_which_every_command_fails_fails_no_task() {
 
 #[test]
 fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
-    let mut cluster = TestCluster::with(|settings| {
-        settings.profile = "wan".into();
-        settings.slots = 4;
-    });
+    let mut cluster = TestCluster::with(|settings| settings.slots = 4);
     let effects = cluster.ledger("effects");
     let script = format!("{}; {}", effects.until_open(), effects.append("$TENURE_TASK"));
     let mut innocent: Vec<String> = (0..6).map(|_| cluster.submit_script(&script)).collect();
@@ -168,15 +157,15 @@ fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
     innocent.extend((0..3).map(|_| cluster.submit_script(&script)));
     // While two nodes are dead, no node answers.
     let http = cluster.http().timeout(Duration::from_secs(1));
-    let begin = Instant::now();
-    while !cluster.wait(http.get::<Task>(format!("/v1/tasks/{killer}"))).is_ok_and(|task| task.is_final) {
-        assert!(begin.elapsed() < crate::support::PATIENCE, "the killer goes on");
+    let has_ended = comes_true(|| {
         for place in 0..cluster.processes.len() {
             if !cluster.processes.is_alive(place) {
                 cluster.processes.restart(place).expect("it starts again");
             }
         }
-    }
+        cluster.wait(http.get::<Task>(format!("/v1/tasks/{killer}"))).is_ok_and(|task| task.is_final)
+    });
+    assert!(has_ended, "the killer goes on");
     assert_eq!(cluster.task(&killer).state, TaskState::Failed);
     effects.open();
     for task in &innocent {
@@ -186,7 +175,7 @@ fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
 
 #[test]
 fn a_master_that_dies_while_it_runs_a_task_costs_one_more_attempt() {
-    let mut cluster = patient_cluster();
+    let mut cluster = TestCluster::start();
     let (started, effects) = (cluster.ledger("started"), cluster.ledger("effects"));
     let (master, epoch) = cluster.master_after(0);
     // Each node has one slot, so with three tasks one of them runs on the master.
@@ -217,7 +206,7 @@ fn a_master_paused_beyond_its_lease_is_replaced_and_its_late_result_refused() {
     cluster.until("the master draws a frame", || {
         let views: Vec<Task> = tasks.iter().map(|task| cluster.task(task)).collect();
         if views.iter().all(|view| view.is_final) {
-            tasks.extend((5..13).map(|frame| cluster.submit(NewTask::new("tenure.render", &frame))));
+            tasks.extend((5..sized(9, 13)).map(|frame| cluster.submit(NewTask::new("tenure.render", &frame))));
         }
         held = views.into_iter().find(|view| view.state == TaskState::Assigned && view.node.as_ref() == Some(&node));
         held.is_some()
@@ -247,7 +236,7 @@ fn a_master_paused_beyond_its_lease_is_replaced_and_its_late_result_refused() {
 
 #[test]
 fn nothing_acknowledged_is_lost_when_all_are_killed_and_started_again() {
-    let mut cluster = patient_cluster();
+    let mut cluster = TestCluster::start();
     let effects = cluster.ledger("effects");
     let keys: Vec<String> = (0..30).map(|number| format!("key-{number}")).collect();
     for key in &keys {

@@ -1,11 +1,11 @@
 //! Test with clients that use keys, tasks and locks while masters die. Their observations must be linearizable: one
 //! register per key, one task per id and one lock per name could have given the same answers.
 
-use crate::support::{Clients, Lockers, Submitters, TestCluster};
+use crate::support::{Clients, Lockers, Submitters, TestCluster, lan};
 
 #[test]
 fn what_clients_see_of_keys_tasks_and_locks_while_masters_die_is_linearizable() {
-    let mut cluster = TestCluster::start();
+    let mut cluster = TestCluster::with(lan);
     let clients = Clients::start(&cluster);
     let submitters = Submitters::start(&cluster);
     let lockers = Lockers::start(&cluster);

@@ -6,7 +6,7 @@ use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use api::types::Right;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, raise};
 use tenure::kv::{KeyEnd, WatchEvent, put};
 use tenure::prelude::*;
 
@@ -44,6 +44,11 @@ impl Owner {
         found.unwrap_or_else(|| panic!("the owner never said {word}"))
     }
 
+    /// Tells the process to stop itself between two lines of work. A signal from outside could meet it within one.
+    fn freeze(&mut self) {
+        self.orders.write_all(b"freeze\n").expect("it listens");
+    }
+
     /// Tells the process to close its session and end.
     fn close(&mut self) {
         self.orders.write_all(b"close\n").expect("it listens");
@@ -73,12 +78,19 @@ fn a_process_that_owns_all_there_is() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let (sender, told_to_close) = tokio::sync::oneshot::channel();
+        let (sender, mut orders) = tokio::sync::mpsc::unbounded_channel();
         // This needs a thread of its own. The process cannot end before the threads of the runtime.
-        std::thread::spawn(|| sender.send(std::io::stdin().read_line(&mut String::new())));
+        std::thread::spawn(move || {
+            std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+        });
+        let told_to_close = async {
+            while orders.recv().await.is_some_and(|order| order == "freeze") {
+                raise(Signal::SIGSTOP).expect("it is a signal");
+            }
+        };
         tokio::select! {
             why = lock.run(work) => println!("\nlost {}", why.expect_err("the work has no end")),
-            _ = told_to_close => return session.close().await.expect("it is closed"),
+            () = told_to_close => return session.close().await.expect("it is closed"),
         }
         let late = client.kv().put("owned/late", "1").ephemeral(&session).await;
         println!("\nkey {:?}", late.expect_err("the session is over"));
@@ -177,8 +189,7 @@ fn a_process_that_was_frozen_for_too_long_knows_before_it_works_on() {
     let mut owner = Owner::start(&cluster, &ledger, Duration::from_secs(6));
     let heir = Heir::stand_in_line(&cluster, &owner);
     cluster.until("it works", || ledger.lines().len() > 3);
-    owner.process.signal(Signal::SIGSTOP);
-    // The process may have been frozen in the middle of a line. The ledger returns only complete lines.
+    owner.freeze();
     heir.inherit(&cluster, &owner);
     let before = ledger.lines();
     owner.process.signal(Signal::SIGCONT);

@@ -9,7 +9,7 @@ use crate::support::{BINARY, Turn};
 
 #[test]
 fn every_example_runs_to_its_end() {
-    let _turn = Turn::take();
+    let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");
     // All run at once, because each of them mostly waits.
     let programs: Vec<Program> = names().into_iter().map(|name| Program::start(name, home.path())).collect();
@@ -29,7 +29,7 @@ struct Program {
 
 impl Program {
     fn start(name: String, home: &Path) -> Self {
-        let (program, told) = (binary(&name), home.join(&name));
+        let (program, told) = (example(&name), home.join(&name));
         let file = File::create(&told).expect("a file for what it says");
         let both = (file.try_clone().expect("the same file"), file);
         let mut command = Command::new(&program);
@@ -76,7 +76,7 @@ fn names() -> Vec<String> {
 }
 
 /// Returns the path of an example, which is next to the binary.
-fn binary(name: &str) -> PathBuf {
+pub fn example(name: &str) -> PathBuf {
     Path::new(BINARY).with_file_name("examples").join(name)
 }
 

@@ -1,5 +1,5 @@
 //! Crates outside of the workspace, like those of applications. They use the dependencies that the workspace has
-//! already built.
+//! already built. Cargo builds Tenure's own crates again for them, so only tests of the full size have such crates.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -41,6 +41,14 @@ impl Crate {
         std::fs::write(self.0.join(file), text).expect("the crate is ours");
     }
 
+    /// Runs a command of cargo that builds the crate. Tenure has the same features as in the workspace, because other
+    /// features would build many dependencies again.
+    #[track_caller]
+    pub fn build(&self, verb: &str, args: &[&str]) -> Output {
+        let features = if cfg!(feature = "otel") { "--features=tenure/otel" } else { "--features=" };
+        self.cargo(&[&[verb, "--offline", "--quiet", features], args].concat())
+    }
+
     /// Runs cargo in the crate. It must succeed.
     #[track_caller]
     pub fn cargo(&self, args: &[&str]) -> Output {
@@ -65,7 +73,7 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Returns the dev profile of the workspace, without the settings for its own packages.
+/// Returns the dev profile of the workspace.
 fn profile(manifest: &str) -> String {
     let sections = manifest.split_inclusive('\n').fold(Vec::new(), |mut sections: Vec<String>, line| {
         if line.starts_with('[') {
@@ -76,7 +84,5 @@ fn profile(manifest: &str) -> String {
         }
         sections
     });
-    let is_meant =
-        |section: &&String| section.starts_with("[profile.dev") && !section.starts_with("[profile.dev.package.tenure");
-    sections.iter().filter(is_meant).cloned().collect()
+    sections.into_iter().filter(|section| section.starts_with("[profile.dev")).collect()
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::types::{NewTask, Role, TaskEventKind, TaskState};
 
-use crate::support::{Clients, Ledger, Running, TestCluster};
+use crate::support::{Clients, Ledger, Running, TestCluster, number_from, sized};
 
 /// Pauses a node for the time `still` and then lets it run for `at_work`, until all nodes answer. Returns the time from
 /// the pause to the last answer. On a busy machine it is longer than the two together.
@@ -59,13 +59,13 @@ fn assigned(cluster: &TestCluster, task: &str) -> Vec<String> {
 fn a_master_that_is_slow_but_keeps_its_time_is_not_suspected_and_nothing_runs_twice() {
     // The master is paused for 400 ms again and again, and the processors are busy. That is below the timeout of two
     // seconds in this profile. Together with a slow disk it can be enough for the master to hand over by itself.
-    let mut cluster = TestCluster::with(|settings| settings.profile = "wan".into());
+    let mut cluster = TestCluster::heavy(|_| {});
     let started = cluster.ledger("started");
     let (master, epoch) = cluster.master_after(0);
     let clients = Clients::start(&cluster);
     let _burning = burn();
     let tasks = submit_tasks(&cluster, &started, 20);
-    let seconds = std::env::var("TENURE_OVERLOAD_S").map_or(10, |text| text.parse().expect("a number of seconds"));
+    let seconds = number_from("TENURE_OVERLOAD_S", sized(3, 10));
     let mut longest = Duration::ZERO;
     for _ in 0..seconds * 2 {
         let (still, at_work) = (Duration::from_millis(400), Duration::from_millis(100));
@@ -86,7 +86,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_slow_master_hands_over_by_itself_before_it_is_suspected() {
-    let mut cluster = TestCluster::with(|settings| settings.profile = "wan".into());
+    let mut cluster = TestCluster::start();
     let clients = Clients::start(&cluster);
     clients.go_on(&cluster, 60);
     let (mut old, mut epoch) = cluster.master_after(0);
@@ -111,7 +111,7 @@ fn a_slow_master_hands_over_by_itself_before_it_is_suspected() {
 
 #[test]
 fn a_master_that_wakes_up_in_an_epoch_that_is_over_neither_writes_nor_dispatches() {
-    let mut cluster = TestCluster::with(|settings| settings.profile = "wan".into());
+    let mut cluster = TestCluster::start();
     let started = cluster.ledger("started");
     let (old, epoch) = cluster.master_after(0);
     let clients = Clients::start(&cluster);

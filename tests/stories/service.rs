@@ -6,31 +6,42 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use lab::processes::reserve_ports;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tenure::{Client, Error, TaskSpec};
 
+use super::examples::example;
 use super::outside::{Crate, target};
-use crate::support::Turn;
+use crate::support::{Turn, is_long, runtime};
 
 #[test]
 fn a_service_loses_a_copy_and_no_job() {
-    let _turn = Turn::take();
+    let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");
-    Crate::copy(home.path(), "examples/service").cargo(&["build", "--offline", "--quiet"]);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(story(home.path()));
+    runtime().block_on(story(&program(home.path()), home.path()));
 }
 
-async fn story(home: &Path) {
-    let addresses = free_addresses();
-    let mut copies: Vec<Service> = (0..3).map(|place| Service::start(home, place, &addresses)).collect();
-    let client = Client::connect("thumbnails", &addresses).await.expect("the addresses make sense");
+/// Returns the program of the service. The full test builds it as a crate of its own, and the quick one takes the
+/// example that the workspace builds from the same file.
+fn program(home: &Path) -> PathBuf {
+    if is_long() {
+        Crate::copy(home, "examples/service").build("build", &[]);
+        target().join("debug/thumbnails")
+    } else {
+        example("thumbnails")
+    }
+}
+
+async fn story(program: &Path, home: &Path) {
+    let ports = reserve_ports(3).expect("there are free ports");
+    let addresses: Vec<String> = ports.iter().map(|port| port.address.to_string()).collect();
+    let mut copies: Vec<Service> = (0..3).map(|place| Service::start(program, home, place, &addresses)).collect();
+    let client = Client::connect("thumbnails", &addresses).await.expect("the addresses make sense").timeout(PATIENCE);
 
     until("all copies run and follow the size", async || {
         client.kv().put("config/size", "256").await?;
@@ -85,15 +96,15 @@ async fn story(home: &Path) {
 struct Service {
     name: String,
     child: Child,
-    told: std::path::PathBuf,
+    told: PathBuf,
 }
 
 impl Service {
-    fn start(home: &Path, place: usize, addresses: &[String]) -> Self {
+    fn start(program: &Path, home: &Path, place: usize, addresses: &[String]) -> Self {
         let name = format!("copy-{place}");
         let told = home.join(&name);
         let file = File::create(&told).expect("a file for what it says");
-        let child = Command::new(target().join("debug/thumbnails"))
+        let child = Command::new(program)
             .arg(place.to_string())
             .args(addresses)
             .current_dir(home)
@@ -143,12 +154,6 @@ async fn until(what: &str, is_so: impl AsyncFn() -> Result<bool, Error>) {
         assert!(begin.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}, but {answer:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-}
-
-/// Returns three addresses at which no process listens.
-fn free_addresses() -> Vec<String> {
-    let held: Vec<TcpListener> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    held.iter().map(|listener| listener.local_addr().expect("it is bound").to_string()).collect()
 }
 
 const JOBS: u32 = 200;

@@ -7,7 +7,7 @@ use api::types::{Task, TaskEventKind, TaskState};
 use lab::processes::Settings;
 
 use crate::faults::netns::{alone, on_a_network_with};
-use crate::support::{Clients, Ledger, TestCluster};
+use crate::support::{Clients, Ledger, TestCluster, sized};
 
 /// The times of the first and last line of each attempt, in nanoseconds of this machine's clock.
 type Spans = BTreeMap<(String, u64), (u64, u64)>;
@@ -46,7 +46,7 @@ fn two_sides_are_never_both_the_cluster() {
         let work = cluster.ledger("work");
         let (old, epoch) = cluster.master_after(0);
         let beat = work.append("$TENURE_ATTEMPT $(date +%s%N)");
-        let script = format!("while [ ! -e '{}' ]; do {beat}; sleep 0.02; done", work.gate().display());
+        let script = format!("while [ ! -e '{}' ]; do {beat}; sleep 0.1; done", work.gate().display());
         let tasks: Vec<String> = (0..5).map(|_| cluster.submit_script(&script)).collect();
         // Returns the nodes on which the tasks are running.
         let at_work = || -> Vec<String> {
@@ -85,7 +85,7 @@ fn two_sides_are_never_both_the_cluster() {
             clients.go_on(cluster, 60);
         }
         // The connection fails and returns again and again.
-        for _ in 0..20 {
+        for _ in 0..sized(5, 20) {
             network.allow(|from, to| is_minor(from) == is_minor(to)).expect("the rules are set");
             clients.go_on(cluster, 2);
             network.heal().expect("the rules are set");

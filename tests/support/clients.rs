@@ -15,7 +15,7 @@ use protocol::state::Expect;
 use tenure::diagnostic::{Code, Diagnostic};
 use tokio::task::JoinHandle;
 
-use super::TestCluster;
+use super::{TestCluster, sized};
 
 /// Running clients. Each asks another node first.
 pub struct Clients {
@@ -124,7 +124,7 @@ async fn drive(cluster: Cluster, clock: &Clock, seed: u64) -> Notes {
             notes.push((key, Timed { begin, end: is_known.then_some(end), act }));
         }
         // The pause keeps the history short.
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(Duration::from_millis(sized(40, 5))).await;
     }
     notes
 }
@@ -196,5 +196,3 @@ const CLIENTS: usize = 4;
 const KEYS: usize = 8;
 
 const TRY: Duration = Duration::from_secs(2);
-
-const PAUSE: Duration = Duration::from_millis(5);

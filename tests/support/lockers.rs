@@ -30,14 +30,20 @@ struct Shared {
     begin: Instant,
     /// Number of claims whose id no client was told.
     unnamed: AtomicU64,
+    /// Number of grants that a client was told.
+    grants: AtomicU64,
     is_over: AtomicBool,
 }
 
 impl Lockers {
     /// Starts the clients.
     pub fn start(cluster: &TestCluster) -> Self {
-        let shared =
-            Arc::new(Shared { begin: Instant::now(), unnamed: AtomicU64::new(0), is_over: AtomicBool::new(false) });
+        let shared = Arc::new(Shared {
+            begin: Instant::now(),
+            unnamed: AtomicU64::new(0),
+            grants: AtomicU64::new(0),
+            is_over: AtomicBool::new(false),
+        });
         let clients = (0..)
             .zip(cluster.spread(CLIENTS))
             .map(|(client, nodes)| {
@@ -48,8 +54,9 @@ impl Lockers {
         Self { shared, clients }
     }
 
-    /// Stops the clients and checks their records.
+    /// Waits until the clients have got enough grants. Then stops them and checks their records.
     pub fn check(self, cluster: &TestCluster) {
+        cluster.until("locks are granted", || self.shared.grants.load(Ordering::SeqCst) > 20);
         self.shared.is_over.store(true, Ordering::SeqCst);
         let mut history = History::default();
         for client in self.clients {
@@ -57,10 +64,8 @@ impl Lockers {
                 history.add(lock, act);
             }
         }
-        let acts = || history.iter().flat_map(|(_, acts)| acts);
-        let grants = acts().filter(|act| act.end.is_some() && matches!(act.act, LockAct::Grant { .. })).count();
-        eprintln!("{grants} grants, {} acts of unknown outcome", acts().filter(|act| act.end.is_none()).count());
-        assert!(grants > 20, "locks were granted");
+        let unknown = history.iter().flat_map(|(_, acts)| acts).filter(|act| act.end.is_none()).count();
+        eprintln!("{} grants, {unknown} acts of unknown outcome", self.shared.grants.load(Ordering::SeqCst));
         assert_eq!(history.check(Lock::of), Ok(0), "every lock has an order");
     }
 }
@@ -128,6 +133,7 @@ async fn hold(
         notes.push((lock, Timed { begin, end: None, act: LockAct::End(claim) }));
         return false;
     };
+    shared.grants.fetch_add(1, Ordering::SeqCst);
     let act = LockAct::Grant { claim, fence: Some(fence), is_shared };
     notes.push((lock, Timed { begin, end: Some(shared.now()), act }));
     tokio::time::sleep(PAUSE).await;

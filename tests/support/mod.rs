@@ -1,18 +1,20 @@
 //! A cluster for tests with faults, and the tools that check what happened to it.
 
 mod clients;
+mod files;
 mod first_release;
 mod ledger;
 mod lockers;
+mod size;
 pub mod sockets;
 mod submitters;
+mod turn;
 mod writer;
 
 use std::future::Future;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
@@ -20,16 +22,20 @@ use api::types::{
     NewSession, NewTask, NewTasks, OpenedSession, RecordedTasks, Role, Session, Sessions, Status, Task, TaskEventKind,
     TaskState,
 };
-pub use clients::Clients;
-pub use first_release::FirstRelease;
 use lab::processes::{Processes, Settings, StartError};
-pub use ledger::Ledger;
-pub use lockers::Lockers;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-pub use submitters::Submitters;
 use tenure::builtin::exec::{self, Exec};
 use tenure::diagnostic::Diagnostic;
+
+pub use clients::Clients;
+pub use files::{Terminal, write_script};
+pub use first_release::FirstRelease;
+pub use ledger::Ledger;
+pub use lockers::Lockers;
+pub use size::{is_long, number_from, sized};
+pub use submitters::Submitters;
+pub use turn::Turn;
 pub use writer::Writer;
 
 /// A running cluster, normally of three nodes. It is stopped and removed when it is dropped.
@@ -42,42 +48,43 @@ pub struct TestCluster {
     _turn: Turn,
 }
 
-/// The permission to run processes. One test at a time has it.
-pub struct Turn(#[allow(dead_code, reason = "held, not read")] MutexGuard<'static, ()>);
-
-impl Turn {
-    /// Waits for the permission.
-    pub fn take() -> Self {
-        static TURN: Mutex<()> = Mutex::new(());
-        // A failed test leaves nothing that could disturb the next one, so a poisoned lock is accepted.
-        Self(TURN.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
 impl TestCluster {
-    /// Starts three nodes with one slot each and waits until they are ready.
+    /// Starts three nodes with one slot each and waits until they are ready and have the newest cluster version.
     pub fn start() -> Self {
         Self::with(|_| {})
     }
 
     /// Does the same with other settings.
     pub fn with(change: impl FnOnce(&mut Settings)) -> Self {
-        Self::begin(change, |runtime, settings| runtime.block_on(Processes::start(settings, PATIENCE)))
+        Self::ready_in(Turn::take(), change)
+    }
+
+    /// Does the same for a test whose load keeps two processors busy.
+    pub fn heavy(change: impl FnOnce(&mut Settings)) -> Self {
+        Self::ready_in(Turn::take_heavy(), change)
     }
 
     /// Starts three nodes and does not wait for them.
     pub fn unready(change: impl FnOnce(&mut Settings)) -> Self {
-        Self::begin(change, |_, settings| Processes::spawn(settings))
+        Self::begin(Turn::take(), change, |_, settings| Processes::spawn(settings))
+    }
+
+    fn ready_in(turn: Turn, change: impl FnOnce(&mut Settings)) -> Self {
+        let cluster =
+            Self::begin(turn, change, |runtime, settings| runtime.block_on(Processes::start(settings, PATIENCE)));
+        assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the version does not rise\n{}", cluster.logs());
+        cluster
     }
 
     fn begin(
+        turn: Turn,
         change: impl FnOnce(&mut Settings),
         start: impl FnOnce(&tokio::runtime::Runtime, Settings) -> Result<Processes, StartError>,
     ) -> Self {
-        let turn = Turn::take();
         let mut settings = Settings::new("test", 3).expect("the test's program has a path");
         settings.program = BINARY.into();
         settings.allow_exec = true;
+        settings.profile = "wan".into();
         change(&mut settings);
         let runtime = runtime();
         let processes = start(&runtime, settings).unwrap_or_else(|error| panic!("{error:#?}"));
@@ -208,12 +215,26 @@ impl TestCluster {
     }
 
     /// Waits until a condition is true.
-    pub fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
-        let begin = Instant::now();
-        while !is_so() {
-            assert!(begin.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}\n{}", self.logs());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+    #[track_caller]
+    pub fn until(&self, what: &str, is_so: impl FnMut() -> bool) {
+        assert!(comes_true(is_so), "{what}: not within {PATIENCE:?}\n{}", self.logs());
+    }
+
+    /// Waits until the process of a node has ended, and returns its exit status and its last lines.
+    #[track_caller]
+    pub fn until_ended(&mut self, place: usize) -> (String, Vec<String>) {
+        comes_true(|| !self.processes.is_alive(place));
+        let Some(ended) = self.processes.ended(place) else { panic!("n{} does not end\n{}", place + 1, self.logs()) };
+        ended
+    }
+
+    /// Stops a node as a service manager does. It must end without an error.
+    #[track_caller]
+    pub fn stop(&mut self, place: usize) {
+        self.processes.ask_to_end(place);
+        let (status, log) = self.until_ended(place);
+        assert_eq!(status, "exit status: 0", "{log:#?}");
+        self.processes.kill(place);
     }
 
     /// Writes a key. An error tells if the write may have been done.
@@ -228,7 +249,7 @@ impl TestCluster {
     }
 
     pub fn get(&self, key: &str) -> Option<String> {
-        let cluster = self.http().timeout(PATIENCE).patient();
+        let cluster = self.http().patient();
         match self.wait(cluster.send(Request::get(format!("/v1/kv/{key}")))) {
             Ok(reply) => Some(String::from_utf8(reply.body.to_vec()).expect("only text is written")),
             Err(error) if error.code.exit() == 5 => None,
@@ -253,8 +274,9 @@ impl TestCluster {
         })
     }
 
+    /// Returns a client that fails at once if no node listens.
     pub fn http(&self) -> Cluster {
-        Cluster::new(self.processes.https())
+        Cluster::new(self.processes.https()).timeout(PATIENCE)
     }
 
     /// Returns the last log lines of all nodes, for the message of a failed test.
@@ -271,6 +293,24 @@ impl TestCluster {
         }
         text
     }
+}
+
+/// Selects the short timeouts of the default profile, for a test that waits for them or wants many elections.
+pub fn lan(settings: &mut Settings) {
+    settings.profile = "lan".into();
+}
+
+/// Waits until a condition is true. Returns false if that takes longer than [`PATIENCE`].
+pub fn comes_true(mut is_so: impl FnMut() -> bool) -> bool {
+    let begin = Instant::now();
+    while !is_so() {
+        if begin.elapsed() > PATIENCE {
+            return false;
+        }
+        // A check costs processor time, which the other tests need. So a long wait checks less often.
+        std::thread::sleep((begin.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(200)));
+    }
+    true
 }
 
 /// Reports that a test or a part of it is left out. The test harness hides `println!` of tests that pass, but not this.
@@ -310,11 +350,7 @@ impl Running {
     pub fn dev(args: &[&str], context: &Path) -> Self {
         let dev = command(&[&["dev"], args].concat(), context).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let dev = Self(dev.expect("the binary is there"));
-        let begin = Instant::now();
-        while !has_context(context) {
-            assert!(begin.elapsed() < PATIENCE, "it does not become ready");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        assert!(comes_true(|| has_context(context)), "it does not become ready");
         dev
     }
 

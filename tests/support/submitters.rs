@@ -16,7 +16,7 @@ use tenure::builtin::exec::Report;
 use tenure::diagnostic::{Code, Diagnostic};
 use tokio::task::JoinHandle;
 
-use super::{Ledger, TestCluster, shell};
+use super::{Ledger, TestCluster, shell, sized};
 
 /// Running clients. Each asks another node first.
 pub struct Submitters {
@@ -28,6 +28,8 @@ pub struct Submitters {
 struct Shared {
     begin: Instant,
     tokens: AtomicU64,
+    /// Number of submissions that were acknowledged.
+    recorded: AtomicU64,
     starts: Ledger,
     is_over: AtomicBool,
 }
@@ -48,6 +50,7 @@ impl Submitters {
         let shared = Arc::new(Shared {
             begin: Instant::now(),
             tokens: AtomicU64::new(1),
+            recorded: AtomicU64::new(0),
             starts: cluster.ledger("starts"),
             is_over: AtomicBool::new(false),
         });
@@ -61,8 +64,9 @@ impl Submitters {
         Self { shared, clients }
     }
 
-    /// Stops the clients, waits for all acknowledged tasks, and checks the records.
+    /// Stops the clients when they have submitted enough, waits for all acknowledged tasks, and checks the records.
     pub fn check(self, cluster: &TestCluster) {
+        cluster.until("tasks are submitted", || self.shared.recorded.load(Ordering::SeqCst) > 10);
         self.shared.is_over.store(true, Ordering::SeqCst);
         let (mut history, mut doubtful, mut tasks) = (History::default(), BTreeMap::new(), Vec::new());
         for client in self.clients {
@@ -71,7 +75,6 @@ impl Submitters {
             doubtful.extend(notes.doubtful);
             tasks.extend(notes.tasks);
         }
-        assert!(tasks.len() > 10, "tasks were submitted");
         eprintln!("{} tasks, {} submissions of unknown outcome", tasks.len(), doubtful.len());
         for task in tasks {
             let begin = self.shared.now();
@@ -109,7 +112,7 @@ async fn drive(cluster: Cluster, shared: &Shared) -> Notes {
             _ => submit(&cluster, shared, step % 2 == 0, &mut notes).await,
         }
         // The pause lets the nodes keep up.
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(Duration::from_millis(sized(150, 50))).await;
     }
     notes
 }
@@ -126,6 +129,7 @@ async fn submit(cluster: &Cluster, shared: &Shared, is_once: bool, notes: &mut N
     let act = TaskAct::Submit(if is_once { Delivery::AtMostOnce } else { Delivery::AtLeastOnce });
     match answer.map(|reply| reply.json::<Recorded>()) {
         Ok(Ok(recorded)) => {
+            shared.recorded.fetch_add(1, Ordering::SeqCst);
             notes.tasks.push(recorded.id.clone());
             notes.acts.push((recorded.id, Timed { begin, end: Some(end), act }));
         }
@@ -187,5 +191,3 @@ fn parse_start(line: &str) -> Option<(u64, String, TaskAct)> {
 const CLIENTS: usize = 3;
 
 const TRY: Duration = Duration::from_secs(2);
-
-const PAUSE: Duration = Duration::from_millis(50);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::client::Request;
 use futures_util::{StreamExt as _, stream};
 
-use super::{PATIENCE, TestCluster, put};
+use super::{TestCluster, is_long, put};
 
 /// Writes numbered keys, one after another, until it is stopped.
 pub struct Writer {
@@ -31,7 +31,7 @@ impl Writer {
         let (is_over, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (over, count) = (Arc::clone(&is_over), Arc::clone(&acknowledged));
         // Writing the same value again does no harm. An acknowledged write only has to be there.
-        let http = cluster.http().timeout(Duration::from_secs(20)).patient();
+        let http = cluster.http().patient();
         let task = cluster.spawn(async move {
             let (mut written, mut last) = (Written::default(), Instant::now());
             while !over.load(Ordering::SeqCst) {
@@ -44,6 +44,9 @@ impl Writer {
                         last = Instant::now();
                     }
                     Err(error) => written.errors.push(format!("{error:?}")),
+                }
+                if !is_long() {
+                    tokio::time::sleep(QUICK_PAUSE).await;
                 }
             }
             written
@@ -69,7 +72,7 @@ impl Writer {
         let written = cluster.wait(task).expect("it ends");
         let count = acknowledged.load(Ordering::SeqCst);
         assert!(count > 0, "something was acknowledged");
-        let http = cluster.http().timeout(PATIENCE).patient();
+        let http = cluster.http().patient();
         let read = async |number: u64| {
             let key = format!("load-{number}");
             let reply = http.send(Request::get(format!("/v1/kv/{key}"))).await;
@@ -80,6 +83,9 @@ impl Writer {
         written
     }
 }
+
+/// Pause between two writes of a quick test. It leaves processor time to the other tests.
+const QUICK_PAUSE: Duration = Duration::from_millis(15);
 
 /// Number of keys that are read at a time.
 const READERS: usize = 8;

@@ -1,20 +1,15 @@
 //! Tests of the commands for clusters with many waiting tasks: the quota, and the removal of tasks.
 
 use futures_util::future::join_all;
-use protocol::version::Version;
 use serde_json::Value;
 use tenure::{Error, Purge, TaskSpec};
 
 use crate::command_line::{ask, err, out};
-use crate::support::{PATIENCE, TestCluster};
+use crate::support::{TestCluster, sized};
 
 #[test]
 fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
     let cluster = TestCluster::start();
-    let has_risen =
-        |place| cluster.status(place).is_some_and(|status| status.version >= Some(Version::LARGE_BACKLOG.0));
-    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
-
     let shown = out(&ask(&cluster, &["quota"]));
     assert!(shown.contains("512.0 MiB") && shown.contains("448.0 MiB"), "{shown}");
     assert_eq!(out(&ask(&cluster, &["quota", "1GiB", "-o", "name"])), "1073741824");
@@ -47,14 +42,13 @@ fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
 
 #[test]
 fn a_long_list_is_recorded_in_parts_until_the_cluster_is_full() {
-    let cluster = TestCluster::with(|settings| settings.profile = "wan".into());
-    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the cluster version does not rise");
-    let (library, before) = (cluster.library().timeout(PATIENCE), cluster.master_after(0));
+    let cluster = TestCluster::heavy(|_| {});
+    let (library, before) = (cluster.library(), cluster.master_after(0));
     // No node runs tasks of this kind.
     let tasks = |count, size| vec![TaskSpec::new("later", vec![b'x'; size]); count];
     let recorded = cluster.wait(library.submit_all(tasks(10_000, 10))).expect("there is room");
     assert!(recorded.len() == 10_000 && recorded.is_sorted_by_key(|one| one.task));
-    let single = (0..5_000).map(|_| library.submit_raw("later", "").into_future());
+    let single = (0..sized(1_500, 5_000)).map(|_| library.submit_raw("later", "").into_future());
     assert!(cluster.wait(join_all(single)).iter().all(Result::is_ok));
     assert_eq!(cluster.master_after(0), before, "the submissions caused no election");
 

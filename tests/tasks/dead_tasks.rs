@@ -1,7 +1,6 @@
 //! Tests of `tenure task dead` and `tenure explain`.
 
 use api::types::{NewTask, TaskState};
-use protocol::version::Version;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, shell};
@@ -9,10 +8,6 @@ use crate::support::{TestCluster, shell};
 #[test]
 fn a_task_that_failed_is_explained_and_succeeds_when_it_is_replayed() {
     let mut cluster = TestCluster::start();
-    let has_risen =
-        |place| cluster.status(place).is_some_and(|status| status.version >= Some(Version::LARGE_BACKLOG.0));
-    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
-
     let needs = [("gpu".to_owned(), "1".to_owned())].into();
     let waiting = cluster.submit(NewTask { needs, ..shell("true") });
     let why = out(&ask(&cluster, &["explain", &waiting]));

@@ -21,15 +21,18 @@ use serde_json::json;
 use tokio::time::interval;
 
 use crate::command_line::{ask, err};
-use crate::support::{PATIENCE, Running, TestCluster, command, shell};
+use crate::support::{Running, TestCluster, command, lan, number_from, shell, sized};
 use crate::tasks::limits::most_at_once;
 
 #[test]
 fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers_die() {
-    let seed = std::env::var("TENURE_LIFE_SEED").map_or(1, |text| text.parse().expect("a number"));
+    let seed = number_from("TENURE_LIFE_SEED", 1);
     println!("TENURE_LIFE_SEED={seed}");
     let mut random = SmallRng::seed_from_u64(seed);
-    let mut cluster = start("lan");
+    let mut cluster = TestCluster::heavy(|settings| {
+        lan(settings);
+        settings.slots = SLOTS;
+    });
     succeed(&cluster, &["limit", "set", "few", "--at-once", "3", "--per-second", &STARTS.to_string()]);
     let tick = format!("{} > \"$TENURE_EFFECTS\"", add("ticks"));
     let every = ["schedule", "add", "tick", "--every", "1s", "--overlap", "parallel", "--missed", "all"];
@@ -38,11 +41,13 @@ fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers
     let context = tempfile::tempdir().expect("a temporary folder");
     let mut worker = start_worker(&cluster, context.path());
     let mut tasks = BTreeMap::new();
-    for round in 0..ROUNDS {
-        let new: Vec<NewTask> = (0..BATCH).map(|place| draw(&mut random, round * BATCH + place, &tasks)).collect();
+    // In each round, a batch of tasks is submitted and a node is killed.
+    let (rounds, batch) = sized((4, 40), (10, 200));
+    for round in 0..rounds {
+        let new: Vec<NewTask> = (0..batch).map(|place| draw(&mut random, round * batch + place, &tasks)).collect();
         tasks.extend(submit(&cluster, new));
         // Many tasks of this round are open when a process dies.
-        until_recorded(&cluster, round * BATCH + BATCH / 4);
+        until_recorded(&cluster, round * batch + batch / 4);
         let (master, epoch) = cluster.master_after(0);
         let victim = if round % 2 == 0 { master } else { (master + 1) % 3 };
         cluster.processes.kill(victim);
@@ -56,6 +61,9 @@ fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers
             worker = start_worker(&cluster, context.path());
         }
     }
+    assert_eq!(tasks.len(), rounds * batch, "each submission recorded a task");
+    let ticks = || cluster.wait(cluster.client.get::<Counter>("/v1/counters/ticks"));
+    cluster.until("the schedule has had three dates", || ticks().is_ok_and(|ticks| ticks.value >= 3));
     succeed(&cluster, &["schedule", "rm", "tick"]);
     let is_idle = |place| {
         let counts = cluster.status(place).and_then(|status| status.tasks);
@@ -66,16 +74,6 @@ fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers
     check_ends(&cluster, &tasks, &ended);
     check_limits(&tasks, &ended);
     check_ticks(&ended, count(&cluster, "ticks"));
-}
-
-/// Starts a cluster, and waits until it understands limits and schedules.
-fn start(profile: &str) -> TestCluster {
-    let cluster = TestCluster::with(|settings| {
-        settings.profile = profile.into();
-        settings.slots = 4;
-    });
-    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the cluster version does not rise");
-    cluster
 }
 
 /// Starts a process that runs the tasks with checkpoints.
@@ -155,7 +153,6 @@ fn count(cluster: &TestCluster, counter: &str) -> i64 {
 
 /// Checks that each task has one result, after those of the tasks for which it waited.
 fn check_ends(cluster: &TestCluster, tasks: &BTreeMap<String, NewTask>, ended: &BTreeMap<String, Task>) {
-    assert_eq!(tasks.len(), ROUNDS * BATCH, "each submission recorded a task");
     for (id, new) in tasks {
         let task = ended.get(id).unwrap_or_else(|| panic!("{id} is lost"));
         assert_eq!(task.state, TaskState::Done, "{task:#?}");
@@ -203,23 +200,19 @@ fn check_ticks(ended: &BTreeMap<String, Task>, results: i64) {
 
 #[test]
 fn a_rolling_restart_of_drained_nodes_repeats_no_attempt() {
-    // With long timeouts, a busy machine loses no worker.
-    let mut cluster = start("wan");
+    let mut cluster = TestCluster::with(|settings| settings.slots = SLOTS);
     let (is_over, submitted) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let client = cluster.http().timeout(PATIENCE).patient();
+    let client = cluster.http().patient();
     let load = cluster.spawn(submit_all_the_time(client, is_over.clone(), submitted.clone()));
     let goes_on = |cluster: &TestCluster| {
         let before = submitted.load(Ordering::SeqCst);
-        cluster.until("tasks are submitted", || submitted.load(Ordering::SeqCst) > before + 100);
+        cluster.until("tasks are submitted", || submitted.load(Ordering::SeqCst) > before + sized(30, 100));
     };
     for place in 0..3 {
         goes_on(&cluster);
         let name = cluster.processes.label(place).to_owned();
         succeed(&cluster, &["worker", "drain", &name]);
-        cluster.processes.ask_to_end(place);
-        while cluster.processes.is_alive(place) {
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        cluster.stop(place);
         cluster.processes.restart(place).expect("it starts again");
         cluster.ready();
         succeed(&cluster, &["worker", "undrain", &name]);
@@ -236,9 +229,9 @@ fn a_rolling_restart_of_drained_nodes_repeats_no_attempt() {
     }
 }
 
-/// Submits 200 tasks per second, and returns their ids. After a delay, it catches up. Four of the tasks run at any time.
+/// Submits 50 or 200 tasks per second, and returns their ids. After a delay, it catches up.
 async fn submit_all_the_time(cluster: Cluster, is_over: Arc<AtomicBool>, submitted: Arc<AtomicUsize>) -> Vec<String> {
-    let (mut ids, mut turns) = (Vec::new(), interval(Duration::from_millis(50)));
+    let (mut ids, mut turns) = (Vec::new(), interval(Duration::from_millis(sized(200, 50))));
     while !is_over.load(Ordering::SeqCst) {
         turns.tick().await;
         let short = NewTask::new("tenure.sleep", &json!({"ms": 20}));
@@ -257,11 +250,8 @@ fn succeed(cluster: &TestCluster, args: &[&str]) {
     assert!(output.status.success(), "{args:?}: {}", err(&output));
 }
 
-/// Number of rounds. In each of them, a node is killed.
-const ROUNDS: usize = 10;
-
-/// Number of tasks that are submitted in a round.
-const BATCH: usize = 200;
+/// Number of tasks that a node runs at once.
+const SLOTS: u32 = 4;
 
 /// Number of starts per second that the limit allows.
 const STARTS: usize = 20;

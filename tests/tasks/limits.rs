@@ -3,12 +3,11 @@
 use api::types::{NewTask, Task, TaskEventKind, TaskState};
 
 use crate::command_line::{ask, err, out};
-use crate::support::shell;
-use crate::tasks::schedules::start;
+use crate::support::{TestCluster, shell};
 
 #[test]
 fn no_more_tasks_run_than_a_limit_allows_although_the_master_dies() {
-    let mut cluster = start();
+    let mut cluster = TestCluster::start();
     let set = ask(&cluster, &["limit", "set", "ceph", "--at-once", "2", "--per-hour", "1000"]);
     assert!(set.status.success(), "{}", err(&set));
     let file = cluster.processes.folder().join("go");
@@ -37,7 +36,7 @@ fn no_more_tasks_run_than_a_limit_allows_although_the_master_dies() {
 
 #[test]
 fn no_more_tasks_start_than_a_rate_allows_although_the_master_dies() {
-    let mut cluster = start();
+    let mut cluster = TestCluster::start();
     let set = ask(&cluster, &["limit", "set", "mailer", "--per-hour", "2"]);
     assert!(set.status.success(), "{}", err(&set));
     let submit = || cluster.submit(NewTask { limits: vec!["mailer".into()], ..NewTask::new("tenure.echo", &1) });
@@ -75,7 +74,7 @@ pub fn most_at_once<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> i32 {
 
 #[test]
 fn one_task_runs_at_a_time_for_each_key() {
-    let cluster = start();
+    let cluster = TestCluster::start();
     let submit = |script: &str| {
         let key = ["submit", "exec", &format!(r#"{{"command":["sh","-c","{script}"]}}"#), "--one-per", "customer-17"];
         out(&ask(&cluster, &key))

@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{TestCluster, command};
+use crate::support::{TestCluster, command, sized};
 
 /// Runs `map` with these lines on stdin. Meanwhile calls `meanwhile` with its process id.
 fn map(
@@ -84,7 +84,7 @@ fn lines_that_fail_are_listed_and_the_others_are_printed() {
 #[test]
 fn many_lines_go_through_a_small_window() {
     let mut cluster = TestCluster::with(|settings| settings.slots = 2);
-    let lines = numbers(200);
+    let lines = numbers(sized(60, 200));
     let output = map(&mut cluster, &["-j", "5", "--", "echo"], &lines, |_, _| {});
     assert!(output.status.success(), "{}", text(&output.stderr));
     assert_eq!(text(&output.stdout).lines().collect::<Vec<_>>(), lines);

@@ -2,19 +2,9 @@
 
 use api::client::Request;
 use api::types::{DrainedNode, NewTask, TaskEventKind, TaskState};
-use protocol::version::Version;
 
 use crate::command_line::{ask, err, out};
 use crate::support::TestCluster;
-
-/// Starts a cluster, and waits until it understands pauses.
-fn start() -> TestCluster {
-    let cluster = TestCluster::start();
-    let has_risen =
-        |place| cluster.status(place).is_some_and(|status| status.version >= Some(Version::LARGE_BACKLOG.0));
-    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
-    cluster
-}
 
 #[track_caller]
 fn succeed(cluster: &TestCluster, args: &[&str]) -> String {
@@ -25,7 +15,7 @@ fn succeed(cluster: &TestCluster, args: &[&str]) -> String {
 
 #[test]
 fn a_paused_kind_stays_paused_when_the_master_dies() {
-    let mut cluster = start();
+    let mut cluster = TestCluster::start();
     succeed(&cluster, &["kind", "pause", "tenure.echo"]);
     let task = cluster.submit(NewTask::new("tenure.echo", &1));
     let (master, epoch) = cluster.master_after(0);
@@ -46,7 +36,7 @@ fn a_paused_kind_stays_paused_when_the_master_dies() {
 
 #[test]
 fn a_drained_node_restarts_without_a_failed_attempt() {
-    let mut cluster = start();
+    let mut cluster = TestCluster::start();
     let end = cluster.processes.folder().join("end");
     let script = format!("while ! [ -e {} ]; do sleep 0.05; done", end.display());
     let task = cluster.submit_script(&script);
@@ -73,7 +63,7 @@ fn a_drained_node_restarts_without_a_failed_attempt() {
 
 #[test]
 fn a_tenant_with_many_tasks_does_not_hold_up_another() {
-    let cluster = start();
+    let cluster = TestCluster::start();
     succeed(&cluster, &["kind", "pause", "tenure.echo"]);
     let submit = |tenant: &str| succeed(&cluster, &["submit", "tenure.echo", "1", "--tenant", tenant]);
     let large: Vec<String> = (0..12).map(|_| submit("large")).collect();

@@ -4,23 +4,13 @@ use std::collections::BTreeSet;
 
 use api::types::{Task, Tasks};
 use jiff::{SignedDuration, Timestamp};
-use protocol::version::Version;
 
 use crate::command_line::{ask, err, out};
 use crate::support::TestCluster;
 
-/// Starts a cluster, and waits until it understands schedules.
-pub fn start() -> TestCluster {
-    let cluster = TestCluster::start();
-    let has_risen =
-        |place| cluster.status(place).is_some_and(|status| status.version >= Some(Version::LARGE_BACKLOG.0));
-    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
-    cluster
-}
-
 #[test]
 fn each_date_submits_one_task_although_the_master_dies() {
-    let mut cluster = start();
+    let mut cluster = TestCluster::start();
     let add = ["schedule", "add", "tick", "--every", "1s", "--overlap", "parallel", "--missed", "all", "--", "true"];
     let added = ask(&cluster, &add);
     assert!(added.status.success(), "{}", err(&added));
@@ -46,7 +36,7 @@ fn each_date_submits_one_task_although_the_master_dies() {
 
 #[test]
 fn a_submitted_task_waits_for_its_time_and_for_others() {
-    let cluster = start();
+    let cluster = TestCluster::start();
     let submit = |flags: &[&str]| out(&ask(&cluster, &[&["submit", "tenure.echo", "1"], flags].concat()));
     let date = Timestamp::now() + SignedDuration::from_secs(1);
     let first = submit(&["--at", &date.to_string()]);
@@ -59,7 +49,7 @@ fn a_submitted_task_waits_for_its_time_and_for_others() {
 
 #[test]
 fn imported_crontabs_neither_replace_nor_repeat_jobs() {
-    let cluster = start();
+    let cluster = TestCluster::start();
     let file = cluster.processes.folder().join("crontab");
     for text in ["# server A\r\n@daily cd /a && ./backup\r\n", "@daily cd /b && ./report\n", "@daily cd /a && ./backup"]
     {

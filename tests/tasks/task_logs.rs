@@ -3,8 +3,6 @@
 use std::fs::File;
 use std::path::Path;
 
-use protocol::version::Version;
-
 use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, shell};
 
@@ -59,8 +57,6 @@ fn a_command_may_write_more_than_a_result_holds() {
 #[test]
 fn the_output_of_a_program_outside_of_the_nodes_is_there_too() {
     let cluster = TestCluster::start();
-    let has_risen = |place| cluster.status(place).is_some_and(|now| now.version >= Some(Version::LARGE_BACKLOG.0));
-    cluster.until("the cluster version has risen", || (0..3).all(has_risen));
     let file = cluster.processes.folder().join("worker");
     let program = ["worker", "exec", "count", "--", "sh", "-c", "echo counts >&2; wc -c"];
     let _worker = start(&cluster.processes.https()[..1], &program, &file);

@@ -1,7 +1,5 @@
 //! Tests of traces, with real processes and a collector on loopback.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -9,7 +7,7 @@ use axum::routing::post;
 use serde_json::Value;
 
 use crate::command_line::{err, out};
-use crate::support::{BINARY, PATIENCE, TestCluster, command};
+use crate::support::{BINARY, TestCluster, command, write_script};
 
 #[test]
 fn one_trace_leads_from_the_caller_through_a_failover_to_the_result() {
@@ -19,14 +17,10 @@ fn one_trace_leads_from_the_caller_through_a_failover_to_the_result() {
         "OTEL_EXPORTER_OTLP_ENDPOINT=http://{} OTEL_EXPORTER_OTLP_PROTOCOL=http/json OTEL_BSP_SCHEDULE_DELAY=50",
         listener.local_addr().expect("it is bound")
     );
-    let program = folder.path().join("traced");
-    let script = format!("#!/bin/sh\nexport {variables} NO_PROXY=127.0.0.1\nexec {BINARY} \"$@\"\n");
-    fs::write(&program, script).expect("it can be written");
-    fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("it is ours");
-    let mut cluster = TestCluster::with(|settings| (settings.program, settings.profile) = (program, "wan".into()));
+    let program = write_script(folder.path(), &format!("export {variables} NO_PROXY=127.0.0.1; exec {BINARY} \"$@\""));
+    let mut cluster = TestCluster::with(|settings| settings.program = program);
     let spans = Arc::new(Mutex::new(Vec::new()));
     cluster.spawn(collect(listener, spans.clone()));
-    assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the cluster version does not rise");
 
     // The first attempt fails when the master is dead. It runs on another node, which lives to send its span.
     let (master, epoch) = cluster.master_after(0);

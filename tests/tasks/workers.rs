@@ -13,11 +13,10 @@ use serde_json::{Value, json};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{PATIENCE, Running, TestCluster, command, runtime, tenure};
-use crate::tasks::schedules::start;
 
 #[test]
 fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them() {
-    let cluster = start();
+    let cluster = TestCluster::start();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let nodes = cluster.processes.https().join(",");
     let mut worker = command(&["--node", &nodes, "worker", "exec", "count", "--", "wc", "-c"], folder.path());
@@ -30,7 +29,7 @@ fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them
 
 #[test]
 fn an_empty_or_large_file_does_not_replace_a_checkpoint() {
-    let cluster = start();
+    let cluster = TestCluster::start();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let script = r#"case $TENURE_ATTEMPT in
         *#1) echo good > "$TENURE_CHECKPOINT"; exit 1 ;;
@@ -103,11 +102,8 @@ fn both_recipes_keep_the_token_of_a_worker_out_of_the_variables_of_its_program()
     let folder = tempfile::tempdir().expect("a temporary folder");
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let (node, file) = (cluster.processes.http(0).to_string(), folder.path().join("worker.token"));
-    let mut token = String::new();
-    cluster.until("the token is created", || {
-        token = out(&tenure(&["--node", &node, "token", "new", "worker", "--role=submitter"], folder.path()));
-        !token.is_empty()
-    });
+    let token = out(&tenure(&["--node", &node, "token", "new", "worker", "--role=submitter"], folder.path()));
+    assert!(!token.is_empty(), "the token is created");
     std::fs::write(&file, &token).expect("the folder is there");
     let file = file.to_str().expect("a plain path");
     for (kind, variable, words, is_inherited) in [

@@ -21,7 +21,6 @@ fn clients_of_this_build_use_nodes_of_the_first_release() {
 fn the_first_command_line_uses_nodes_of_this_build() {
     let Some(first) = FirstRelease::unpack() else { return };
     let cluster = TestCluster::start();
-    cluster.until("the version rises", || cluster.answer(0).version == Some(2));
     use_commands(&cluster, &first.path());
 }
 

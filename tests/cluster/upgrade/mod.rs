@@ -13,15 +13,15 @@ mod submissions;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::types::Members;
-use observer::Observer;
 use protocol::version::Version;
-use submissions::Submissions;
-use tenure::Node;
+use tenure::{Node, Profile};
 
 use crate::support::{BINARY, Clients, FirstRelease, PATIENCE, Running, Submitters, TestCluster, Writer, command_of};
+use observer::Observer;
+use submissions::Submissions;
 
 #[test]
 fn three_nodes_of_the_first_release_are_replaced_under_load() {
@@ -55,7 +55,6 @@ fn three_nodes_of_the_first_release_are_replaced_under_load() {
 fn nodes_of_the_next_version_join_one_by_one() {
     let (old, new) = (Build::Binary(BINARY.into()), Build::Next);
     let mut upgrade = Upgrade::begin(&old);
-    upgrade.until_version(NEWEST);
     upgrade.replace(0, &new);
     upgrade.replace(1, &new);
     upgrade.replace(1, &old);
@@ -77,7 +76,7 @@ fn no_request_fails_while_all_nodes_restart_one_by_one() {
     let clients = Clients::with_timeout(&cluster, PATIENCE);
     for place in [0, 1, 2, 0, 1, 2] {
         clients.go_on(&cluster, 100);
-        stop(&mut cluster, place);
+        cluster.stop(place);
         cluster.processes.restart(place).expect("it starts again");
         cluster.ready();
     }
@@ -132,7 +131,7 @@ impl Upgrade {
             self.cluster.wait(node.shutdown(DRAIN));
             return;
         }
-        stop(&mut self.cluster, place);
+        self.cluster.stop(place);
     }
 
     /// Starts a build over the data of a stopped node, and waits until it is ready and all nodes have the same state.
@@ -148,6 +147,7 @@ impl Upgrade {
                     .http(processes.http(place).to_string())
                     .join(processes.links().iter().map(ToString::to_string))
                     .label("name", processes.label(place))
+                    .profile(Profile::WAN)
                     .slots(SLOTS)
                     .allow_exec();
                 let node = self.cluster.wait(node.start()).expect("it starts");
@@ -189,7 +189,7 @@ impl Upgrade {
         };
         let before = read();
         self.cluster.processes.restart_as(place, older).expect("it starts");
-        let (status, log) = end(&mut self.cluster, place);
+        let (status, log) = self.cluster.until_ended(place);
         assert_eq!(status, "exit status: 1", "{log:#?}");
         assert!(log.iter().any(|line| line.contains(message)), "{log:#?}");
         let after = read();
@@ -218,26 +218,6 @@ impl Upgrade {
         eprintln!("{count} writes, longest gap {:?}", written.longest_gap);
         self.submissions.check(&self.cluster);
         self.submitters.check(&self.cluster);
-    }
-}
-
-/// Stops a node as a service manager does.
-fn stop(cluster: &mut TestCluster, place: usize) {
-    cluster.processes.ask_to_end(place);
-    let (status, log) = end(cluster, place);
-    assert_eq!(status, "exit status: 0", "{log:#?}");
-    cluster.processes.kill(place);
-}
-
-/// Waits until the process of a node has ended, and returns its exit status and its last lines.
-fn end(cluster: &mut TestCluster, place: usize) -> (String, Vec<String>) {
-    let begin = Instant::now();
-    loop {
-        if let Some(ended) = cluster.processes.ended(place) {
-            return ended;
-        }
-        assert!(begin.elapsed() < PATIENCE, "n{} does not end", place + 1);
-        std::thread::sleep(Duration::from_millis(10));
     }
 }
 

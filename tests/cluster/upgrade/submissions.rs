@@ -9,7 +9,7 @@ use api::types::{NewTask, NewTasks, RecordedTasks, TaskEventKind, TaskState};
 use futures_util::{StreamExt as _, stream};
 use tokio::task::JoinHandle;
 
-use crate::support::{PATIENCE, TestCluster};
+use crate::support::{PATIENCE, TestCluster, sized};
 
 /// Running clients. Each asks another node first.
 pub struct Submissions {
@@ -25,7 +25,7 @@ struct Submitted {
 }
 
 impl Submissions {
-    /// Starts the clients, which submit 200 tasks per second together.
+    /// Starts the clients, which submit 40 or 200 tasks per second together.
     pub fn start(cluster: &TestCluster) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let clients = cluster
@@ -61,7 +61,7 @@ impl Submissions {
 
 async fn submit(cluster: Cluster, client: usize, is_over: &AtomicBool) -> Vec<Submitted> {
     // After a pause of the cluster, the clients catch up.
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut ticks = tokio::time::interval(Duration::from_secs(CLIENTS as u64) / sized(40, 200));
     let mut tasks = Vec::new();
     while !is_over.load(Ordering::SeqCst) {
         ticks.tick().await;
@@ -76,9 +76,6 @@ async fn submit(cluster: Cluster, client: usize, is_over: &AtomicBool) -> Vec<Su
 }
 
 const CLIENTS: usize = 8;
-
-/// Time between two submissions of one client.
-const PERIOD: Duration = Duration::from_millis(1000 * CLIENTS as u64 / 200);
 
 /// Number of tasks that are read at a time.
 const READERS: usize = 8;

@@ -1,16 +1,15 @@
 //! The machines of an operator: addresses, data folders, processes, and the command line.
 
-use std::net::{SocketAddr, TcpListener};
-use std::ops::Range;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::time::{Duration, Instant};
 
 use api::types::Status;
+use lab::processes::{ReservedPort, reserve_ports};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use crate::support::{BINARY, PATIENCE, Running, command};
+use crate::support::{BINARY, PATIENCE, Running, comes_true, command};
 
 /// A machine. It keeps its name when it gets another address or an empty disk.
 pub struct Machine {
@@ -30,16 +29,15 @@ pub struct Fleet {
     cluster: String,
     folder: TempDir,
     named: usize,
-    /// The range for the ports, and the ports that were used.
-    range: Range<u16>,
-    ports: Vec<u16>,
+    /// All ports that were ever used.
+    ports: Vec<ReservedPort>,
 }
 
 impl Fleet {
-    /// Creates a fleet without machines. They will listen at ports of this range.
-    pub fn new(cluster: &str, range: Range<u16>) -> Self {
+    /// Creates a fleet without machines.
+    pub fn new(cluster: &str) -> Self {
         let folder = tempfile::tempdir().expect("there is a folder for temporary files");
-        Self { machines: Vec::new(), cluster: cluster.to_owned(), folder, named: 0, range, ports: Vec::new() }
+        Self { machines: Vec::new(), cluster: cluster.to_owned(), folder, named: 0, ports: Vec::new() }
     }
 
     /// Adds a machine with an empty disk, without starting its node. Returns its place.
@@ -54,14 +52,8 @@ impl Fleet {
 
     /// Returns a loopback address that this test has never used, so that no old node listens there.
     pub fn address(&mut self) -> SocketAddr {
-        loop {
-            let port = rand::random_range(self.range.clone());
-            let address = SocketAddr::from(([127, 0, 0, 1], port));
-            if !self.ports.contains(&port) && TcpListener::bind(address).is_ok() {
-                self.ports.push(port);
-                return address;
-            }
-        }
+        self.ports.extend(reserve_ports(1).expect("there is a free port"));
+        self.ports.last().expect("it was just added").address
     }
 
     /// Returns the addresses of all machines, in the form for `--join`.
@@ -110,20 +102,13 @@ impl Fleet {
     /// Waits until a node that was removed from the cluster has ended by itself.
     pub fn await_end(&mut self, place: usize) {
         let mut process = self.machines[place].process.take().expect("it runs");
-        let begin = Instant::now();
-        while process.0.try_wait().expect("it can be asked").is_none() {
-            assert!(begin.elapsed() < PATIENCE, "{} does not end\n{}", self.machines[place].name, self.logs());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let what = format!("{} ends", self.machines[place].name);
+        self.until(&what, || process.0.try_wait().expect("it can be asked").is_some());
     }
 
     /// Waits until a condition is true.
-    pub fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
-        let begin = Instant::now();
-        while !is_so() {
-            assert!(begin.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}\n{}", self.logs());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+    pub fn until(&self, what: &str, is_so: impl FnMut() -> bool) {
+        assert!(comes_true(is_so), "{what}: not within {PATIENCE:?}\n{}", self.logs());
     }
 
     /// Returns the places of all running machines.

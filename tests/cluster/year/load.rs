@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::client::Cluster;
 
-use crate::support::{PATIENCE, put, runtime};
+use crate::support::{PATIENCE, put, runtime, sized};
 
 /// Writes keys until it is dropped. No key is written twice.
 pub struct Load {
@@ -96,9 +96,7 @@ async fn write(shared: &Shared) {
             Some(_) => {}
             None => drop(shared.rests.fetch_add(1, Ordering::SeqCst)),
         }
-        tokio::time::sleep(PAUSE).await;
+        // The pause leaves processor time to the other work.
+        tokio::time::sleep(Duration::from_millis(sized(30, 10))).await;
     }
 }
-
-/// Pause between two writes, so that the machine has time for the other work.
-const PAUSE: Duration = Duration::from_millis(10);

@@ -13,32 +13,30 @@ mod fleet;
 mod load;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use api::types::{Members, Presence, Status};
-use fleet::Fleet;
-use load::Load;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::support::Turn;
+use crate::support::{Turn, number_from, sized};
+use fleet::Fleet;
+use load::Load;
 
 #[test]
 fn a_year_of_operations_loses_nothing() {
-    let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
-    let (steps, seed) = (number("TENURE_YEAR", 100), number("TENURE_YEAR_SEED", 1));
+    let (steps, seed) = (number_from("TENURE_YEAR", sized(16, 100)), number_from("TENURE_YEAR_SEED", 1));
     println!("TENURE_YEAR={steps} TENURE_YEAR_SEED={seed}");
-    let _turn = Turn::take();
     std::thread::scope(|scope| {
-        for (seed, ports) in [(seed, 10_000..21_000), (seed + 1, 21_000..32_000)] {
-            scope.spawn(move || live(seed, ports, steps.div_ceil(2)));
+        for seed in [seed, seed + 1] {
+            scope.spawn(move || live(seed, steps.div_ceil(2)));
         }
     });
 }
 
-fn live(seed: u64, ports: Range<u16>, steps: u64) {
-    let mut year = Year::begin(seed, ports);
+fn live(seed: u64, steps: u64) {
+    let _turn = Turn::take();
+    let mut year = Year::begin(seed);
     for step in 1..=steps {
         let what = year.draw();
         println!("seed {seed}, step {step}: {what:?}");
@@ -84,8 +82,8 @@ struct Year {
 
 impl Year {
     /// Starts a cluster of three nodes and a client that writes.
-    fn begin(seed: u64, ports: Range<u16>) -> Self {
-        let mut fleet = Fleet::new(&format!("year-{seed}"), ports);
+    fn begin(seed: u64) -> Self {
+        let mut fleet = Fleet::new(&format!("year-{seed}"));
         let places: Vec<usize> = (0..3).map(|_| fleet.buy()).collect();
         let list = fleet.list();
         places.iter().for_each(|place| fleet.start(*place, &["--join", &list]));
