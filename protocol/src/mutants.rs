@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //!
-//! * Without the cargo feature `mutants`, `is_on` always returns `false`, so the bugs cannot be switched on.
+//! * The bugs can be switched on only in this crate's unit tests and with the cargo feature `mutants`. In other builds,
+//!   `is_on` always returns `false`.
 
 /// Defines a list of deliberate bugs, and the functions that switch one of them on for a thread. They can be switched on
 /// only in builds with the given configuration.
@@ -56,7 +57,7 @@ macro_rules! deliberate_bugs {
 }
 
 deliberate_bugs! {
-    if feature = "mutants";
+    if any(test, feature = "mutants");
 
     /// Executes a repeated client request again instead of returning the stored reply.
     SkipsDedupe,

@@ -41,7 +41,6 @@ struct Bounds {
     /// allows.
     asks_for_the_end: bool,
     /// The deliberate bug that is switched on.
-    #[cfg_attr(not(feature = "mutants"), expect(dead_code, reason = "nothing is broken in a product"))]
     bug: Option<Bug>,
 }
 
@@ -108,7 +107,6 @@ impl Bounds {
 
     /// Switches the deliberate bug on for this thread, because the checker uses several threads.
     fn break_machines(&self) {
-        #[cfg(feature = "mutants")]
         mutants::set(self.bug);
     }
 
@@ -449,7 +447,6 @@ fn what_the_search_forgets_does_nothing_now_or_later() {
     assert!(compared > WALKS, "{compared} messages were compared");
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn every_deliberate_bug_of_the_founding_is_found_by_the_search() {
     let makes_two = [Bug::FoundsOnMajority, Bug::AcceptsBelowPromise, Bug::FoundsBesideMember];
