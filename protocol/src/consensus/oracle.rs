@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 /// Returns the folder `name` of the test data. It is below `TENURE_ORACLES` if that variable is set, and the folder
-/// must then exist. Otherwise it is searched beside the repository. If there is none, the test prints a message and
-/// compares nothing.
+/// must then exist. Otherwise it is searched beside the repository. If there is none, the test is reported as left
+/// out.
 #[allow(clippy::disallowed_methods, reason = "a test may ask its environment where its data is")]
 pub(super) fn folder(name: &str) -> Option<PathBuf> {
     if let Some(asked) = std::env::var_os("TENURE_ORACLES") {
@@ -17,7 +17,7 @@ pub(super) fn folder(name: &str) -> Option<PathBuf> {
     let found = root.ancestors().map(|above| above.join("shared/oracles/etcd-raft").join(name)).find(|it| it.is_dir());
     if found.is_none() {
         let thread = std::thread::current();
-        let why = "TENURE_ORACLES is not set, and there is no folder ../shared/oracles/etcd-raft";
+        let why = "it needs the test data of etcd-io/raft, in the folder that TENURE_ORACLES names";
         // The test harness hides `println!` of tests that pass, but not this.
         let _ = writeln!(std::io::stderr(), "left out: {}: {why}", thread.name().unwrap_or("a test"));
     }
