@@ -33,7 +33,9 @@ fn every_deliberate_bug_is_found() {
                 while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
                     set(Some(bug));
                     let before = cpu_seconds();
-                    match (0..seeds * patience(bug))
+                    match known_seed(bug)
+                        .into_iter()
+                        .chain(0..seeds * patience(bug))
                         .find_map(|seed| run(seed, options(bug, seed), false).err().map(|why| (seed, why)))
                     {
                         Some((seed, why)) => {
@@ -85,6 +87,23 @@ fn options(bug: Bug, seed: u64) -> Options {
             Options { strike: 100 * MS, cut: 40, heal: 10, zookeeper: Some(8), ..Options::draw_with_zookeeper(seed) }
         }
         _ => drawn,
+    }
+}
+
+/// Returns a seed that is tried first, for bugs that few seeds find. It only saves time: if a change of the simulator
+/// makes it miss the bug, the search goes on with all seeds, and prints the one to put here.
+fn known_seed(bug: Bug) -> Option<u64> {
+    match bug {
+        Bug::GoodbyeLosesAll => Some(40),
+        Bug::MarginBehindTheEnd => Some(45),
+        Bug::ReadsBlindly => Some(57),
+        Bug::RefusalSpeaksForAll | Bug::PurgesAssigned | Bug::ForgetsQuota => Some(58),
+        Bug::RaisesForOldRuns => Some(72),
+        Bug::AcceptsAlone | Bug::AcceptsBelowPromise => Some(81),
+        Bug::AwaitsOwnDisk => Some(137),
+        Bug::AdmitsOldBuilds => Some(166),
+        Bug::FullForAll => Some(185),
+        _ => None,
     }
 }
 
