@@ -3,7 +3,7 @@
 //!
 //! The signpost is a socket in the kernel's abstract namespace, named after the port. So a command finds it without any
 //! setting, also from outside the sandbox of a service. If several nodes use one port at different addresses, only the
-//! first has a signpost.
+//! first has a signpost. Only Linux has such sockets.
 //!
 //! # Invariants
 //!
@@ -11,14 +11,13 @@
 //! * Every user can take a free name in this namespace. So a reader believes only the user whose listener would get its
 //!   TCP connection.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use platform::Listener;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
@@ -42,16 +41,10 @@ pub struct Signpost {
     text: Vec<u8>,
 }
 
-/// A TCP socket of this machine that waits for connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Listener {
-    address: SocketAddr,
-    user: u32,
-}
-
 impl Signpost {
+    /// Takes the name for the port of a node.
     pub fn bind(directions: &Directions) -> io::Result<Self> {
-        let name = net::SocketAddr::from_abstract_name(name(directions.listen.port()))?;
+        let name = platform::system().abstract_address(name(directions.listen.port()).as_bytes())?;
         let listener = net::UnixListener::bind_addr(&name)?;
         listener.set_nonblocking(true)?;
         Ok(Self { listener, text: serde_json::to_vec(directions)? })
@@ -73,9 +66,12 @@ impl Signpost {
 /// Returns the directions of the node that listens at `dialled`, and the id of its user. If no process listens there and
 /// `is_any_address`, the node may have this port at another address of the machine.
 pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(Directions, u32)> {
+    if platform::is_portable() {
+        return None;
+    }
     let stream = UnixStream::connect(format!("\0{}", name(dialled.port()))).await.ok()?;
     let user = stream.peer_cred().ok()?.uid();
-    let listeners = listeners(dialled.port());
+    let listeners = platform::system().listeners(dialled.port());
     let believed = believed(&listeners, dialled.ip(), is_any_address);
     if !believed.iter().any(|listener| listener.user == user) {
         return None;
@@ -84,7 +80,7 @@ pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(D
     tokio::time::timeout(PATIENCE, stream.take(TEXT_MAX).read_to_end(&mut text)).await.ok()?.ok()?;
     let directions: Directions = serde_json::from_slice(&text).ok()?;
     let address = SocketAddr::new(directions.listen.ip(), dialled.port());
-    believed.contains(&Listener { address, user }).then_some((directions, user))
+    believed.contains(&Listener::new(address, user)).then_some((directions, user))
 }
 
 /// Returns the listener that gets a connection to `dialled`. If there is none and `is_any_address`, returns those that
@@ -98,33 +94,9 @@ fn believed(listeners: &[Listener], dialled: IpAddr, is_any_address: bool) -> Ve
     }
 }
 
-/// Returns the listeners of this machine that have this port.
-fn listeners(port: u16) -> Vec<Listener> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().filter_map(|table| File::open(table).ok());
-    // The kernel lists the listeners first, below one line of headings.
-    let rows = |table| BufReader::new(table).lines().skip(1).map_while(|row| listener(&row.ok()?));
-    tables.flat_map(rows).filter(|listener| listener.address.port() == port).collect()
-}
-
-/// Reads a row of `/proc/net/tcp` or `/proc/net/tcp6`. Returns `None` unless it describes a listener.
-fn listener(row: &str) -> Option<Listener> {
-    let fields: Vec<&str> = row.split_whitespace().collect();
-    let [_, local, _, LISTENS, _, _, _, user, ..] = fields[..] else { return None };
-    let (digits, port) = local.split_once(':')?;
-    // Each eight digits are four bytes of the address, in the byte order of this machine.
-    let word = |place: usize| u32::from_str_radix(digits.get(place..place + 8)?, 16).ok().map(u32::to_ne_bytes);
-    let bytes = (0..digits.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
-    let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
-    let ip = v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
-    Some(Listener { address: SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?), user: user.parse().ok()? })
-}
-
 fn name(port: u16) -> String {
     format!("tenure-http-{port}")
 }
-
-/// The state of a listener in `/proc/net/tcp`.
-const LISTENS: &str = "0A";
 
 /// Time limit for the text of a signpost.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -142,7 +114,7 @@ mod tests {
     #[test]
     fn only_the_listener_that_would_get_the_connection_is_believed() {
         let [node, v6, other] = [("127.0.0.1:7480", 1), ("[::]:7480", 2), ("10.0.0.1:7480", 3)]
-            .map(|(address, user)| Listener { address: address.parse().unwrap(), user });
+            .map(|(address, user)| Listener::new(address.parse().unwrap(), user));
         let believed = |listeners: &[Listener], is_any| believed(listeners, node.address.ip(), is_any);
         assert_eq!(believed(&[other, v6, node], true), [node]);
         assert_eq!(believed(&[other, v6], true), [v6]);

@@ -171,10 +171,9 @@ fn names(identity: &Identity, listen: IpAddr, addresses: &[String]) -> Vec<Strin
     // nodes do no harm: each of them could issue this certificate, too.
     let mut names: BTreeSet<String> = addresses.iter().map(|address| address::host(address).to_owned()).collect();
     names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
-    if let Ok(hostname) = std::fs::read_to_string("/proc/sys/kernel/hostname") {
-        let hostname = hostname.trim();
-        names.extend(in_domains(hostname, addresses));
-        names.insert(hostname.to_owned());
+    if let Some(hostname) = platform::host_name() {
+        names.extend(in_domains(&hostname, addresses));
+        names.insert(hostname);
     }
     let mut ips: BTreeSet<IpAddr> =
         [Some(identity.link), identity.http].into_iter().flatten().map(|at| at.ip()).collect();
