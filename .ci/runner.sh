@@ -1,0 +1,130 @@
+# shellcheck shell=bash
+# Runs the steps of `.ci/run`. A step is a function `step_NAME`. It ends at its first failing command, and has an empty
+# folder in `$scratch`. The other steps go on after a failure, and the summary at the end names all that failed.
+
+# Runs the named steps, or the function `everything`. Fails if a step has failed.
+run() {
+    local name
+    for name in "$@"; do
+        declare -F "step_$name" >/dev/null || usage "$name"
+    done
+    work=$(mktemp -d)
+    trap clean_up EXIT
+    trap 'exit 130' INT TERM HUP
+    touch "$work/started" "$work/unprinted"
+    if (($#)); then in_turn "$@"; else everything; fi
+    wait
+    print_finished
+    summarize
+}
+
+usage() {
+    local status=0
+    [[ $1 = -h || $1 = --help ]] || { echo "there is no step \`$1\`" >&2; status=2; }
+    echo "usage: .ci/run [STEP...]"
+    echo "steps: $(compgen -A function step_ | sed 's/^step_//' | xargs)"
+    exit $status
+}
+
+# Runs steps one after the other, and shows their output as it comes.
+in_turn() {
+    local name
+    for name in "$@"; do
+        echo "$name" >>"$work/started"
+        printf '\n== %s (starts at %d s)\n' "$name" $SECONDS
+        : >"$work/$name.log"
+        start_job execute "$name"
+        # The output goes through a file, because a pipe stays open while any process that a step left behind lives.
+        tail --lines +1 --follow --sleep-interval 0.1 --pid $! "$work/$name.log" &
+        wait $!
+        echo "== $(outcome "$name")"
+        print_finished
+    done
+}
+
+# Runs steps one after the other in the background; with `--idle`, at the lowest priority. The output of each is printed
+# whole when it has ended.
+beside() {
+    local niceness=0
+    [[ $1 != --idle ]] || { niceness=19; shift; }
+    printf '%s\n' "$@" | tee --append "$work/started" >>"$work/unprinted"
+    start_job execute_all $niceness "$@"
+}
+
+# Starts a command in a process group of its own, so that `clean_up` can end it with all of its children.
+start_job() {
+    set -m
+    "$@" </dev/null &
+    set +m
+}
+
+execute_all() {
+    local name job=$BASHPID
+    (($1 == 0)) || renice -n "$1" -p "$job" >/dev/null
+    for name in "${@:2}"; do
+        execute "$name"
+    done
+}
+
+# Runs one step, and records its exit status and its seconds. Bash ignores `set -e` in all that a condition calls, so
+# no caller may use this in `if`, `&&` or `||`.
+execute() {
+    local began=$SECONDS scratch=$work/$1
+    mkdir -p "$scratch"
+    set +e
+    (set -e; "step_$1") >"$work/$1.log" 2>&1
+    echo "$? $((SECONDS - began))" >"$work/$1.draft"
+    mv "$work/$1.draft" "$work/$1.result"
+    set -e
+}
+
+# Ends a step that cannot run here. The summary repeats this line, and those of tests that begin like it.
+leave_out() {
+    echo "left out: $1"
+    exit 0
+}
+
+has_passed() { grep --quiet --no-messages '^0 ' "$work/$1.result"; }
+
+outcome() {
+    local status=killed seconds=0 verdict=passed
+    [[ ! -f $work/$1.result ]] || read -r status seconds <"$work/$1.result"
+    [[ $status = 0 ]] || verdict="FAILED ($status)"
+    printf '%-14s %5d s  %s\n' "$1" "$seconds" "$verdict"
+}
+
+# Prints the output of the background steps that have ended since the last call.
+print_finished() {
+    local name names
+    mapfile -t names <"$work/unprinted"
+    : >"$work/unprinted"
+    for name in "${names[@]}"; do
+        if [[ -f $work/$name.result ]]; then
+            printf '\n== %s (in the background)\n' "$name"
+            cat "$work/$name.log"
+            echo "== $(outcome "$name")"
+        else
+            echo "$name" >>"$work/unprinted"
+        fi
+    done
+}
+
+summarize() {
+    local name failed=()
+    printf '\n== summary after %d s\n' $SECONDS
+    while read -r name; do
+        outcome "$name"
+        has_passed "$name" || failed+=("$name")
+    done <"$work/started"
+    grep --no-filename --text --only-matching 'left out: .*' "$work"/*.log || true
+    ((${#failed[@]} == 0)) || { echo "to repeat what failed: .ci/run ${failed[*]}"; return 1; }
+}
+
+clean_up() {
+    local job
+    for job in $(jobs -p); do
+        kill -- "-$job" 2>/dev/null || kill "$job" 2>/dev/null || true
+    done
+    wait
+    rm -rf "$work"
+}
