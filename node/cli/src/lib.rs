@@ -4,6 +4,7 @@
 //! [`Frame`](shell::frame::Frame) gives the command the cluster and the output.
 
 #![allow(missing_docs, reason = "clap shows the comment of a type as help, and only the binary uses this crate")]
+#![allow(rustdoc::private_intra_doc_links, reason = "the comments are read together with the private items")]
 
 pub mod access;
 pub mod cluster;

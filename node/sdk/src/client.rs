@@ -1,4 +1,4 @@
-//! The client: access to the cluster, inside a node ([`tenure::node::Node::client`]) or from another process
+//! The client: access to the cluster, inside a node (`Node::client`) or from another process
 //! ([`Client::connect`]).
 //!
 //! This file has the handle, its calls and the plain queries. Each feature, such as `submit`, `kv` or `session`, adds
@@ -253,11 +253,6 @@ impl Client {
     /// [`Error::NoSession`] if there is no such session; see [`Error`].
     pub async fn end_session(&self, session: SessionId) -> Result<(), Error> {
         Ok(self.write(Operation::EndSession { session, cause: ClientEnd::Killed }).await?.try_into()?)
-    }
-
-    #[doc(hidden)]
-    pub async fn has_reached(&self, version: Version) -> bool {
-        ClientInternals::has_reached(self, version).await
     }
 
     /// Waits for a permit to send a request that continues until its result is known. Calls without such a permit are

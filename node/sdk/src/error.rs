@@ -357,7 +357,7 @@ fn grouped(number: u64) -> String {
 /// Room that a large submission needs, in bytes. If less is left, the cluster counts as full.
 const LARGE_SUBMISSION: u64 = 4 * 1024 * 1024;
 
-/// Flags of `tenure node` that appear in hints, with the equivalent methods of [`Builder`](tenure::node::builder::Builder).
+/// Flags of `tenure node` that appear in hints, with the equivalent methods of `tenure::Builder`.
 const METHODS: [(&str, &str); 10] = [
     ("`tenure node --secret NAME.secret …`", "`secret_file(..)`"),
     ("--secret", "`secret_file(..)`"),

@@ -2,7 +2,7 @@
 //! get. It knows no server.
 //!
 //! This crate is a part of `tenure`, which re-exports the names that are meant for applications. All other names may
-//! change in any release.
+//! change in any release. Read the documentation there: the links to `Node`, `Builder` and `#[task]` are relative to it.
 
 pub mod access;
 pub mod client;

@@ -95,7 +95,7 @@ impl Client {
     ///
     /// See [`Client::connect`]. Also if the file cannot be used.
     ///
-    /// [`Builder::secret_file`]: tenure::node::builder::Builder::secret_file
+    /// [`Builder::secret_file`]: struct.Builder.html#method.secret_file
     pub async fn connect_with_secret(settings: ClientSettings, file: impl Into<PathBuf>) -> Result<Self, StartError> {
         let keyring = secret_files::of_client(&settings.cluster, &file.into()).map_err(StartError::new)?;
         Self::open(settings, Some(keyring)).await

@@ -302,7 +302,7 @@ impl Builder {
         self
     }
 
-    /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@sdk::handler::task).
+    /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@crate::task).
     pub fn task<H: TaskHandler + Default>(self) -> Self {
         self.register(H::default())
     }

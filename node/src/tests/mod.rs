@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use api::diagnostic::Code;
 use protocol::version::Version;
+use sdk::client::ClientInternals as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::prelude::*;

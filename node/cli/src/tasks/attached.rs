@@ -1,6 +1,6 @@
 //! The client's session for attached tasks: tasks that end with the client that waits for their results.
 //!
-//! [`tenure::attached`] is the part of the nodes: they cancel the tasks when the session has ended.
+//! [`sdk::tasks::attached`] is the part of the nodes: they cancel the tasks when the session has ended.
 
 use std::time::Duration;
 

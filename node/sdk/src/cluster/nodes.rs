@@ -70,7 +70,7 @@ pub enum NodeEvent {
 
 impl Client {
     /// Returns a stream of the nodes that have a session. The master gives work only to these nodes. The stream begins
-    /// with all of them and then reports changes. [`Node::members`](tenure::node::Node::members) lists the members that one
+    /// with all of them and then reports changes. [`Node::members`](struct.Node.html#method.members) lists the members that one
     /// node *sees*.
     #[must_use]
     pub fn members(&self) -> NodeSessions {

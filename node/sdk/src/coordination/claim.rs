@@ -28,9 +28,13 @@ use crate::error::Error;
 /// A request for a right.
 #[derive(Clone, Debug)]
 pub struct ClaimRequest {
+    /// The right to claim.
     pub right: RightId,
+    /// The session that owns the claim.
     pub session: SessionId,
+    /// The way in which the right is held.
     pub mode: Mode,
+    /// The value that the holder publishes.
     pub value: Bytes,
     /// The time to wait for the grant.
     pub patience: Patience,
@@ -295,6 +299,7 @@ pub async fn forget(client: &Client, right: &RightId) -> Result<Revision, Error>
     Ok(revision)
 }
 
+/// Returns the revision of a write.
 pub fn written(answer: Answer) -> Result<Revision, Error> {
     Ok(answer.try_into()?)
 }

@@ -334,6 +334,7 @@ mod tests {
 
     use actors::KeptSession;
     use protocol::client::Work;
+    use protocol::state::Answer;
     use protocol::{Nanos, Profile};
 
     use super::*;

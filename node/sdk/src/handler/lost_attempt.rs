@@ -117,7 +117,7 @@ impl From<&LostAttempt> for PreviousAttempt {
 }
 
 impl TaskCx {
-    /// Returns the previous attempt of this task, if one may have begun. Functions with [`#[task]`](macro@crate::handler::task)
+    /// Returns the previous attempt of this task, if one may have begun. Functions with [`#[task]`](attr.task.html)
     /// and [`RawHandler`](crate::handler::task::RawHandler)s call this. A [`TaskHandler`](crate::handler::task::TaskHandler) gets the same in
     /// [`TaskHandler::recover`](crate::handler::task::TaskHandler::recover).
     ///

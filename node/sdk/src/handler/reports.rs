@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! * The progress of a task is written at most once per [`PROGRESS_EVERY`], however often it changes. If a write fails, the
+//! * The progress of a task is written at most once per `PROGRESS_EVERY`, however often it changes. If a write fails, the
 //!   next change repeats it, and the attempt continues.
 //! * The checkpoint is removed together with the result of the task.
 
@@ -59,6 +59,7 @@ impl Drop for UntilEnd {
 }
 
 impl Reports {
+    /// Creates the reports of an attempt that writes to this log.
     pub fn new(log: AttemptLog) -> Self {
         Self { log, ..Self::default() }
     }
@@ -68,6 +69,7 @@ impl Reports {
         UntilEnd(self.clone())
     }
 
+    /// Returns the log of the attempt.
     pub fn log(&self) -> &AttemptLog {
         &self.log
     }
@@ -157,7 +159,7 @@ pub async fn progress_of(client: &Client, task: TaskId, attempt: &str) -> Option
     (format!("{task}#{}", stored.attempt) == attempt).then_some(stored.progress)
 }
 
-/// Returns the progress of all attempts that report some, at most [`PROGRESS_MAX`] of them. The keys look like `t42#1`.
+/// Returns the progress of all attempts that report some, at most `PROGRESS_MAX` of them. The keys look like `t42#1`.
 pub async fn all_progress(client: &Client) -> HashMap<String, TaskProgress> {
     let Ok(page) = client.kv().list(PROGRESS).limit(PROGRESS_MAX).await else { return HashMap::new() };
     let known = page.entries.into_iter().filter_map(|(key, found)| {

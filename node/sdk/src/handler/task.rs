@@ -57,7 +57,7 @@ use crate::handler::task_error::TaskError;
 /// # drop(builder);
 /// ```
 ///
-/// [`#[task]`](macro@crate::handler::task) creates a handler from a function. Implement this trait for a handler that has state.
+/// [`#[task]`](attr.task.html) creates a handler from a function. Implement this trait for a handler that has state.
 ///
 /// Input and output are sent as JSON. For plain bytes, implement [`RawHandler`].
 #[diagnostic::on_unimplemented(

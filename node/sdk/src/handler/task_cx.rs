@@ -173,7 +173,7 @@ impl TaskCx {
     }
 
     /// Writes a line to the log of this attempt, which `tenure task logs` shows at once. The node keeps the log up to a
-    /// size that [`Builder::task_logs`](tenure::node::builder::Builder::task_logs) sets.
+    /// size that [`Builder::task_logs`](struct.Builder.html#method.task_logs) sets.
     pub fn log(&self, line: impl AsRef<str>) {
         self.reports.log().write_now(format!("{}\n", line.as_ref()).as_bytes());
     }

@@ -65,6 +65,7 @@ enum Order {
 pub struct Orders(mpsc::UnboundedReceiver<Order>);
 
 impl Attachments {
+    /// Creates an empty table, and the orders that [`Orders::serve`] executes for it.
     pub fn new() -> (Self, Orders) {
         let (orders, received) = mpsc::unbounded_channel();
         (Self { sessions: Mutex::default(), orders }, Orders(received))
@@ -181,7 +182,7 @@ fn was_stopped(task: &TaskView) -> bool {
 }
 
 /// Returns the output that a cancelled task had produced. If `saw_the_end` is true, the task has just ended and its
-/// node may still be storing the output. Then the function waits up to [`OUTPUT_PATIENCE`].
+/// node may still be storing the output. Then the function waits up to `OUTPUT_PATIENCE`.
 pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> Option<Bytes> {
     if task.kind != crate::handler::exec::KIND || !was_stopped(task) {
         return None;

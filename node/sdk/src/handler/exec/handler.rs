@@ -36,6 +36,7 @@ use crate::handler::task_logs::AttemptLog;
 use crate::handler::word::Word;
 
 /// The handler of `exec` tasks.
+#[doc(hidden)]
 pub struct ExecHandler {
     /// The thread that starts and serves all children. It lives as long as the process, because the kernel sends the
     /// signal for a dead parent when the thread that started the child ends.
@@ -338,6 +339,7 @@ fn open(path: &Path) -> io::Result<File> {
 /// One line of `TENURE_EFFECTS`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[doc(hidden)]
 pub struct EffectLine {
     put: Option<String>,
     value: Option<String>,

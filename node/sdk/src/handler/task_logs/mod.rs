@@ -6,9 +6,9 @@
 //!
 //! # Invariants
 //!
-//! * A slow or full disk fails no attempt and delays none for longer than [`PATIENCE`] at a time. The output that could
+//! * A slow or full disk fails no attempt and delays none for longer than `PATIENCE` at a time. The output that could
 //!   not be stored is replaced by a line with its length.
-//! * Output that waits for the disk is limited to [`WAITING_MAX`] for the whole node.
+//! * Output that waits for the disk is limited to `WAITING_MAX` for the whole node.
 //! * When an attempt is reported to have ended, all of its output can be read.
 //! * Output gives way to the log ([`spare`]), also while no attempt writes.
 //! * Unless the disk is short of space, the data folder is read or changed only after the node has locked it, because only
@@ -215,7 +215,7 @@ impl State {
 }
 
 impl AttemptLog {
-    /// Stores output. Waits for a slow disk, at most for [`PATIENCE`].
+    /// Stores output. Waits for a slow disk, at most for `PATIENCE`.
     pub(crate) async fn write(&self, bytes: &[u8]) {
         let Some((logs, source)) = &self.0 else { return };
         for chunk in bytes.chunks(CHUNK_MAX) {
@@ -287,7 +287,7 @@ impl Source {
     }
 }
 
-/// Returns the part of [`WAITING_MAX`] that this output takes. Short lines also take memory.
+/// Returns the part of `WAITING_MAX` that this output takes. Short lines also take memory.
 fn cost(chunk: &[u8]) -> u32 {
     u32::try_from(chunk.len()).unwrap_or(u32::MAX / 2) + ORDER_COST
 }

@@ -6,10 +6,12 @@ use protocol::worker::Run;
 use crate::client::Client;
 use crate::error::Error;
 
+/// Returns the work unchanged.
 pub fn within<F: Future>(_traceparent: Option<&str>, work: F) -> F {
     work
 }
 
+/// The empty span of a submission.
 pub struct SubmitSpan;
 
 impl SubmitSpan {
@@ -20,21 +22,26 @@ impl SubmitSpan {
     pub(crate) fn end(self, _: &Result<Vec<Submitted>, Error>) {}
 }
 
+/// The empty span of an attempt.
 #[derive(Default)]
 pub struct AttemptSpan {}
 
 impl AttemptSpan {
+    /// Returns the empty span.
     pub async fn begin(_: &Client, _: &Run) -> Self {
         Self {}
     }
 
+    /// Returns `None`, because no task has a trace.
     pub fn traceparent(&self) -> Option<String> {
         None
     }
 
+    /// Returns the work unchanged.
     pub fn around<F: Future>(&self, work: F) -> F {
         work
     }
 
+    /// Does nothing.
     pub fn end(self, _: &Client, _: Option<&Outcome>) {}
 }

@@ -68,7 +68,9 @@ pub struct Watch {
 }
 
 /// An event for a caller that forwards it.
+#[doc(hidden)]
 pub struct Told {
+    /// The event.
     pub event: WatchEvent,
     /// True if this is the last event of its revision.
     pub is_last: bool,
@@ -179,6 +181,7 @@ impl Watch {
         self.events.next().await.map(|told| told.map(|told| told.event))
     }
 
+    /// Returns the events, each with a mark for the end of its revision.
     #[doc(hidden)]
     pub fn told(self) -> BoxStream<'static, Result<Told, Error>> {
         self.events

@@ -83,6 +83,7 @@ impl Watched {
 }
 
 impl WatchClient {
+    /// Creates a client that calls `look` to learn the nodes that may watch this process.
     pub fn new(look: impl Fn() -> Option<Look> + Send + Sync + 'static) -> Self {
         let (sessions, thread) = (Mutex::default(), OnceLock::new());
         Self { shared: Arc::new(Shared { look: Box::new(look), sessions, thread }) }

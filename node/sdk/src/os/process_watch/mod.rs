@@ -41,6 +41,7 @@ pub enum WatchMessage {
 }
 
 impl WatchMessage {
+    /// Returns the bytes of the message.
     pub fn encode(self) -> [u8; MESSAGE] {
         let (kind, number) = match self {
             Self::Mine(session) => (1, session.0),
@@ -52,6 +53,7 @@ impl WatchMessage {
         bytes
     }
 
+    /// Reads a message. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: [u8; MESSAGE]) -> Option<Self> {
         let (&kind, number) = bytes.split_first()?;
         let number = u64::from_be_bytes(number.try_into().ok()?);
