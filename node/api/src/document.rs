@@ -1,5 +1,6 @@
 //! Parts that all documents have in common.
 
+use std::borrow::Borrow;
 use std::ops::Deref;
 
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
@@ -61,6 +62,12 @@ impl<T> Deref for Document<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
+        &self.answer
+    }
+}
+
+impl<T> Borrow<T> for Document<T> {
+    fn borrow(&self) -> &T {
         &self.answer
     }
 }

@@ -4,6 +4,10 @@
 //! change in any release.
 
 #[macro_use]
+pub mod endpoint;
+#[macro_use]
+pub mod pages;
+#[macro_use]
 mod words;
 
 pub mod access;
@@ -22,6 +26,7 @@ pub mod parse;
 pub mod paths;
 pub mod problem;
 mod request;
+pub mod routes;
 pub mod secret_files;
 pub mod signpost;
 pub mod tasks;

@@ -1,5 +1,6 @@
 //! A request to a cluster, before a client has chosen a node for it.
 
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use axum::http::{self, HeaderValue, Method};
@@ -9,16 +10,21 @@ use serde::Serialize;
 
 use crate::diagnostic::{Code, Diagnostic};
 
-/// A request, not yet bound to a node.
+/// An answer that is not JSON of one known type.
+#[derive(Clone, Copy, Debug)]
+pub enum Raw {}
+
+/// A request whose answer is an `A`. [`Endpoint::request`](crate::endpoint::Endpoint::request) creates one.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct Request<A = Raw> {
     pub(crate) method: Method,
     pub(crate) path: String,
-    pub(crate) headers: Vec<(&'static str, String)>,
-    pub(crate) body: Bytes,
+    headers: Vec<(&'static str, String)>,
+    body: Bytes,
     pub(crate) is_repeatable: bool,
     /// Time that a good answer may take because the node waits for something.
     pub(crate) wait: Duration,
+    answer: PhantomData<fn() -> A>,
 }
 
 impl Request {
@@ -39,6 +45,7 @@ impl Request {
             body: Bytes::new(),
             is_repeatable: false,
             wait: Duration::ZERO,
+            answer: PhantomData,
         }
     }
 
@@ -46,6 +53,31 @@ impl Request {
     #[must_use]
     pub fn post(path: impl Into<String>) -> Self {
         Self::new(Method::POST, path)
+    }
+}
+
+impl<A> Request<A> {
+    /// Returns the path with its query.
+    #[must_use]
+    pub fn target(&self) -> &str {
+        &self.path
+    }
+
+    /// Adds a parameter to the query. An empty value is left out, as that of a flag.
+    pub(crate) fn parameter(mut self, name: &str, value: &str) -> Self {
+        self.path.push(if self.path.contains('?') { '&' } else { '?' });
+        self.path.push_str(name);
+        if !value.is_empty() {
+            self.path.push('=');
+            // Commas separate the items of a list, and have no other meaning in a query.
+            self.path.push_str(&escape(value).replace("%2C", ","));
+        }
+        self
+    }
+
+    pub(crate) fn answering<B>(self) -> Request<B> {
+        let Self { method, path, headers, body, is_repeatable, wait, .. } = self;
+        Request { method, path, headers, body, is_repeatable, wait, answer: PhantomData }
     }
 
     /// Sets a JSON body.

@@ -9,6 +9,9 @@
 //! * The names of times contain the unit. Node ids have 16 hexadecimal digits. Ids of tasks, sessions and claims look
 //!   like `t42`, `s42` and `c42`.
 
+// The modules also have endpoints, such as `LIST`, which callers name together with their module.
+#![allow(ambiguous_glob_reexports)]
+
 pub use crate::access::join_tokens::*;
 pub use crate::access::tokens::*;
 pub use crate::cluster::events::*;
@@ -18,8 +21,10 @@ pub use crate::coordination::rights::*;
 pub use crate::coordination::sessions::*;
 pub use crate::document::{BODY_MAX, Document, SCHEMA, Schema};
 pub use crate::encoding::{Encoded, Encoding, base64, coded, decoded, encoded, from_base64, given};
+pub use crate::endpoint::word_of;
 pub use crate::keys::kv::*;
 pub use crate::keys::tree::*;
+pub use crate::pages::PageQuery;
 pub use crate::tasks::dead_tasks::*;
 pub use crate::tasks::explanation::*;
 pub use crate::tasks::kinds::*;

@@ -2,7 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::Body;
 use crate::types::Schema;
+
+endpoints! {
+    group "administration";
+
+    /// Create a token with which one worker joins.
+    CREATE: Endpoint<(), Body<WantedJoinToken>, JoinToken> = POST "/v1/join-tokens", "createJoinToken";
+}
 
 /// The body of `POST /v1/join-tokens`.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -6,7 +6,30 @@ use protocol::access::Access;
 use protocol::state::TokenView;
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::{Body, Name};
 use crate::types::{Schema, millis};
+
+endpoints! {
+    group "cluster";
+
+    /// Read the role and the prefix of the client.
+    OWN_ACCESS: Endpoint<(), (), OwnAccess> = GET "/v1/access", "getAccess";
+
+    group "administration";
+
+    /// List tokens.
+    LIST: Endpoint<(), (), Tokens> = GET "/v1/tokens", "listTokens";
+
+    /// Create a token.
+    CREATE: Endpoint<(), Body<NewToken>, CreatedToken> = POST "/v1/tokens", "createToken" {
+        .status(201, "The token. It cannot be read again.")
+    };
+
+    /// Revoke a token.
+    REVOKE: Endpoint<Name, (), RevokedToken> = DELETE "/v1/tokens/{name}", "revokeToken";
+}
+
+rows!(Tokens<Token>);
 
 /// Creates a token: `POST /v1/tokens`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

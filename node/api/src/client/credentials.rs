@@ -52,6 +52,11 @@ impl Credentials {
         self.secret(secret_files::of_client(cluster, file)?)
     }
 
+    /// Does the same as [`Credentials::secret_file`] with a secret that is in memory.
+    ///
+    /// # Errors
+    ///
+    /// If the secret cannot be used for HTTPS.
     pub fn secret(mut self, secret: Arc<Keyring>) -> Result<Self, Diagnostic> {
         let trust = Trust::Secret(secret.clone());
         trust.client().map_err(|why| unusable("the secret", &why))?;

@@ -13,6 +13,7 @@ use http_body_util::{BodyExt as _, Limited};
 
 use super::exchange::{BODY_MAX, MARGIN_MAX, root_cause};
 use super::{Cluster, Request};
+use crate::cluster::status;
 use crate::diagnostic::{Code, Diagnostic};
 
 /// A long answer of one node.
@@ -31,7 +32,7 @@ impl Cluster {
     ///
     /// See [`Cluster::send`]. The request is sent to one node, after a short request has found one that can answer.
     pub async fn open(&self, path: &str) -> Result<Download, Diagnostic> {
-        let probe = if self.is_stale { "/v1/status" } else { "/v1/master" };
+        let probe = if self.is_stale { status::STATUS.path(()) } else { status::MASTER.path(()) };
         let node = self.send(Request::get(probe)).await?.node;
         let patience = self.timeout;
         // The node gives up first, because its error says more than a missing answer.

@@ -96,7 +96,7 @@ impl Cluster {
             Failure::Unreached(Unreached { why, sent: true, is_late: true, remedy: None })
         })??;
         if head.status.as_u16() < 400 {
-            return Ok(Reply { status: head.status, headers: head.headers, body, node: node.to_owned() });
+            return Ok(Reply::new(head.status, head.headers, body, node.to_owned()));
         }
         let mut diagnostic = Diagnostic::from_problem(head.status.as_u16(), &body);
         if diagnostic.code == Code::Unauthorized && is_anonymous && self.credentials.has_token() {
@@ -135,8 +135,7 @@ impl Cluster {
         if request.method != Method::GET {
             return Err(Diagnostic::new(Code::Usage, "--stale is only for verbs that read").hint("leave out --stale"));
         }
-        let link = if request.path.contains('?') { '&' } else { '?' };
-        Ok(Cow::Owned(Request { path: format!("{}{link}stale", request.path), ..request.clone() }))
+        Ok(Cow::Owned(request.clone().parameter("stale", "")))
     }
 }
 

@@ -15,7 +15,12 @@ impl Cluster {
     ///
     /// The last error that a node answered, or that no node was reached. `maybe_applied` is true if the request may
     /// have been carried out.
-    pub async fn send(&self, request: Request) -> Result<Reply, Diagnostic> {
+    pub async fn send<A>(&self, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
+        self.send_raw(request.answering()).await.map(Reply::answering)
+    }
+
+    /// Does the work of [`Cluster::send`]. It has no type parameter, so it is compiled once.
+    async fn send_raw(&self, request: Request) -> Result<Reply, Diagnostic> {
         let begin = Instant::now();
         let mut answered: Option<Diagnostic> = None;
         let mut failing_since = None;
@@ -73,8 +78,9 @@ impl Cluster {
     /// # Errors
     ///
     /// The error that the node answered, or that the node was not reached.
-    pub async fn send_to(&self, node: &str, request: Request) -> Result<Reply, Diagnostic> {
-        self.ask(node, &request, self.timeout).await.map_err(|failure| match failure {
+    pub async fn send_to<A>(&self, node: &str, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
+        let request = request.answering();
+        self.ask(node, &request, self.timeout).await.map(Reply::answering).map_err(|failure| match failure {
             Failure::Final(diagnostic) | Failure::Later(diagnostic) => diagnostic,
             Failure::Unreached(why) => {
                 let is_open = why.sent && !request.is_repeatable;

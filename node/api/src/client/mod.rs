@@ -9,6 +9,7 @@
 //! * A request that is safe to repeat leaves a frozen node after seconds, and continues at another one.
 //! * An answer has a maximum size.
 
+mod calls;
 mod connector;
 mod credentials;
 mod download;
@@ -26,6 +27,7 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use bytes::Bytes;
+pub use calls::Pages;
 use connector::Connector;
 pub use credentials::Credentials;
 pub use download::Download;
@@ -38,9 +40,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use silence::Silence;
 
-use super::types::{Document, Task};
 use crate::diagnostic::{Code, Diagnostic};
-pub use crate::request::{Request, escape};
+pub use crate::request::{Raw, Request, escape};
 use crate::trace_context;
 
 /// A client for the nodes of a cluster. Cheap to clone.
@@ -214,21 +215,6 @@ impl Cluster {
     ) -> Result<T, Diagnostic> {
         self.send(Request::post(path).json(body).repeatable()).await?.json()
     }
-
-    /// Waits until a task has ended, for as long as it takes, and returns it.
-    ///
-    /// # Errors
-    ///
-    /// See [`Cluster::send`].
-    pub async fn ended(&self, task: &str) -> Result<Document<Task>, Diagnostic> {
-        loop {
-            let path = format!("/v1/tasks/{task}?wait={}s", TURN.as_secs());
-            let view: Document<Task> = self.wait(path, TURN).await?;
-            if view.is_final {
-                return Ok(view);
-            }
-        }
-    }
 }
 
 /// Creates the client for the connections with these credentials.
@@ -244,9 +230,6 @@ fn bare(node: &str) -> &str {
 
 /// The address at which `tenure node` serves HTTP by default.
 pub const DEFAULT_NODE: &str = "127.0.0.1:7480";
-
-/// Time that one request for the end of a task waits at a node.
-const TURN: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

@@ -1,14 +1,17 @@
 //! The answer of a node.
 
+use std::marker::PhantomData;
+
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::diagnostic::{Code, Diagnostic};
+use crate::request::Raw;
 
 /// An answer with a status below 400.
 #[derive(Clone, Debug)]
-pub struct Reply {
+pub struct Reply<A = Raw> {
     /// The status.
     pub status: StatusCode,
     /// The headers.
@@ -17,9 +20,30 @@ pub struct Reply {
     pub body: Bytes,
     /// The address of the node that answered.
     pub node: String,
+    answer: PhantomData<fn() -> A>,
 }
 
-impl Reply {
+impl<A> Reply<A> {
+    pub(super) fn new(status: StatusCode, headers: HeaderMap, body: Bytes, node: String) -> Self {
+        Self { status, headers, body, node, answer: PhantomData }
+    }
+
+    pub(super) fn answering<B>(self) -> Reply<B> {
+        Reply::new(self.status, self.headers, self.body, self.node)
+    }
+
+    /// Parses the body as the answer of the endpoint.
+    ///
+    /// # Errors
+    ///
+    /// If the body is not the JSON of an `A`.
+    pub fn answer(&self) -> Result<A, Diagnostic>
+    where
+        A: DeserializeOwned,
+    {
+        self.json()
+    }
+
     /// Parses the body as JSON.
     ///
     /// # Errors

@@ -1,8 +1,40 @@
 //! Answers of the route for events.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::types::Schema;
+
+endpoints! {
+    group "cluster";
+
+    /// Read what has happened, in causal order.
+    LIST: Endpoint<(), EventsQuery, ClusterEvents> = GET "/v1/events", "listEvents" {
+        .header_after("after", "Last-Event-ID", "The same as `after`, and it has precedence.")
+        .status(200, "A page of events.")
+        .events(
+            "With `watch`: the events `event` (`ClusterEvent`), `progress` and `gap` (`EventPlace`), and `problem`.",
+        )
+        .event::<EventPlace>()
+    };
+}
+
+query! {
+    /// The query of [`LIST`].
+    EventsQuery {
+        /// The id of the event after which to begin.
+        after: Option<String>,
+        /// Only events whose subject begins with this text, and those about the cluster.
+        prefix: Option<String>,
+        /// The time to wait for an event, at most a minute.
+        wait: Option<Duration>,
+        /// A stream instead of one answer.
+        watch: bool,
+    }
+}
+
+rows!(ClusterEvents<ClusterEvent>);
 
 /// An event of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

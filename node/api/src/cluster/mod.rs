@@ -1,5 +1,6 @@
 //! The cluster: its nodes, its master and its events.
 
 pub mod events;
+pub mod monitoring;
 pub mod roster;
 pub mod status;

@@ -2,7 +2,34 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::{Body, Name};
 use crate::types::Schema;
+
+endpoints! {
+    group "cluster";
+
+    /// Read the voters and the requested changes.
+    GET: Endpoint<(), (), RosterStatus> = GET "/v1/roster", "getRoster";
+
+    group "administration";
+
+    /// Request a vote for a node.
+    PROMOTE: Endpoint<Name, (), RosterStatus> = POST "/v1/nodes/{node}/promote", "promoteNode", repeatable;
+
+    /// Request that a node has no vote.
+    DEMOTE: Endpoint<Name, (), RosterStatus> = POST "/v1/nodes/{node}/demote", "demoteNode", repeatable;
+
+    /// Remove a node from the cluster.
+    REMOVE: Endpoint<Name, (), RosterStatus> = POST "/v1/nodes/{node}/remove", "removeNode", repeatable;
+
+    /// Transfer the leadership.
+    TRANSFER: Endpoint<(), Body<TransferTarget>, Transferred> = POST "/v1/master/transfer", "transferMaster" {
+        .optional_body()
+    };
+
+    /// Create the cluster without some addresses of the join list.
+    FOUND: Endpoint<(), Body<Without>, Founded> = POST "/v1/found", "foundCluster", repeatable;
+}
 
 /// The answer of `GET /v1/roster` and of a change of the voters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

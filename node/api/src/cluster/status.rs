@@ -12,7 +12,53 @@ use protocol::{NodeId, effects, replica, state};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
+use crate::endpoint::Body;
+use crate::request::Raw;
 use crate::types::Schema;
+
+endpoints! {
+    group "cluster";
+
+    /// Read the state of the node and its cluster.
+    STATUS: Endpoint<(), (), Status> = GET "/v1/status", "getStatus";
+
+    /// List or watch the nodes.
+    MEMBERS: Endpoint<(), MembersQuery, Members> = GET "/v1/members", "listMembers" {
+        .status(200, "The nodes that gossip sees.")
+        .events(
+            "With `watch`: the events `snapshot` (`Members`), `up`, `changed` and `down` (`Member`), and `problem`.",
+        )
+    };
+
+    /// Read who is master.
+    MASTER: Endpoint<(), (), Master> = GET "/v1/master", "getMaster";
+
+    /// List the masters that the node has seen.
+    MASTERS: Endpoint<(), (), Masters> = GET "/v1/masters", "listMasters";
+
+    /// Read how much memory the data takes and may take.
+    QUOTA: Endpoint<(), (), Quota> = GET "/v1/quota", "getQuota";
+
+    group "administration";
+
+    /// Set the quota.
+    SET_QUOTA: Endpoint<(), Body<NewQuota>, Quota> = PUT "/v1/quota", "setQuota", repeatable;
+
+    /// Read all data after one log entry.
+    BACKUP: Endpoint<(), (), Raw> = GET "/v1/backup", "saveBackup" {
+        .other(200, "application/octet-stream", "A file for `tenure backup verify` and `tenure backup restore`.")
+    };
+}
+
+query! {
+    /// The query of [`MEMBERS`].
+    MembersQuery {
+        /// A stream of the changes of their sessions.
+        watch: bool,
+    }
+}
+
+rows!(Members<Member>);
 
 /// The answer of `GET /v1/status`: the cluster, as the node that answers sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,10 +1,154 @@
 //! Requests and answers of the routes for rights and counters.
 
-use protocol::state;
-use protocol::state::{Mode, RightLine};
+use std::time::Duration;
+
+use protocol::state::{Mode, RightId, RightLine};
+use protocol::{Fence, Revision, state};
 use serde::{Deserialize, Serialize};
 
+pub use crate::endpoint::KINDS;
+use crate::endpoint::{Body, Name, Upload};
 use crate::types::{Encoding, Schema, decoded, encoded};
+
+// `{kinds}` stands for `locks`, `elections` and so on, and `{kind}` for `lock`, `election` and so on.
+endpoints! {
+    group "{kinds}";
+
+    /// Read or watch the {kind}.
+    GET: Endpoint<RightId, RightQuery, Right> = GET "/v1/{kinds}/{name}", "get{Kind}" { .with(shown) };
+
+    /// Claim the {kind} for a session.
+    CLAIM: Endpoint<RightId, Body<NewClaim>, Claim> = POST "/v1/{kinds}/{name}", "claim{Kind}" { .with(claimed) };
+
+    /// Remove what the {kind} has stored.
+    FORGET: Endpoint<RightId, (), Changed> = DELETE "/v1/{kinds}/{name}", "forget{Kind}";
+
+    /// Read a claim.
+    GET_CLAIM: Endpoint<(RightId, Name), ClaimQuery, Claim> = GET "/v1/{kinds}/{name}/claims/{claim}", "get{Kind}Claim";
+
+    /// Replace the value of a claim.
+    SET_VALUE: Endpoint<(RightId, Name), Upload<OwnerQuery>, Changed> =
+        PUT "/v1/{kinds}/{name}/claims/{claim}", "set{Kind}Value" { .required("session").bytes("The value.") };
+
+    /// Release a claim.
+    RELEASE: Endpoint<(RightId, Name), OwnerQuery, Claim> =
+        DELETE "/v1/{kinds}/{name}/claims/{claim}", "release{Kind}" { .required("session") };
+
+    /// Record the outcome of a once, or finish an item.
+    SETTLE: Endpoint<(RightId, Name), Upload<OwnerQuery>, Changed> =
+        POST "/v1/{kinds}/{name}/claims/{claim}/settle", "settle{Kind}" {
+            .required("session")
+            .bytes("The outcome. Only a once and a queue can be settled.")
+        };
+
+    group "elections";
+
+    /// Claim the election for a session.
+    CAMPAIGN: Endpoint<Name, Body<NewClaim>, Claim> =
+        POST "/v1/elections/{name}/campaign", "campaign" { .with(claimed) };
+
+    /// Read or watch the election.
+    LEADER: Endpoint<Name, RightQuery, Right> = GET "/v1/elections/{name}/leader", "getLeader" { .with(shown) };
+
+    group "queues";
+
+    /// Add an item.
+    PUSH: Endpoint<Name, Body<NewItem>, Changed> = POST "/v1/queues/{name}/items", "pushItem" {
+        .status(201, "The item is in the queue.")
+    };
+
+    group "rights";
+
+    /// List the rights that are in use.
+    LIST: Endpoint<(), RightsQuery, Rights> = GET "/v1/rights", "listRights";
+
+    group "counters";
+
+    /// Read a counter.
+    GET_COUNTER: Endpoint<Name, (), Counter> = GET "/v1/counters/{name}", "getCounter";
+
+    /// Add to a counter.
+    ADD: Endpoint<Name, Body<Addition>, Counter> = POST "/v1/counters/{name}", "addToCounter" {
+        .header("Idempotency-Key", "A second addition with the same key changes nothing.")
+    };
+
+    /// Remove a counter.
+    REMOVE_COUNTER: Endpoint<Name, (), Changed> = DELETE "/v1/counters/{name}", "removeCounter";
+}
+
+#[cfg(test)]
+fn shown(operation: &mut crate::openapi::Operation<'_>) {
+    operation
+        .order(&["after", "wait", "after_fence", "waiters", "watch"])
+        .status(200, "The right, with a page of its holders.")
+        .events("With `watch`: the events `right` (`Right`), `changed` (`RightChanges`), and `problem`.")
+        .event::<RightChanges>();
+}
+
+#[cfg(test)]
+fn claimed(operation: &mut crate::openapi::Operation<'_>) {
+    operation.status(201, "The claim is granted.").status(202, "With `stay`: the claim is granted or waits.");
+}
+
+query! {
+    /// The query of [`GET`].
+    RightQuery {
+        /// With `wait`: the answer comes when the right has changed after this revision.
+        after: Option<Revision>,
+        /// The page of holders begins after this fence.
+        after_fence: Option<Fence>,
+        /// The time to wait for a change, at most two minutes.
+        wait: Option<Duration>,
+        /// A stream of the whole right, or of its changes.
+        watch: Option<String> as Word(&["true", "changes"]),
+        /// Also the first 1,000 claims that wait.
+        waiters: bool,
+    }
+    ignores |query| if query.watched().is_some() { &["after", "after_fence", "wait"] } else { &[] }
+}
+
+impl RightQuery {
+    /// Returns the value of `watch`, unless it says that the request is no watch.
+    #[must_use]
+    pub fn watched(&self) -> Option<&str> {
+        self.watch.as_deref().filter(|word| !["false", "0"].contains(word))
+    }
+}
+
+rows!(Right<Holder>);
+
+query! {
+    /// The query of [`GET_CLAIM`].
+    ClaimQuery {
+        /// The time to wait until the claim no longer waits, at most two minutes.
+        wait: Option<Duration>,
+        /// Wait for the end of the claim instead, which this session holds.
+        held_by = "held-by": Option<String> as Id('s'),
+    }
+}
+
+query! {
+    /// The query of a request that changes or releases a claim.
+    OwnerQuery {
+        /// The session of the claim.
+        session: Option<String> as Id('s'),
+    }
+}
+
+query! {
+    /// The query of [`LIST`].
+    RightsQuery {
+        /// Only rights of this kind.
+        kind: Option<String> as Word(RightKind::WORDS),
+        /// The page begins after this item.
+        after: Option<String>,
+        /// The maximum number of items.
+        limit: Option<u32>,
+    }
+}
+
+paged!(RightsQuery);
+rows!(Rights<RightRow> in rights, next |page, limit| page.rights.get(limit - 1).map(|last| &*last.borrow().right));
 
 /// Claims a right for a session, for example with `POST /v1/locks/{name}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -336,23 +480,6 @@ pub struct Counter {
     /// Revision of the last addition. Zero if there was none.
     pub revision: u64,
 }
-
-/// Returns the first path segment for this kind.
-#[must_use]
-pub fn word_of(kind: state::RightKind) -> &'static str {
-    KINDS.into_iter().find(|(_, known)| *known == kind).map_or("locks", |(word, _)| word)
-}
-
-/// The first path segment of each kind of right.
-pub const KINDS: [(&str, state::RightKind); 7] = [
-    ("locks", state::RightKind::Lock),
-    ("elections", state::RightKind::Election),
-    ("semaphores", state::RightKind::Semaphore),
-    ("groups", state::RightKind::Group),
-    ("barriers", state::RightKind::Barrier),
-    ("once", state::RightKind::Once),
-    ("queues", state::RightKind::Queue),
-];
 
 impl From<state::Holder> for Holder {
     fn from(holder: state::Holder) -> Self {

@@ -2,7 +2,42 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::{Body, Name};
 use crate::types::Schema;
+
+endpoints! {
+    group "sessions";
+
+    /// Open a session.
+    OPEN: Endpoint<(), Body<NewSession>, OpenedSession> = POST "/v1/sessions", "openSession", repeatable {
+        .status(201, "The client must renew the session within `valid_for_ms`.")
+    };
+
+    /// List sessions.
+    LIST: Endpoint<(), SessionsQuery, Sessions> = GET "/v1/sessions", "listSessions";
+
+    /// Read a session.
+    GET: Endpoint<Name, (), Session> = GET "/v1/sessions/{id}", "getSession";
+
+    /// Renew a session.
+    RENEW: Endpoint<Name, (), Session> = PUT "/v1/sessions/{id}", "renewSession", repeatable;
+
+    /// End a session, with its keys and claims.
+    END: Endpoint<Name, (), EndedSession> = DELETE "/v1/sessions/{id}", "endSession";
+}
+
+query! {
+    /// The query of [`LIST`].
+    SessionsQuery {
+        /// The page begins after this item.
+        after: Option<String> as Id('s'),
+        /// The maximum number of items.
+        limit: Option<u32>,
+    }
+}
+
+paged!(SessionsQuery);
+rows!(Sessions<Session> in sessions, next |page, limit| page.sessions.get(limit - 1).map(|last| &*last.borrow().session));
 
 /// Opens a session: `POST /v1/sessions`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

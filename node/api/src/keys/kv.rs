@@ -1,8 +1,128 @@
 //! Keys, their changes, and transactions.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::{Body, Endpoint, Name, Upload};
+use crate::request::Raw;
 use crate::types::{Encoding, Schema, decoded};
+
+endpoints! {
+    group "keys";
+
+    /// List or watch keys.
+    LIST: Endpoint<(), KeysQuery, Keys> = GET "/v1/kv", "listKeys" {
+        .status(200, "A page of keys, in the order of their names.")
+        .with(watchable)
+    };
+
+    /// Read a key, or watch the keys that begin with it.
+    GET: Endpoint<Name, KeyQuery, Raw> = GET "/v1/kv/{*key}", "getKey" {
+        .header("If-Match", "The revision that the key must have.")
+        .header("If-None-Match", "A revision that the client has already.")
+        .order(&["history", "watch", "from", "snapshot", "wait"])
+        .other(200, "application/octet-stream", "The value. `X-Revision` and `ETag` are its revision.")
+        .answer::<Key>(200, "With `Accept: application/json`: the key.")
+        .answer::<KeyHistory>(200, "With `history`: at most 20 changes.")
+        .empty(304, "The key has the revision of `If-None-Match`.")
+        .with(watchable)
+    };
+
+    /// Write a key.
+    PUT: Endpoint<Name, Upload<PutQuery>, WrittenKey> = PUT "/v1/kv/{*key}", "putKey" {
+        .header("If-Match", "The revision that the key must have, or `*` if it must exist.")
+        .header("If-None-Match", "`*` if the key must not exist.")
+        .bytes("The value, at most 1 MiB.")
+        .status(201, "The key is new.")
+        .status(200, "The value was replaced.")
+    };
+
+    /// Delete a key.
+    DELETE: Endpoint<Name, (), WrittenKey> = DELETE "/v1/kv/{*key}", "deleteKey" {
+        .header("If-Match", "The revision that the key must have.")
+    };
+
+    /// Read and write several keys in one step.
+    TRANSACT: Endpoint<(), Body<Transaction>, TransactionAnswer> = POST "/v1/txn", "runTransaction";
+}
+
+/// [`LIST`] with the parameters `watch` and `wait`.
+pub const CHANGES: Endpoint<(), KeysQuery, KeyChanges> = LIST.answering();
+
+/// [`GET`] with the parameter `history`.
+pub const HISTORY: Endpoint<Name, KeyQuery, KeyHistory> = GET.answering();
+
+/// [`GET`] with the header `Accept: application/json`.
+pub const GET_JSON: Endpoint<Name, KeyQuery, Key> = GET.answering();
+
+#[cfg(test)]
+fn watchable(operation: &mut crate::openapi::Operation<'_>) {
+    operation
+        .header_after("from", "Last-Event-ID", "With `watch`: the same as `from`, and it has precedence.")
+        .answer::<KeyChanges>(200, "With `watch` and `wait`: the next changes.")
+        .events(
+            "With `watch`: the events `snapshot` and `put` (`Key`), `delete` (`KeyChange`), `snapshot-end`, `progress` \
+             and `resync` (`WatchedRevision`), and `problem`.",
+        )
+        .event::<WatchedRevision>();
+}
+
+query! {
+    /// The query of [`LIST`].
+    KeysQuery {
+        /// Only keys that begin with this text.
+        prefix: Option<String>,
+        /// The page begins after this item.
+        after: Option<String>,
+        /// The maximum number of items.
+        limit: Option<u32>,
+        /// Without the values.
+        keys_only: bool,
+        /// Changes instead of values.
+        watch: bool,
+        /// With `watch`: the revision after which to begin.
+        from: Option<u64>,
+        /// With `watch`: the present keys come first.
+        snapshot: bool,
+        /// With `watch`: one answer instead of a stream, after at most this time.
+        wait: Option<Duration>,
+    }
+    ignores |query| if query.watch { &["limit"] } else { &["from", "wait"] }
+}
+
+paged!(KeysQuery);
+rows!(Keys<Key> in keys, next |page, _| page.keys.last().filter(|_| page.more).map(|last| &*last.borrow().key));
+rows!(KeyChanges<KeyChange>);
+
+query! {
+    /// The query of [`GET`].
+    KeyQuery {
+        /// Changes instead of values.
+        watch: bool,
+        /// With `watch`: the revision after which to begin.
+        from: Option<u64>,
+        /// With `watch`: the present keys come first.
+        snapshot: bool,
+        /// With `watch`: one answer instead of a stream, after at most this time.
+        wait: Option<Duration>,
+        /// The last changes of the key, as far as the node remembers them.
+        history: bool,
+    }
+    ignores |query| if query.watch { &[] } else { &["from", "wait"] }
+}
+
+query! {
+    /// The query of [`PUT`].
+    PutQuery {
+        /// The key ends with this session.
+        session: Option<String> as Id('s'),
+        /// The key ends after this time.
+        ttl: Option<Duration>,
+        /// A growing number is appended to the key, so the key is always new.
+        seq: bool,
+    }
+}
 
 /// A key with its value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

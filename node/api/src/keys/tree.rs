@@ -5,7 +5,33 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::Body;
 use crate::types::{Encoding, Schema};
+
+endpoints! {
+    group "tree";
+
+    /// Read a key with its history and its children.
+    READ: Endpoint<(), TreeQuery, TreePath> = GET "/v1/tree", "readPath";
+
+    /// Execute steps in order, all or none; an error names the step.
+    CHANGE: Endpoint<(), Body<TreeTransaction>, TreeAnswer> = POST "/v1/tree", "changeTree";
+
+    /// Store keys of another system with their history.
+    IMPORT: Endpoint<(), Body<TreeImport>, TreeImported> = POST "/v1/tree:import", "importTree", repeatable;
+}
+
+query! {
+    /// The query of [`READ`].
+    TreeQuery {
+        /// The key. The default is the root.
+        key: Option<String>,
+        /// The `next` of the previous page of children.
+        after: Option<String>,
+        /// No access list applies. This needs the role `admin`.
+        admin: bool,
+    }
+}
 
 /// A path with a page of its children: `GET /v1/tree`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

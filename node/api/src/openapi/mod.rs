@@ -1,15 +1,18 @@
 //! The description of the HTTP interface in OpenAPI 3.1.
 //!
-//! A test makes `openapi.json` from `operations.rs` and the types of the requests and answers, and fails if the file
-//! differs. `TENURE_BLESS=1 cargo test --lib openapi` writes it. So a change of the interface shows in the diff,
-//! and the binary contains no generator.
+//! A test makes `openapi.json` from the declarations of the endpoints and from their types, and fails if the file
+//! differs. `TENURE_BLESS=1 cargo test --lib openapi` writes it. So a change of the interface shows in the diff, and
+//! the binary contains no generator.
 
 #[cfg(test)]
 mod document;
 #[cfg(test)]
-mod operations;
+mod operation;
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+pub(crate) use self::operation::{Described, Form, HasForm, Operation};
 
 /// The path of the description.
 pub const PATH: &str = "/openapi.json";

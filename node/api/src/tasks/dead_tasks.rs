@@ -4,7 +4,18 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::Body;
 use crate::types::Schema;
+
+endpoints! {
+    group "tasks";
+
+    /// Submit dead tasks again.
+    REPLAY: Endpoint<(), Body<WantedDeadTasks>, ReplayedTasks> = POST "/v1/tasks:replay", "replayTasks", repeatable;
+
+    /// Remove the records of dead tasks.
+    DROP: Endpoint<(), Body<WantedDeadTasks>, DroppedTasks> = POST "/v1/tasks:drop", "dropTasks", repeatable;
+}
 
 /// The dead tasks to replay or to drop: either those in `tasks`, or all that meet the other conditions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

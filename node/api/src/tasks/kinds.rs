@@ -1,9 +1,47 @@
 //! Kinds of task, and drained workers: `/v1/kinds`, `/v1/nodes/{node}/drain` and `undrain`.
 
+use std::time::Duration;
+
 use protocol::state::{KindPause, KindView};
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::Name;
+use crate::pages::PageQuery;
 use crate::types::Schema;
+
+endpoints! {
+    group "kinds";
+
+    /// List the kinds of task.
+    LIST: Endpoint<(), PageQuery, Kinds> = GET "/v1/kinds", "listKinds";
+
+    /// Start no attempts of a kind.
+    PAUSE: Endpoint<Name, (), ChangedKind> = POST "/v1/kinds/{kind}/pause", "pauseKind", repeatable;
+
+    /// Accept no new tasks of a kind.
+    DRAIN: Endpoint<Name, (), ChangedKind> = POST "/v1/kinds/{kind}/drain", "drainKind", repeatable;
+
+    /// End a pause or a drain.
+    RESUME: Endpoint<Name, (), ChangedKind> = POST "/v1/kinds/{kind}/resume", "resumeKind", repeatable;
+
+    group "administration";
+
+    /// Give a node no attempts, even after its restart.
+    DRAIN_NODE: Endpoint<Name, DrainQuery, DrainedNode> = POST "/v1/nodes/{node}/drain", "drainNode", repeatable;
+
+    /// Give a node attempts again.
+    UNDRAIN_NODE: Endpoint<Name, (), DrainedNode> = POST "/v1/nodes/{node}/undrain", "undrainNode", repeatable;
+}
+
+rows!(Kinds<Kind> in kinds, next |page, _| page.next.as_deref());
+
+query! {
+    /// The query of [`DRAIN_NODE`].
+    DrainQuery {
+        /// The time to wait until its attempts have ended, at most a minute.
+        wait: Option<Duration>,
+    }
+}
 
 words! {
     /// The state of a kind of task.

@@ -2,7 +2,27 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::{Body, Name};
+use crate::pages::PageQuery;
 use crate::types::Schema;
+
+endpoints! {
+    group "limits";
+
+    /// List limits.
+    LIST: Endpoint<(), PageQuery, Limits> = GET "/v1/limits", "listLimits";
+
+    /// Read a limit.
+    GET: Endpoint<Name, (), Limit> = GET "/v1/limits/{name}", "getLimit";
+
+    /// Add or replace a limit.
+    SET: Endpoint<Name, Body<NewLimit>, Limit> = PUT "/v1/limits/{name}", "setLimit", repeatable;
+
+    /// Remove a limit.
+    REMOVE: Endpoint<Name, (), Limit> = DELETE "/v1/limits/{name}", "removeLimit";
+}
+
+rows!(Limits<Limit> in limits, next |page, _| page.next.as_deref());
 
 /// Sets a limit: `PUT /v1/limits/{name}`. At least one of its parts is given.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

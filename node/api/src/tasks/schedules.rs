@@ -3,7 +3,46 @@
 use serde::{Deserialize, Serialize};
 
 use super::task::NewTask;
+use crate::endpoint::{Body, Name};
+use crate::pages::PageQuery;
 use crate::types::Schema;
+
+endpoints! {
+    group "schedules";
+
+    /// List schedules.
+    LIST: Endpoint<(), PageQuery, Schedules> = GET "/v1/schedules", "listSchedules";
+
+    /// Read a schedule.
+    GET: Endpoint<Name, ScheduleQuery, Schedule> = GET "/v1/schedules/{name}", "getSchedule";
+
+    /// Add or replace a schedule.
+    SET: Endpoint<Name, Body<NewSchedule>, Schedule> = PUT "/v1/schedules/{name}", "setSchedule", repeatable;
+
+    /// Remove a schedule.
+    REMOVE: Endpoint<Name, (), Schedule> = DELETE "/v1/schedules/{name}", "removeSchedule";
+
+    /// Submit the task of a schedule at once.
+    RUN: Endpoint<Name, (), StartedTask> = POST "/v1/schedules/{name}/run", "runSchedule" {
+        .status(201, "The task is recorded.")
+    };
+
+    /// Stop a schedule.
+    PAUSE: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/pause", "pauseSchedule", repeatable;
+
+    /// Continue a schedule.
+    RESUME: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/resume", "resumeSchedule", repeatable;
+}
+
+rows!(Schedules<Schedule> in schedules, next |page, _| page.next.as_deref());
+
+query! {
+    /// The query of [`GET`].
+    ScheduleQuery {
+        /// The number of next dates. The default is 1.
+        next: Option<u32>,
+    }
+}
 
 /// Adds a schedule or replaces it: `PUT /v1/schedules/{name}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -2,12 +2,136 @@
 
 use std::collections::BTreeMap;
 use std::ops::Not;
+use std::time::Duration;
 
-use protocol::state;
+use protocol::{TaskId, state};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::types::{Budget, Encoding, Schema, TaskProgress, decoded};
+use crate::diagnostic::Diagnostic;
+use crate::endpoint::query::Parameter;
+use crate::endpoint::{Body, Endpoint, Name};
+use crate::pages::Paged;
+use crate::request::Raw;
+use crate::types::{Budget, Encoding, ExplainedTask, Schema, TaskProgress, decoded};
+
+endpoints! {
+    group "tasks";
+
+    /// Record a task.
+    SUBMIT: Endpoint<(), Body<NewTask>, Recorded> = POST "/v1/tasks", "submitTask" {
+        .header("Idempotency-Key", "The once key of the task.")
+        .with(traceparent)
+        .status(201, "The task is recorded.")
+        .status(200, "An earlier request has recorded the task with this once key.")
+    };
+
+    /// Record several tasks, all or none.
+    SUBMIT_BATCH: Endpoint<(), Body<NewTasks>, RecordedTasks> = POST "/v1/tasks:batch", "submitTasks" {
+        .with(traceparent)
+        .status(201, "The tasks are recorded.")
+        .status(200, "Earlier requests have recorded all of them, with the same once keys.")
+    };
+
+    /// List tasks, oldest first.
+    LIST: Endpoint<(), TasksQuery, Tasks> = GET "/v1/tasks", "listTasks" {
+        .order(&["after", "limit", "newest", "before", "state", "kind", "since", "dead", "ended", "wait"])
+        .status(200, "A page of tasks.")
+        .answer::<EndedTasks>(200, "With `ended`: the tasks that have ended.")
+    };
+
+    /// Read a task.
+    GET: Endpoint<Name, TaskQuery, Task> = GET "/v1/tasks/{id}", "getTask";
+
+    /// Learn why a task waits, and why it had several attempts.
+    EXPLAIN: Endpoint<Name, (), ExplainedTask> = GET "/v1/tasks/{id}/explain", "explainTask";
+
+    /// Cancel a task.
+    CANCEL: Endpoint<Name, Body<CancelTask>, Task> = POST "/v1/tasks/{id}/cancel", "cancelTask", repeatable {
+        .optional_body()
+    };
+
+    /// Read the output of an attempt, also while it runs.
+    LOGS: Endpoint<Name, LogsQuery, Raw> = GET "/v1/tasks/{id}/logs", "getTaskOutput" {
+        .other(200, "text/plain", "The output. `X-Offset` is the position of its first byte.")
+    };
+
+    /// Remove waiting tasks.
+    PURGE: Endpoint<(), Body<PurgeTasks>, PurgedTasks> = POST "/v1/tasks:purge", "purgeTasks", repeatable;
+}
+
+/// [`LIST`] with the parameter `ended`.
+pub const ENDED: Endpoint<(), TasksQuery, EndedTasks> = LIST.answering();
+
+#[cfg(test)]
+fn traceparent(operation: &mut crate::openapi::Operation<'_>) {
+    let about = "The trace of the caller (W3C Trace Context). The attempts of the task become a part of it.";
+    operation.header("traceparent", about);
+}
+
+query! {
+    /// The query of [`LIST`].
+    TasksQuery {
+        /// The page begins after this item.
+        after: Option<TaskId>,
+        /// Newest first, and the page begins before this task.
+        before: Option<TaskId>,
+        /// Newest first.
+        newest: bool,
+        /// The maximum number of items.
+        limit: Option<u32>,
+        /// Only tasks in these states, separated by commas.
+        state: Option<String>,
+        /// Only tasks of this kind.
+        kind: Option<String>,
+        /// Only tasks that were submitted within this time.
+        since: Option<Duration>,
+        /// Ids of tasks, separated by commas. The answer has those that have ended.
+        ended: Option<String>,
+        /// With `ended`: the time to wait until one has ended, at most a minute.
+        wait: Option<Duration>,
+        /// Only tasks that failed for good or were lost, and were not replayed.
+        dead: bool,
+    }
+    ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since"] } else { &["wait"] }
+}
+
+impl Paged for TasksQuery {
+    fn set_limit(&mut self, limit: u32) {
+        self.limit = Some(limit);
+    }
+
+    fn move_to(&mut self, next: &str) -> Result<(), Diagnostic> {
+        let position = if self.newest || self.before.is_some() { &mut self.before } else { &mut self.after };
+        *position = Parameter::read(next)?;
+        Ok(())
+    }
+}
+
+rows!(Tasks<Task> in tasks, next |page, _| page.next.as_deref());
+rows!(EndedTasks<Task>);
+
+query! {
+    /// The query of [`GET`].
+    TaskQuery {
+        /// The time to wait for the end of the task, at most a minute.
+        wait: Option<Duration>,
+    }
+}
+
+query! {
+    /// The query of [`LOGS`].
+    LogsQuery {
+        /// The number of the attempt. The default is the last one.
+        attempt: Option<u32>,
+        /// The position in the output at which to begin, in bytes.
+        offset: Option<u64>,
+        /// The answer continues until the attempt has ended.
+        follow: bool,
+        /// Only the next part, as soon as there is any. `X-Last` says that nothing follows.
+        wait: Option<Duration>,
+    }
+}
 
 /// A task to record.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

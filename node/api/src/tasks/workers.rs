@@ -3,7 +3,52 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::endpoint::{Body, Name};
 use crate::types::{Encoding, Schema, TaskProgress, TaskState};
+
+endpoints! {
+    group "workers";
+
+    /// Register a program that runs tasks.
+    REGISTER: Endpoint<(), Body<NewWorker>, RegisteredWorker> = POST "/v1/workers", "registerWorker", repeatable {
+        .status(201, "The worker must send a request to this node at least every `ttl_ms`.")
+    };
+
+    /// Get attempts, as soon as there are any.
+    POLL: Endpoint<Name, Body<PollTasks>, PolledTasks> = POST "/v1/workers/{id}/poll", "pollTasks", repeatable {
+        .header(
+            "Idempotency-Key",
+            "A repeated poll with the same key gets the same attempts. Change it after each answer.",
+        )
+    };
+
+    /// Report progress, and learn which attempts must stop.
+    HEARTBEAT: Endpoint<Name, Body<WorkerHeartbeat>, WorkerOrders> =
+        POST "/v1/workers/{id}/heartbeat", "sendHeartbeat", repeatable;
+
+    /// Send a result; 409 says why it came too late.
+    COMPLETE: Endpoint<Name, Body<CompleteAttempt>, RecordedAttempt> =
+        POST "/v1/workers/{id}/complete", "completeAttempt", repeatable;
+
+    /// Report a failure; 409 says why it came too late.
+    FAIL: Endpoint<Name, Body<FailAttempt>, RecordedAttempt> = POST "/v1/workers/{id}/fail", "failAttempt", repeatable;
+
+    /// Store the state with which the next attempt begins.
+    CHECKPOINT: Endpoint<Name, Body<NewCheckpoint>, ChangedWorker> =
+        POST "/v1/workers/{id}/checkpoint", "storeCheckpoint", repeatable;
+
+    /// Record a task that runs if the attempt ends without a result.
+    UNDO: Endpoint<Name, Body<NewUndo>, ChangedWorker> = POST "/v1/workers/{id}/undo", "addUndo", repeatable;
+
+    /// Add output of an attempt that runs.
+    LOG: Endpoint<Name, Body<NewOutput>, ChangedWorker> = POST "/v1/workers/{id}/log", "addOutput", repeatable;
+
+    /// Take no more attempts.
+    DRAIN: Endpoint<Name, (), ChangedWorker> = POST "/v1/workers/{id}/drain", "drainWorker", repeatable;
+
+    /// Leave, and hand all attempts back.
+    REMOVE: Endpoint<Name, (), ChangedWorker> = DELETE "/v1/workers/{id}", "removeWorker";
+}
 
 /// A program that runs tasks of these kinds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,0 +1,272 @@
+//! Query strings. A query is a struct whose fields are its parameters.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use protocol::{Fence, Revision, TaskId};
+
+use crate::diagnostic::{Code, Diagnostic};
+use crate::parse;
+use crate::request::Request;
+
+/// Declares a query struct. The comment of a field describes its parameter in `/openapi.json`.
+///
+/// * `field = "name"` gives a parameter another name than its field.
+/// * `as Form` describes a text more exactly.
+/// * `ignores` names the parameters that have no meaning beside the others. Their values may be invalid.
+macro_rules! query {
+    (
+        $(#[doc = $about:literal])+
+        $name:ident {
+            $($(#[doc = $meaning:literal])+ $field:ident $(= $renamed:literal)?: $type:ty $(as $form:expr)?,)+
+        }
+        $(ignores $ignored:expr)?
+    ) => {
+        $(#[doc = $about])+
+        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        pub struct $name {
+            $($(#[doc = $meaning])+ pub $field: $type,)+
+        }
+
+        impl $crate::endpoint::Input for $name {
+            type Sent = Self;
+
+            fn write(sent: &Self, mut request: $crate::request::Request) -> $crate::request::Request {
+                $(request = $crate::endpoint::query::add(request, query!(@or $($renamed,)? stringify!($field)), &sent.$field);)+
+                request
+            }
+
+            fn read(
+                query: &str,
+                _: Result<bytes::Bytes, $crate::diagnostic::Diagnostic>,
+            ) -> Result<Self, $crate::diagnostic::Diagnostic> {
+                let known = [$(query!(@or $($renamed,)? stringify!($field))),+];
+                let mut reader = $crate::endpoint::query::Reader::new(query, &known)?;
+                let query = Self { $($field: reader.take(query!(@or $($renamed,)? stringify!($field))),)+ };
+                let ignored: fn(&Self) -> &'static [&'static str] = query!(@or $($ignored,)? |_| &[]);
+                reader.finish(ignored(&query)).map(|()| query)
+            }
+        }
+
+        #[cfg(test)]
+        impl $crate::openapi::Described for $name {
+            fn describe(operation: &mut $crate::openapi::Operation<'_>) {
+                #[allow(unused_imports)]
+                use $crate::openapi::Form::{Id, Word};
+                $(operation.query(
+                    query!(@or $($renamed,)? stringify!($field)),
+                    query!(@or $($form,)? <$type as $crate::openapi::HasForm>::FORM),
+                    concat!($($meaning),+),
+                );)+
+            }
+        }
+    };
+    (@or $first:expr $(, $default:expr)?) => { $first };
+}
+
+/// The type of a field of a query. Its default stands for a missing parameter.
+pub(crate) trait Parameter: Default {
+    /// Parses the decoded value of a parameter.
+    fn read(text: &str) -> Result<Self, Diagnostic>;
+
+    /// Returns the value of the parameter, or `None` if it is left out.
+    fn write(&self) -> Option<String>;
+}
+
+/// A flag is set if it has no value, or the value `true` or `1`.
+impl Parameter for bool {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        Ok(["", "true", "1"].contains(&text))
+    }
+
+    fn write(&self) -> Option<String> {
+        self.then(String::new)
+    }
+}
+
+impl Parameter for Option<String> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        Ok(Some(text.to_owned()))
+    }
+
+    fn write(&self) -> Option<String> {
+        self.clone()
+    }
+}
+
+impl Parameter for Option<u32> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        number(text, "a number").map(Some)
+    }
+
+    fn write(&self) -> Option<String> {
+        self.map(|number| number.to_string())
+    }
+}
+
+impl Parameter for Option<u64> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        number(text, "a number").map(Some)
+    }
+
+    fn write(&self) -> Option<String> {
+        self.map(|number| number.to_string())
+    }
+}
+
+impl Parameter for Option<Duration> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        parse::duration(text).map(Some).map_err(usage)
+    }
+
+    fn write(&self) -> Option<String> {
+        self.map(|duration| format!("{}ms", duration.as_millis()))
+    }
+}
+
+/// The parameter of a first page may be empty or `t0`.
+impl Parameter for Option<TaskId> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        (!text.is_empty()).then(|| parse::task(text).map_err(usage)).transpose()
+    }
+
+    fn write(&self) -> Option<String> {
+        self.map(|task| task.to_string())
+    }
+}
+
+impl Parameter for Option<Revision> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        let revision = number(text, "a revision").map_err(|why| why.hint("send the `revision` of the last answer"))?;
+        Ok(Some(Revision(revision)))
+    }
+
+    fn write(&self) -> Option<String> {
+        self.map(|revision| revision.0.to_string())
+    }
+}
+
+impl Parameter for Option<Fence> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        let fence = number(text, "a fence").map_err(|why| why.hint("send the `fence` of the last of the `holders`"))?;
+        Ok(Some(Fence(fence)))
+    }
+
+    fn write(&self) -> Option<String> {
+        self.map(|fence| fence.0.to_string())
+    }
+}
+
+/// Adds a parameter to a request, unless it is left out.
+pub(crate) fn add(request: Request, name: &str, value: &impl Parameter) -> Request {
+    match value.write() {
+        Some(value) => request.parameter(name, &value),
+        None => request,
+    }
+}
+
+/// A query string that is being read into a struct.
+pub(crate) struct Reader {
+    given: Vec<(String, String)>,
+    invalid: Vec<(&'static str, Diagnostic)>,
+}
+
+impl Reader {
+    /// Splits a query string. An unknown name is an error, because it is probably misspelt.
+    pub(crate) fn new(query: &str, known: &[&str]) -> Result<Self, Diagnostic> {
+        let pairs =
+            query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let given: Vec<_> = pairs.map(|(name, value)| (unescape(name), unescape(value))).collect();
+        match given.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+            Some((name, _)) => Err(usage(format!("unknown parameter `{}`", name.escape_debug()))
+                .hint(format!("known parameters: {}", known.join(", ")))),
+            None => Ok(Self { given, invalid: Vec::new() }),
+        }
+    }
+
+    /// Returns the first value of a parameter. An invalid one is reported by [`Reader::finish`].
+    pub(crate) fn take<T: Parameter>(&mut self, name: &'static str) -> T {
+        let Some((_, text)) = self.given.iter().find(|(given, _)| given == name) else { return T::default() };
+        T::read(text).map_err(|why| self.invalid.push((name, why))).unwrap_or_default()
+    }
+
+    /// Returns the error of the first invalid parameter that is not ignored.
+    pub(crate) fn finish(self, ignored: &[&str]) -> Result<(), Diagnostic> {
+        self.invalid.into_iter().find(|(name, _)| !ignored.contains(name)).map_or(Ok(()), |(_, why)| Err(why))
+    }
+}
+
+fn number<T: FromStr>(text: &str, what: &str) -> Result<T, Diagnostic> {
+    text.parse().map_err(|_| usage(format!("`{}` is not {what}", text.escape_debug())))
+}
+
+fn usage(why: String) -> Diagnostic {
+    Diagnostic::new(Code::Usage, why)
+}
+
+/// Decodes percent signs and pluses. The node has refused invalid UTF-8 before.
+fn unescape(text: &str) -> String {
+    String::from_utf8_lossy(&unescaped_path(&text.replace('+', " "))).into_owned()
+}
+
+/// Returns true if a path or query is valid UTF-8 after decoding.
+#[must_use]
+pub fn is_text(escaped: &str) -> bool {
+    std::str::from_utf8(&unescaped_path(&escaped.replace('+', " "))).is_ok()
+}
+
+/// Decodes only percent signs, as in a path.
+#[must_use]
+pub fn unescaped_path(text: &str) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
+    while let Some((&first, after)) = rest.split_first() {
+        let hex = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
+        let coded = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()).filter(|_| first == b'%');
+        bytes.push(coded.unwrap_or(first));
+        rest = if coded.is_some() { &after[2..] } else { after };
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::endpoint::Input;
+    use crate::keys::kv::{self, KeysQuery};
+    use crate::pages::PageQuery;
+
+    fn read<Q: Input>(query: &str) -> Result<Q, Diagnostic> {
+        Q::read(query, Ok(Bytes::new()))
+    }
+
+    #[test]
+    fn escapes_are_undone() {
+        assert_eq!(unescape("a%2Fb+c%20d"), "a/b c d");
+        assert_eq!(unescape("100%"), "100%");
+        assert_eq!(unescape("%zz%4"), "%zz%4");
+    }
+
+    #[test]
+    fn a_misspelt_parameter_is_refused_with_the_known_ones() {
+        let error = read::<PageQuery>("limt=3").unwrap_err();
+        assert_eq!(error.hint.as_deref(), Some("known parameters: after, limit"));
+    }
+
+    #[test]
+    fn a_node_reads_the_query_that_a_client_has_written() {
+        let (prefix, wait) = (Some("a&b=c+ü,".to_owned()), Some(Duration::from_millis(1500)));
+        let query = KeysQuery { prefix, watch: true, from: Some(7), wait, ..KeysQuery::default() };
+        let path = kv::LIST.request((), &query).path;
+        assert_eq!(path, "/v1/kv?prefix=a%26b%3Dc%2B%C3%BC,&watch&from=7&wait=1500ms");
+        assert_eq!(read(path.split_once('?').unwrap().1), Ok(query));
+    }
+
+    #[test]
+    fn an_invalid_value_is_refused_unless_its_parameter_is_ignored() {
+        assert_eq!(read::<KeysQuery>("watch&from=x").unwrap_err().message, "`x` is not a number");
+        assert_eq!(read("from=x"), Ok(KeysQuery::default()));
+    }
+}

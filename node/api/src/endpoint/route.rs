@@ -1,0 +1,70 @@
+//! The method and the path of an endpoint, and the clients that may use it.
+
+use axum::http::Method;
+use protocol::state::RightKind;
+
+use super::path::{ALL_KINDS, KINDS};
+
+/// The part of an [`Endpoint`](super::Endpoint) that has no types.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    /// The method.
+    pub method: &'static Method,
+    /// The path, with its parameters in braces. `{*key}` may contain slashes, and `{kinds}` stands for each kind of
+    /// right.
+    pub path: &'static str,
+    pub(super) is_repeatable: bool,
+    pub(super) audience: Audience,
+    #[cfg(test)]
+    pub(crate) describe: fn(&mut crate::openapi::Operation<'_>),
+}
+
+/// The clients that reach a route at a node that demands tokens. The role that a request needs is decided later, by
+/// what it asks of the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Audience {
+    /// Clients with a token.
+    Holders,
+    /// All clients. One that uses a wrong method is told so.
+    Everyone,
+    /// All clients that only read. One that asks for an unknown file is told so.
+    Readers,
+    /// Clients with a token, and browsers that only read.
+    Browsers,
+}
+
+impl Route {
+    pub(super) const fn new(method: &'static Method, path: &'static str) -> Self {
+        Self {
+            method,
+            path,
+            is_repeatable: false,
+            audience: Audience::Holders,
+            #[cfg(test)]
+            describe: |_| {},
+        }
+    }
+
+    /// Returns the paths of the route: one for each kind of right if it has `{kinds}`, and otherwise its own.
+    #[must_use]
+    pub fn paths(&self) -> Vec<(String, Option<RightKind>)> {
+        if !self.path.contains(ALL_KINDS) {
+            return vec![(self.path.to_owned(), None)];
+        }
+        KINDS.into_iter().map(|(word, kind)| (self.path.replace(ALL_KINDS, word), Some(kind))).collect()
+    }
+
+    /// Returns true if this route lets a request pass without a token.
+    #[must_use]
+    pub fn admits(&self, method: &Method, path: &str, is_browser: bool) -> bool {
+        match self.audience {
+            Audience::Holders => false,
+            Audience::Everyone => path == self.path,
+            Audience::Readers => {
+                let folder = self.path.split_once('{');
+                method.is_safe() && folder.map_or(path == self.path, |(folder, _)| path.starts_with(folder))
+            }
+            Audience::Browsers => method.is_safe() && is_browser && path == self.path,
+        }
+    }
+}

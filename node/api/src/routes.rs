@@ -1,0 +1,33 @@
+//! The list of all endpoints.
+
+use crate::access::{join_tokens, tokens};
+use crate::cluster::{events, monitoring, roster, status};
+use crate::coordination::{rights, sessions};
+use crate::endpoint::Route;
+use crate::keys::{kv, tree};
+use crate::tasks::{dead_tasks, kinds, limits, schedules, task, workers};
+
+/// Returns the routes of all endpoints.
+pub fn all() -> impl Iterator<Item = &'static Route> {
+    MODULES.iter().copied().flatten()
+}
+
+/// The routes of each module that declares endpoints.
+const MODULES: &[&[Route]] = &[
+    task::ROUTES,
+    dead_tasks::ROUTES,
+    workers::ROUTES,
+    schedules::ROUTES,
+    limits::ROUTES,
+    kinds::ROUTES,
+    kv::ROUTES,
+    tree::ROUTES,
+    sessions::ROUTES,
+    rights::ROUTES,
+    status::ROUTES,
+    events::ROUTES,
+    roster::ROUTES,
+    tokens::ROUTES,
+    join_tokens::ROUTES,
+    monitoring::ROUTES,
+];
