@@ -40,6 +40,3 @@ pub use crate::tasks::workers::*;
 pub fn millis(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
-
-/// The routes that need no token, beside the files of the page.
-pub const PUBLIC: [&str; 3] = ["/livez", "/readyz", crate::openapi::PATH];

@@ -1,6 +1,6 @@
 //! The HTTP interface of a node. Requests and answers are JSON, and errors are problem documents (RFC 9457).
 //!
-//! `openapi/operations.rs` lists all routes with their parameters, and a node serves that list at `/openapi.json`.
+//! The crate `api` declares the endpoints, and a node serves their description at `/openapi.json`.
 //!
 //! Every `GET` of cluster data accepts `?stale`: the asked node then answers from its own state, even without a quorum.
 //! Such an answer is marked (`stale`, `X-Stale`).
@@ -12,8 +12,7 @@
 //! token does not allow a request, the answer is 403 and names the role that does. Streams and waits end with their
 //! token. `/livez`, `/readyz`, `/openapi.json` and the files of the page need no token.
 //!
-//! `router` names the handler of each route. The types of its requests and answers are in the file of the same name in
-//! `http_types`.
+//! Each file of handlers begins with a function `routes`, which adds them to their endpoints: see `server::routes`.
 //!
 //! # Invariants
 //!
@@ -41,12 +40,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::is_text;
 use api::types::BODY_MAX;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
 use futures_util::future::OptionFuture;
 use sdk::error::StartError;
 use sdk::os::service_thread::vital;
@@ -57,16 +56,16 @@ use tokio_util::sync::CancellationToken;
 
 use self::access::admission::Admission;
 use self::access::protection::Protection;
-use self::access::{admission, guard, join_tokens, origins, protection, tokens};
-use self::cluster::{backup, events, masters, quota, roster, status};
-use self::coordination::{right_watch, rights, sessions};
-use self::keys::{kv, revision_times, tree};
-use self::monitoring::{health, metrics, page};
+use self::access::{admission, guard, origins, protection};
+use self::cluster::masters;
+use self::coordination::right_watch;
+use self::keys::revision_times;
+use self::server::routes::Routes;
 use self::server::socket::Socket;
-use self::server::{listening, openapi, panics, query, socket, stale, streams};
-use self::tasks::{dead_tasks, drains, kinds, limits, pauses, payloads, schedules, task, task_logs, workers};
+use self::server::{listening, panics, socket, stale, streams};
+use self::tasks::{kinds, payloads};
 use crate::cluster::node_access::NodeAccess;
-use crate::node::start_errors;
+use crate::start_errors;
 
 /// The shared state of all HTTP handlers.
 #[derive(Clone)]
@@ -162,64 +161,13 @@ impl Drop for Server {
 /// Returns the routes of a listener. If `is_guarded`, it answers only requests for a loopback host.
 fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
     let (admitting, sharing, node) = (state.clone(), state.clone(), state.node.clone());
-    rights::routes(Router::new())
-        .route("/v1/tasks", post(task::submit).get(task::list))
-        .route("/v1/tasks:batch", post(task::submit_batch))
-        .route("/v1/tasks:purge", post(task::purge))
-        .route("/v1/tasks:replay", post(dead_tasks::replay))
-        .route("/v1/tasks:drop", post(dead_tasks::drop))
-        .route("/v1/tasks/{id}", get(task::show))
-        .route("/v1/tasks/{id}/explain", get(task::explain))
-        .route("/v1/tasks/{id}/cancel", post(task::cancel))
-        .route("/v1/tasks/{id}/logs", get(task_logs::show))
-        .route("/v1/workers", post(workers::register))
-        .route("/v1/workers/{id}", delete(workers::leave))
-        .route("/v1/workers/{id}/poll", post(workers::poll))
-        .route("/v1/workers/{id}/heartbeat", post(workers::heartbeat))
-        .route("/v1/workers/{id}/complete", post(workers::complete))
-        .route("/v1/workers/{id}/fail", post(workers::fail))
-        .route("/v1/workers/{id}/checkpoint", post(workers::checkpoint))
-        .route("/v1/workers/{id}/undo", post(workers::undo))
-        .route("/v1/workers/{id}/log", post(workers::log))
-        .route("/v1/workers/{id}/drain", post(workers::drain))
-        .route("/v1/schedules", get(schedules::list))
-        .route("/v1/schedules/{name}", get(schedules::show).put(schedules::set).delete(schedules::remove))
-        .route("/v1/schedules/{name}/{verb}", post(schedules::change))
-        .route("/v1/limits", get(limits::list))
-        .route("/v1/limits/{name}", get(limits::show).put(limits::set).delete(limits::remove))
-        .route("/v1/kinds", get(pauses::list))
-        .route("/v1/kinds/{kind}/{verb}", post(pauses::change))
-        .route("/v1/events", get(events::list))
-        .route("/v1/members", get(status::members))
-        .route("/v1/status", get(status::status))
-        .route("/v1/kv", get(kv::list))
-        .route("/v1/txn", post(kv::txn::run))
-        .route("/v1/kv/{*key}", get(kv::read).put(kv::write).delete(kv::remove))
-        .route("/v1/tree", get(tree::read).post(tree::apply))
-        .route("/v1/tree:import", post(tree::import))
-        .route("/v1/sessions", get(sessions::list).post(sessions::open))
-        .route("/v1/sessions/{id}", get(sessions::show).put(sessions::renew).delete(sessions::end))
-        .route("/v1/quota", get(quota::show).put(quota::set))
-        .route("/v1/tokens", get(tokens::list).post(tokens::create))
-        .route("/v1/tokens/{name}", delete(tokens::revoke))
-        .route("/v1/backup", get(backup::save))
-        .route("/v1/roster", get(roster::show))
-        .route("/v1/nodes/{node}/{verb}", post(roster::change))
-        .route("/v1/nodes/{node}/drain", post(drains::drain))
-        .route("/v1/nodes/{node}/undrain", post(drains::undrain))
-        .route("/v1/join-tokens", post(join_tokens::create))
-        .route("/v1/master", get(status::master))
-        .route("/v1/master/transfer", post(roster::transfer))
-        .route("/v1/found", post(roster::found))
-        .route("/v1/masters", get(masters::list))
-        .route("/v1/access", get(tokens::own))
-        .route("/", get(status::about))
-        .route("/ui", get(page::index))
-        .route("/ui/{file}", get(page::file))
-        .route(api::openapi::PATH, get(openapi::show))
-        .route("/livez", get(health::livez))
-        .route("/readyz", get(health::readyz))
-        .route("/metrics", get(metrics::show))
+    let mut routes = Routes::default();
+    for add in [tasks::routes, keys::routes, coordination::routes, cluster::routes, access::routes, monitoring::routes]
+    {
+        add(&mut routes);
+    }
+    routes
+        .finish()
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
         .layer(DefaultBodyLimit::max(BODY_MAX))
@@ -255,7 +203,7 @@ async fn bounded(request: axum::extract::Request, next: axum::middleware::Next) 
 /// Refuses a path or query that is not valid UTF-8, with the same kind of error as all other refusals.
 async fn readable(request: axum::extract::Request, next: axum::middleware::Next) -> Response {
     let uri = request.uri();
-    let what = match (query::is_text(uri.path()), uri.query().is_none_or(query::is_text)) {
+    let what = match (is_text(uri.path()), uri.query().is_none_or(is_text)) {
         (true, true) => return next.run(request).await,
         (false, _) => "path",
         (true, false) => "query",

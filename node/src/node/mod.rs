@@ -59,7 +59,6 @@ use crate::cluster::node_access::NodeAccess;
 use crate::cluster::readiness;
 use crate::cluster::readiness_state::DISK_MAX;
 use crate::http::Server;
-pub(crate) use crate::start_errors;
 use crate::zookeeper;
 
 /// A running node.

@@ -14,8 +14,5 @@ mod tests;
 #[cfg(test)]
 pub(crate) use self::operation::{Described, Form, HasForm, Operation};
 
-/// The path of the description.
-pub const PATH: &str = "/openapi.json";
-
 /// The description, as JSON.
 pub const TEXT: &str = include_str!("openapi.json");

@@ -12,7 +12,6 @@
 use std::sync::Arc;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::types::PUBLIC;
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
@@ -36,8 +35,8 @@ use crate::http::monitoring::page;
 pub(crate) enum Admission {
     /// Every client may do everything.
     Open,
-    /// Each request needs a token, or a proof that the client has the secret. The [`PUBLIC`] routes and the files of the
-    /// page need none.
+    /// Each request needs a token, or a proof that the client has the secret. Endpoints that are declared as
+    /// public, or as a part of the page, need none.
     Tokens(Arc<KnownTokens>),
 }
 
@@ -58,7 +57,7 @@ enum Permission {
 pub(crate) async fn admit(state: HttpState, admission: Admission, request: Request, next: Next) -> Response {
     let permission = match admission {
         Admission::Open => Permission::All,
-        Admission::Tokens(_) if PUBLIC.contains(&request.uri().path()) || page::is_asked(&request) => {
+        Admission::Tokens(_) if is_public(&request) => {
             return newcomers::closing(next.run(request).await);
         }
         Admission::Tokens(tokens) => match permission(&tokens, &state, request.headers()).await {
@@ -77,6 +76,12 @@ pub(crate) async fn admit(state: HttpState, admission: Admission, request: Reque
             revocation::while_valid(holder, is_read, PERMISSION.scope(permission, next.run(request))).await
         }
     }
+}
+
+/// Returns true if the declaration of an endpoint lets the request pass without a token.
+fn is_public(request: &Request) -> bool {
+    let is_browser = page::is_browser(request.headers());
+    api::routes::all().any(|route| route.admits(request.method(), request.uri().path(), is_browser))
 }
 
 /// Returns the permission of a request with these headers.

@@ -4,29 +4,30 @@
 
 use std::time::Duration;
 
+use api::access::join_tokens;
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Body;
 use api::types::{JoinToken, Schema, WantedJoinToken};
-use axum::Json;
-use axum::extract::State;
 use axum::http::HeaderMap;
 use protocol::effects::Part;
-use protocol::state::{Answer as StateAnswer, NewJoinToken, Operation, TokenHash};
+use protocol::state::{NewJoinToken, Operation, TokenHash};
 use protocol::version::Version;
-use sdk::client::{ClientInternals as _, unexpected};
+use sdk::client::ClientInternals as _;
+use sdk::error::Error;
 use security::audit;
 
 use super::admission;
 use crate::cluster::node_access::Presence;
 use crate::http::HttpState;
 use crate::http::server::body;
-use crate::http::server::body::Body;
+use crate::http::server::routes::{Answer, Routes};
 
-pub(crate) async fn create(
-    State(state): State<HttpState>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Json<JoinToken>, Diagnostic> {
-    let WantedJoinToken { role, ttl_ms } = body::from_json(&body::whole(body)?).map_err(|error| {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(join_tokens::CREATE, create);
+}
+
+async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJoinToken>) -> Answer<JoinToken> {
+    let WantedJoinToken { role, ttl_ms } = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid request: {error}"))
             .hint(r#"send {"role": "worker", "ttl_ms": 600000}"#)
     })?;
@@ -51,14 +52,11 @@ pub(crate) async fn create(
     state.answer(client.require(Version::LARGE_BACKLOG)).await?;
     let hash = TokenHash(security::token_hash(&token.secret()));
     let wanted = NewJoinToken { hash, ttl };
-    match state.answer(client.write(Operation::CreateJoinToken(wanted))).await? {
-        StateAnswer::Ok => {}
-        other => return Err(unexpected(&other).into()),
-    }
+    <()>::try_from(state.answer(client.write(Operation::CreateJoinToken(wanted))).await?).map_err(Error::from)?;
     let by = admission::client_name();
     audit::record(&audit::Event::TokenCreated { role: role.clone(), valid_for_s: ttl_ms / 1000, by });
     let cluster = state.node.identity().cluster.clone();
-    Ok(Json(JoinToken { schema: Schema, token: token.to_text().to_string(), cluster, role, ttl_ms }))
+    Ok(JoinToken { schema: Schema, token: token.to_text().to_string(), cluster, role, ttl_ms })
 }
 
 /// The role of a node that has joined with a token.

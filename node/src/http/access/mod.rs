@@ -11,3 +11,10 @@ pub(crate) mod protection;
 pub(crate) mod refusals;
 pub(crate) mod revocation;
 pub(crate) mod tokens;
+
+use super::server::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    tokens::routes(routes);
+    join_tokens::routes(routes);
+}

@@ -4,23 +4,29 @@
 
 use std::time::Duration;
 
+use api::access::tokens;
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
 use api::types::{CreatedToken, NewToken, OwnAccess, RevokedToken, Schema, Token, Tokens};
-use axum::Json;
-use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::IntoResponse as _;
 use protocol::access::{Access, ClientRole};
 use sdk::client::ClientInternals as _;
 
 use super::admission;
 use crate::http::HttpState;
 use crate::http::server::body;
-use crate::http::server::body::Body;
-use crate::http::server::problem::{Answer, naming};
+use crate::http::server::problem::naming;
+use crate::http::server::routes::{Answer, Reply, Routes};
 
-pub(crate) async fn create(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
-    let NewToken { name, role, prefix, ttl_ms } = body::from_json(&body::whole(body)?).map_err(|error| {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(tokens::LIST, list);
+    routes.add(tokens::CREATE, create);
+    routes.add(tokens::REVOKE, revoke);
+    routes.add(tokens::OWN_ACCESS, own);
+}
+
+async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<NewToken>) -> Answer<Reply<CreatedToken>> {
+    let NewToken { name, role, prefix, ttl_ms } = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid token: {error}"))
             .hint(r#"send {"name": "grafana", "role": "observer"}"#)
     })?;
@@ -30,27 +36,23 @@ pub(crate) async fn create(State(state): State<HttpState>, headers: HeaderMap, b
     let creating = client.create_token_by(admission::client_name(), name.clone(), Access { role, prefix }, ttl);
     let token = state.answer(creating).await?;
     let created = CreatedToken { schema: Schema, name, token: token.as_str().to_owned() };
-    Ok((StatusCode::CREATED, Json(created)).into_response())
+    Ok(Reply::new(created).status(StatusCode::CREATED))
 }
 
-pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap) -> Result<Json<Tokens>, Diagnostic> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Tokens> {
     let tokens = state.answer(state.client(&headers).tokens()).await?;
-    Ok(Json(Tokens { schema: Schema, tokens: tokens.into_iter().map(Token::from).collect() }))
+    Ok(Tokens { schema: Schema, tokens: tokens.into_iter().map(Token::from).collect() })
 }
 
 /// Returns the permissions of the client that asks.
-pub(crate) async fn own() -> Result<Json<OwnAccess>, Diagnostic> {
+async fn own(_: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<OwnAccess> {
     let Access { role, prefix } = admission::own()?;
-    Ok(Json(OwnAccess { schema: Schema, token: admission::client_name(), role: role.to_string(), prefix }))
+    Ok(OwnAccess { schema: Schema, token: admission::client_name(), role: role.to_string(), prefix })
 }
 
-pub(crate) async fn revoke(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Result<Json<RevokedToken>, Diagnostic> {
+async fn revoke(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<RevokedToken> {
     let client = state.client(&headers);
     let revoked = state.answer(client.revoke_token_by(admission::client_name(), name.clone())).await;
     revoked.map_err(|why| naming("token", &name, why))?;
-    Ok(Json(RevokedToken { schema: Schema, name }))
+    Ok(RevokedToken { schema: Schema, name })
 }

@@ -13,25 +13,29 @@ use std::io;
 use std::time::Duration;
 
 use actors::store::backup::{Description, Encoder};
+use api::cluster::status;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use protocol::state::{Answer as StateAnswer, FrozenId, FrozenState, Query};
+use protocol::state::{FrozenId, FrozenState, Query};
 use protocol::version::Version;
-use sdk::client::{Client, ClientInternals as _, unexpected};
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::status::not_running;
 use crate::http::HttpState;
-use crate::http::server::problem::Answer;
+use crate::http::server::routes::{Answer, Routes};
 use crate::http::server::streams::Place;
 
-pub(crate) async fn save(State(state): State<HttpState>, headers: HeaderMap) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(status::BACKUP, save);
+}
+
+async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     let place = state.streams.take()?;
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
@@ -59,10 +63,7 @@ pub(crate) async fn save(State(state): State<HttpState>, headers: HeaderMap) -> 
 /// Freezes the state of a replica.
 async fn freeze(client: &Client) -> Result<FrozenState, Error> {
     client.require(Version::LARGE_BACKLOG).await?;
-    match client.read(Query::Freeze { number: rand::random() }).await? {
-        StateAnswer::Frozen(frozen) => Ok(*frozen),
-        other => Err(unexpected(&other)),
-    }
+    Ok(client.read(Query::Freeze { number: rand::random() }).await?.try_into()?)
 }
 
 /// A backup that is being sent.
@@ -109,10 +110,7 @@ impl Sending {
         let query = Query::FrozenChunk { of: self.of, place: self.next };
         let answer = self.client.read_stale(query).await?;
         self.pause = begun.elapsed().min(PAUSE_MAX);
-        match answer {
-            StateAnswer::FrozenChunk(chunk) => Ok(chunk),
-            other => Err(unexpected(&other)),
-        }
+        Ok(answer.try_into()?)
     }
 }
 

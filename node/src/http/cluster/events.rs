@@ -10,12 +10,10 @@
 
 use std::time::{Duration, SystemTime};
 
+use api::cluster::events::{EventsQuery, LIST};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{ClusterEvent, ClusterEvents, EventPlace, Schema};
-use axum::Json;
-use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use axum::response::sse::Event;
 use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
@@ -26,37 +24,39 @@ use sdk::tasks::schedules::unix_time;
 use crate::cluster::node_access::{Member, name_of};
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::{Answer, Reply, Routes};
 use crate::http::server::streams::named;
 use crate::http::tasks::task::WAIT_MAX;
 
-pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
-    let query = Query::parse(query.as_deref(), &["after", "prefix", "wait", "watch"])?;
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(LIST, list);
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: EventsQuery) -> Answer<Reply<ClusterEvents>> {
     let after = begin(&query, &headers)?;
-    let prefix = query.text("prefix").map_or_else(admission::name_prefix, str::to_owned);
+    let prefix = query.prefix.unwrap_or_else(admission::name_prefix);
     let client = state.client(&headers);
-    let wait = query.duration("wait")?;
-    if wait.is_some() || !query.flag("watch") {
+    let wait = query.wait;
+    if wait.is_some() || !query.watch {
         let wait = wait.unwrap_or_default().min(WAIT_MAX);
         let page = tokio::select! {
             page = state.answer(client.events_of(&prefix, after, wait)) => page?,
             () = state.stopping.cancelled() => EventPage { next: after, ..EventPage::default() },
         };
-        return Ok(Json(document(&page, &state.node.members())).into_response());
+        return Ok(Reply::new(document(&page, &state.node.members())));
     }
     let place = state.streams.take()?;
     // A request that is not allowed gets an error instead of a stream.
     let first = state.answer(client.events_of(&prefix, after, Duration::ZERO)).await?;
     let teller = Teller { state, client, prefix, after, gap: None, first: Some(first), has_failed: false };
-    Ok(place.respond(stream::unfold(teller, Teller::next).flat_map(stream::iter)))
+    Ok(Reply::other(place.respond(stream::unfold(teller, Teller::next).flat_map(stream::iter))))
 }
 
 /// Returns the event after which to begin. A browser that reconnects sends it in a header, together with its first
 /// address.
-fn begin(query: &Query, headers: &HeaderMap) -> Result<EventId, Diagnostic> {
+fn begin(query: &EventsQuery, headers: &HeaderMap) -> Result<EventId, Diagnostic> {
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
-    let after = last.or(query.text("after")).filter(|text| !text.is_empty());
+    let after = last.or(query.after.as_deref()).filter(|text| !text.is_empty());
     let parse = |text: &str| text.parse::<EventId>().map_err(|why| Diagnostic::new(Code::Usage, why));
     after.map_or(Ok(EventId::default()), parse)
 }

@@ -7,16 +7,20 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
+use api::cluster::status;
 use api::types::{Masters, PastMaster, Schema, millis};
-use axum::Json;
-use axum::extract::State;
+use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
 use protocol::{Epoch, NodeId};
 
 use crate::cluster::node_access::name_of;
 use crate::http::HttpState;
 use crate::http::access::admission;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(status::MASTERS, list);
+}
 
 /// The newest masters, oldest first.
 pub(crate) struct Record {
@@ -35,7 +39,7 @@ struct Term {
     has_ended: bool,
 }
 
-pub(crate) async fn list(State(state): State<HttpState>) -> Result<Json<Masters>, Diagnostic> {
+async fn list(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Masters> {
     admission::allow(NodeRequest::Status)?;
     let (now, members) = (Instant::now(), state.node.members());
     let ago = |at: Instant| millis(now.saturating_duration_since(at));
@@ -47,7 +51,7 @@ pub(crate) async fn list(State(state): State<HttpState>) -> Result<Json<Masters>
         ended_ago_ms: term.has_ended.then(|| ago(term.seen)),
     };
     let masters = state.masters.terms().iter().map(past).collect();
-    Ok(Json(Masters { schema: Schema, masters, watched_ms: ago(state.masters.begin) }))
+    Ok(Masters { schema: Schema, masters, watched_ms: ago(state.masters.begin) })
 }
 
 /// Records the masters and the times of revisions until the node stops.

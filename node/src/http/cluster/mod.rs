@@ -6,3 +6,14 @@ pub(crate) mod masters;
 pub(crate) mod quota;
 pub(crate) mod roster;
 pub(crate) mod status;
+
+use super::server::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    status::routes(routes);
+    masters::routes(routes);
+    events::routes(routes);
+    roster::routes(routes);
+    quota::routes(routes);
+    backup::routes(routes);
+}

@@ -7,19 +7,20 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use api::cluster::roster;
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
 use api::types::{Founded, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short};
-use axum::Json;
-use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
 use protocol::founding::Wait;
 use protocol::state::{
-    Answer as StateAnswer, MAX_VOTERS, NodeView, Operation, Query, Roster, RosterChange, RosterView,
+    Answer as StateAnswer, JoinedWorker, MAX_VOTERS, NodeView, Operation, Query, Roster, RosterChange, RosterView,
 };
 use protocol::version::Version;
 use protocol::{ClusterId, NodeId};
-use sdk::client::{ClientInternals as _, unexpected};
+use sdk::client::ClientInternals as _;
+use sdk::error::Error;
 use security::audit;
 
 use super::status::not_running;
@@ -29,51 +30,59 @@ use crate::cluster::waiting;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::body::{Body, shapes};
+use crate::http::server::body::shapes;
+use crate::http::server::routes::{Answer, Routes};
 use crate::http::tasks::task;
 
-pub(crate) async fn show(State(state): State<HttpState>, headers: HeaderMap) -> Result<Json<RosterStatus>, Diagnostic> {
-    let view = state.roster(&headers).await?;
-    Ok(Json(roster_status(&view, &state.node.members())))
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(roster::GET, show);
+    routes.add(roster::PROMOTE, |state, headers, node, ()| {
+        change(state, headers, node, "promote", Aim::Living, RosterChange::Promote)
+    });
+    routes.add(roster::DEMOTE, |state, headers, node, ()| {
+        change(state, headers, node, "demote", Aim::Vote, RosterChange::Demote)
+    });
+    routes.add(roster::REMOVE, |state, headers, node, ()| {
+        change(state, headers, node, "remove", Aim::Place, RosterChange::Remove)
+    });
+    routes.add(roster::TRANSFER, transfer);
+    routes.add(roster::FOUND, found);
+    routes.refuse_verbs("/v1/nodes/{node}/{verb}", |_, verb| {
+        Diagnostic::new(Code::NotFound, format!("no verb `{}`", verb.escape_debug()))
+    });
 }
 
-pub(crate) async fn change(
-    State(state): State<HttpState>,
-    Path((node, verb)): Path<(String, String)>,
+async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<RosterStatus> {
+    let view = state.roster(&headers).await?;
+    Ok(roster_status(&view, &state.node.members()))
+}
+
+/// Records the change that `verb` asks for.
+async fn change(
+    state: HttpState,
     headers: HeaderMap,
-) -> Result<Json<RosterStatus>, Diagnostic> {
-    let (aim, change): (Aim, fn(NodeId) -> RosterChange) = match verb.as_str() {
-        "promote" => (Aim::Living, RosterChange::Promote),
-        "demote" => (Aim::Vote, RosterChange::Demote),
-        "remove" => (Aim::Place, RosterChange::Remove),
-        other => return Err(Diagnostic::new(Code::NotFound, format!("no verb `{}`", other.escape_debug()))),
-    };
+    node: Name,
+    verb: &str,
+    aim: Aim,
+    change: fn(NodeId) -> RosterChange,
+) -> Answer<RosterStatus> {
     let Found { node, note } = state.find(&node, aim, &headers).await?;
     let change = change(node);
     if check(&state.roster(&headers).await?, change, &state.node.members()).is_err() {
         // A voter may have been busy for a moment. The second query asks all voters once more.
         check(&state.roster(&headers).await?, change, &state.node.members())?;
     }
-    match state.answer(state.client(&headers).write(Operation::Roster(change))).await? {
-        StateAnswer::Ok => {}
-        other => return Err(unexpected(&other).into()),
-    }
+    <()>::try_from(state.answer(state.client(&headers).write(Operation::Roster(change))).await?)
+        .map_err(Error::from)?;
     let by = admission::client_name();
-    audit::record(&audit::Event::RoleRequested { node: node.to_string(), change: verb, by });
+    audit::record(&audit::Event::RoleRequested { node: node.to_string(), change: verb.to_owned(), by });
     let view = state.roster(&headers).await?;
     let roster = roster_status(&view, &state.node.members());
-    Ok(Json(RosterStatus { node: Some(node.to_string()), note: Some(note), ..roster }))
+    Ok(RosterStatus { node: Some(node.to_string()), note: Some(note), ..roster })
 }
 
-pub(crate) async fn transfer(
-    State(state): State<HttpState>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Json<Transferred>, Diagnostic> {
-    let TransferTarget { to } = match body {
-        Ok(body) if body.is_empty() => TransferTarget::default(),
-        body => task::parsed(body)?,
-    };
+async fn transfer(state: HttpState, headers: HeaderMap, (): (), body: Body<TransferTarget>) -> Answer<Transferred> {
+    let TransferTarget { to } = task::parsed_or_default(body)?;
     let to = match to {
         Some(name) => Some(state.find(&name, Aim::Living, &headers).await?.node),
         None => None,
@@ -81,23 +90,20 @@ pub(crate) async fn transfer(
     let begin = Instant::now();
     let before = state.node.status().await.ok_or_else(not_running)?;
     let client = state.client(&headers);
-    match state.answer(client.hand_over(to, before.epoch)).await? {
-        StateAnswer::Ok => {}
-        other => return Err(unexpected(&other).into()),
-    }
+    <()>::try_from(state.answer(client.hand_over(to, before.epoch)).await?).map_err(Error::from)?;
     while begin.elapsed() < TRANSFER_MAX {
         let now = state.node.status().await.ok_or_else(not_running)?;
         if let Some(master) = now.leader
             && now.master_fresh
             && (now.epoch > before.epoch || now.leader == to)
         {
-            return Ok(Json(Transferred {
+            return Ok(Transferred {
                 schema: Schema,
                 master: master.to_string(),
                 master_label: name_of(&state.node.members(), master),
                 epoch: now.epoch.0,
                 from: before.leader.map(|node| node.to_string()),
-            }));
+            });
         }
         tokio::time::sleep(POLL).await;
     }
@@ -106,7 +112,7 @@ pub(crate) async fn transfer(
 }
 
 /// Creates the cluster without addresses that cannot answer. Only the node that waits to create the cluster obeys.
-pub(crate) async fn found(State(state): State<HttpState>, body: Body) -> Result<Json<Founded>, Diagnostic> {
+async fn found(state: HttpState, _: HeaderMap, (): (), body: Body<Without>) -> Answer<Founded> {
     admission::allow(NodeRequest::Found)?;
     let Without { without } = task::parsed(body::counted(body, &shapes::FOUNDING)?)?;
     let status = state.node.status().await.ok_or_else(not_running)?;
@@ -116,15 +122,12 @@ pub(crate) async fn found(State(state): State<HttpState>, body: Body) -> Result<
         return Err(Diagnostic { code: Code::Conflict, message, ..why });
     }
     state.node.found_without(&without)?;
-    Ok(Json(Founded { schema: Schema, without }))
+    Ok(Founded { schema: Schema, without })
 }
 
 impl HttpState {
     async fn roster(&self, headers: &HeaderMap) -> Result<RosterView, Diagnostic> {
-        match self.answer(self.client(headers).read(Query::Roster)).await? {
-            StateAnswer::Roster(view) => Ok(*view),
-            other => Err(unexpected(&other).into()),
-        }
+        Ok(self.answer(self.client(headers).read(Query::Roster)).await?.try_into().map_err(Error::from)?)
     }
 
     /// Returns the workers that have joined with a token, with their names. They may be away.
@@ -133,13 +136,9 @@ impl HttpState {
         if !client.has_reached(Version::LARGE_BACKLOG).await {
             return Ok(Vec::new());
         }
-        match self.answer(client.read(Query::Workers)).await? {
-            StateAnswer::Workers(workers) => {
-                let present = workers.into_iter().filter(|worker| !worker.is_removed);
-                Ok(present.map(|worker| (worker.node, worker.name)).collect())
-            }
-            other => Err(unexpected(&other).into()),
-        }
+        let workers: Vec<JoinedWorker> =
+            self.answer(client.read(Query::Workers)).await?.try_into().map_err(Error::from)?;
+        Ok(workers.into_iter().filter(|worker| !worker.is_removed).map(|worker| (worker.node, worker.name)).collect())
     }
 
     /// Finds the node with this name or id. Gossip, sessions and the roster are searched, because a dead node has a

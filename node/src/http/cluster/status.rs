@@ -1,15 +1,13 @@
-//! The routes `/v1/status`, `/v1/members`, `/v1/master`, and the overview at `/`.
+//! The routes `/v1/status`, `/v1/members` and `/v1/master`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::cluster::status::{self, MembersQuery};
 use api::diagnostic::{Code, Diagnostic};
 use api::types;
 use api::types::{Counts, Fetching, Master, Members, Schema, Status, Unready, WaitsFor};
-use axum::Json;
-use axum::extract::{RawQuery, State};
-use axum::http::{HeaderMap, header};
-use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::http::HeaderMap;
 use futures_util::StreamExt as _;
 use protocol::effects::Part;
 use protocol::state::{Answer as StateAnswer, KindPause, NodeView, Query, Summary};
@@ -17,40 +15,21 @@ use protocol::{ClusterId, ClusterTime, NodeId, replica};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::cluster::nodes::NodeEvent;
 
-use crate::cluster::node_access::{Identity, Member, Presence, name_of};
+use crate::cluster::node_access::{Member, Presence, name_of};
 use crate::cluster::readiness;
 use crate::cluster::readiness::Check;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::monitoring::page;
-use crate::http::server::problem::Answer;
-use crate::http::server::query;
+use crate::http::server::routes::{Answer, Reply, Routes};
 use crate::http::server::streams::named;
 
-/// Returns a short overview of the port. A browser is sent to the page.
-pub(crate) async fn about(State(state): State<HttpState>, headers: HeaderMap) -> Response {
-    let vary = [(header::VARY, "accept")];
-    if page::is_browser(&headers) {
-        return (vary, Redirect::temporary("/ui")).into_response();
-    }
-    let Identity { cluster, name, .. } = state.node.identity();
-    let host = headers.get("host").and_then(|host| host.to_str().ok()).unwrap_or("HOST:PORT");
-    let text = format!(
-        "This is Tenure: node {name} of the cluster {cluster}.\n\n\
-         /ui            the page for browsers\n\
-         /v1/status     the master, and the number of tasks\n\
-         /v1/members    the nodes\n\
-         /v1/tasks      tasks\n\
-         /v1/kv         keys\n\
-         /readyz        whether this node is ready\n\
-         /metrics       metrics for Prometheus\n\
-         /openapi.json  all routes\n\n\
-         On the command line: tenure --node {host} status\n"
-    );
-    (vary, text).into_response()
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(status::STATUS, status);
+    routes.add(status::MASTER, master);
+    routes.add(status::MEMBERS, members);
 }
 
-pub(crate) async fn status(State(state): State<HttpState>) -> Result<Json<Status>, Diagnostic> {
+async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status> {
     let identity = state.node.identity();
     let status = state.node.status().await.ok_or_else(not_running)?;
     let members = state.node.members();
@@ -65,7 +44,7 @@ pub(crate) async fn status(State(state): State<HttpState>) -> Result<Json<Status
         Some(summary) => Some(counts(&summary, cancelled(&state).await)),
         None => None,
     };
-    Ok(Json(Status {
+    Ok(Status {
         schema: Schema,
         cluster: identity.cluster.clone(),
         cluster_id: status.cluster.to_string(),
@@ -102,25 +81,25 @@ pub(crate) async fn status(State(state): State<HttpState>) -> Result<Json<Status
             .map(|(kind, _)| kind)
             .collect(),
         secrets: state.node.secrets(),
-    }))
+    })
 }
 
 /// Returns the master that this node knows. No other node is asked.
-pub(crate) async fn master(State(state): State<HttpState>) -> Result<Json<Master>, Diagnostic> {
+async fn master(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Master> {
     let status = state.node.status().await.ok_or_else(not_running)?;
     let members = state.node.members();
     let Some(master) = status.leader else {
         return Err(Diagnostic::new(Code::NoQuorum, "no master is known").hint("an election takes a moment; try again"));
     };
     let member = members.iter().find(|member| member.node == master);
-    Ok(Json(Master {
+    Ok(Master {
         schema: Schema,
         master: master.to_string(),
         master_label: name_of(&members, master),
         master_is_fresh: status.master_fresh,
         epoch: status.epoch.0,
         http: member.and_then(|member| member.http.clone()),
-    }))
+    })
 }
 
 /// Returns the voters and the learners. A node without the log asks the master.
@@ -181,9 +160,9 @@ fn counts(summary: &Summary, cancelled: u64) -> Counts {
     }
 }
 
-pub(crate) async fn members(State(state): State<HttpState>, RawQuery(asked): RawQuery, headers: HeaderMap) -> Answer {
-    if query::Query::parse(asked.as_deref(), &["watch"])?.flag("watch") {
-        return watch_members(&state, state.client(&headers));
+async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQuery) -> Answer<Reply<Members>> {
+    if query.watch {
+        return watch_members(&state, state.client(&headers)).map(Reply::other);
     }
     let status = state.node.status().await.ok_or_else(not_running)?;
     // The sessions are optional here. Without a quorum they are missing, but the members from gossip are still
@@ -217,7 +196,7 @@ pub(crate) async fn members(State(state): State<HttpState>, RawQuery(asked): Raw
         }
     }
     list.sort_by_cached_key(|member| (member.label.clone(), member.node.clone()));
-    Ok(Json(Members { schema: Schema, epoch: Some(status.epoch.0), members: list }).into_response())
+    Ok(Reply::new(Members { schema: Schema, epoch: Some(status.epoch.0), members: list }))
 }
 
 /// Sends changes of the nodes' sessions as events.

@@ -3,3 +3,10 @@
 pub(crate) mod right_watch;
 pub(crate) mod rights;
 pub(crate) mod sessions;
+
+use super::server::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    sessions::routes(routes);
+    rights::routes(routes);
+}

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Holder, Right, RightChanges, Schema};
+use api::types::{Holder, Right, RightChanges, RightQuery, Schema};
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
@@ -37,8 +37,7 @@ use tokio::sync::{oneshot, watch};
 use super::rights::right_answer;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::Answer;
 use crate::http::server::stale;
 
 /// Sends the state of the right now and after each change, as events whose ids are revisions. The stream ends after a
@@ -67,11 +66,11 @@ pub(crate) enum Form {
 
 impl Form {
     /// Returns the form that a request asks for, or `None` if the request is no watch.
-    pub(crate) fn asked(query: &Query) -> Result<Option<Self>, Diagnostic> {
-        match query.text("watch") {
-            None | Some("false" | "0") => Ok(None),
+    pub(crate) fn asked(query: &RightQuery) -> Result<Option<Self>, Diagnostic> {
+        match query.watched() {
+            None => Ok(None),
             Some("changes") => Ok(Some(Self::Changes)),
-            Some(_) if query.flag("watch") => Ok(Some(Self::Whole)),
+            Some("" | "true" | "1") => Ok(Some(Self::Whole)),
             Some(other) => Err(Diagnostic::new(Code::Usage, format!("unknown value `watch={}`", other.escape_debug()))
                 .hint("use `watch` for the whole right after each change, or `watch=changes` for the differences")),
         }

@@ -12,83 +12,50 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use api::coordination::rights::KINDS;
+use api::coordination::rights::{self, ClaimQuery, OwnerQuery, RightQuery, RightsQuery};
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name, Upload};
 use api::types;
 use api::types::{
     Addition, Changed, Claim, Counter, Encoding, Holder, NewClaim, NewItem, Right, RightRow, Rights, Schema, Waiter,
     encoded, given, millis,
 };
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::IntoResponse as _;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use protocol::state::{
-    Add, Answer as Said, ClaimState, CounterOperation, Grant, Mode, Operation, Query as Question, RightId, RightKind,
-    RightLine, RightOperation, RightView,
+    Add, Answer as Said, ClaimState, Counted, CounterOperation, Grant, Mode, Operation, Query as Question, RightId,
+    RightKind, RightLine, RightOperation, RightView,
 };
 use protocol::version::Version;
 use protocol::{ClaimId, Fence, Revision, SessionId};
-use sdk::client::{Client, ClientInternals as _, long, unexpected};
+use sdk::client::{Client, ClientInternals as _, long};
 use sdk::coordination::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, release, written};
 use sdk::coordination::watch::{changed_page, page};
+use sdk::error::Error;
 
 use super::right_watch::{self, Form};
 use crate::http::HttpState;
 use crate::http::server::body;
-use crate::http::server::body::{Body, whole};
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::{Answer, Reply, Routes};
 
-/// Adds the routes.
-pub(crate) fn routes(mut router: Router<HttpState>) -> Router<HttpState> {
-    for (word, kind) in KINDS {
-        let right = move |name: &str| RightId::new(kind, name);
-        let show = move |state: State<HttpState>, Path(name): Path<String>, query: RawQuery, headers: HeaderMap| {
-            show(state, right(&name), query, headers)
-        };
-        let claim = move |state: State<HttpState>, Path(name): Path<String>, headers: HeaderMap, body| {
-            claim(state, right(&name), headers, body)
-        };
-        let forget = move |state: State<HttpState>, Path(name): Path<String>, headers: HeaderMap| {
-            forget(state, right(&name), headers)
-        };
-        let base = format!("/v1/{word}/{{name}}");
-        router = router.route(&base, get(show).post(claim).delete(forget));
-        let look = move |state: State<HttpState>,
-                         Path((name, claim)): Path<(String, String)>,
-                         query: RawQuery,
-                         headers| { follow(state, (right(&name), claim), query, headers) };
-        let set = move |state: State<HttpState>, Path((name, claim)): Path<(String, String)>, query, headers, body| {
-            set_value(state, (right(&name), claim), query, headers, body)
-        };
-        let free = move |state: State<HttpState>, Path((name, claim)): Path<(String, String)>, query, headers| {
-            give_back(state, (right(&name), claim), query, headers)
-        };
-        router = router.route(&format!("{base}/claims/{{claim}}"), get(look).put(set).delete(free));
-        let settle =
-            move |state: State<HttpState>, Path((name, claim)): Path<(String, String)>, query, headers, body| {
-                settle(state, (right(&name), claim), query, headers, body)
-            };
-        router = router.route(&format!("{base}/claims/{{claim}}/settle"), post(settle));
-        if kind == RightKind::Election {
-            router = router.route(&format!("{base}/campaign"), post(claim)).route(&format!("{base}/leader"), get(show));
-        }
-    }
-    router
-        .route("/v1/rights", get(list))
-        .route("/v1/queues/{name}/items", post(push))
-        .route("/v1/counters/{name}", get(count).post(add).delete(remove_counter))
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(rights::GET, show);
+    routes.add(rights::CLAIM, claim);
+    routes.add(rights::FORGET, forget);
+    routes.add(rights::GET_CLAIM, follow);
+    routes.add(rights::SET_VALUE, set_value);
+    routes.add(rights::RELEASE, give_back);
+    routes.add(rights::SETTLE, settle);
+    routes.add(rights::CAMPAIGN, |state, headers, name, body| claim(state, headers, election(name), body));
+    routes.add(rights::LEADER, |state, headers, name, query| show(state, headers, election(name), query));
+    routes.add(rights::PUSH, push);
+    routes.add(rights::LIST, list);
+    routes.add(rights::GET_COUNTER, count);
+    routes.add(rights::ADD, add);
+    routes.add(rights::REMOVE_COUNTER, remove_counter);
 }
 
-async fn claim(
-    State(state): State<HttpState>,
-    right: RightId,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<(StatusCode, Json<Claim>), Diagnostic> {
+async fn claim(state: HttpState, headers: HeaderMap, right: RightId, body: Body<NewClaim>) -> Answer<Reply<Claim>> {
     let new: NewClaim = parsed(body, r#"{"session": "s42", "wait_ms": 5000}"#)?;
     let session = session(&new.session)?;
     let mode = mode(right.kind, &new)?;
@@ -111,37 +78,30 @@ async fn claim(
     };
     let answer = Claim { session: Some(session.to_string()), ..claim_answer(&right, handle.keep(), claim_state) };
     let status = if new.stay { StatusCode::ACCEPTED } else { StatusCode::CREATED };
-    Ok((status, Json(answer)))
+    Ok(Reply::new(answer).status(status))
 }
 
 /// Lists all rights that are in use, or those of one kind.
-async fn list(
-    State(state): State<HttpState>,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Result<Json<Rights>, Diagnostic> {
-    let query = Query::parse(query.as_deref(), &["kind", "after", "limit"])?;
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) -> Answer<Rights> {
     let wrong = |why: String| Diagnostic::new(Code::Usage, why);
-    let kind = query.text("kind").map(str::parse::<RightKind>).transpose().map_err(wrong)?;
-    let after = query.text("after").filter(|text| !text.is_empty()).map(str::parse).transpose().map_err(wrong)?;
+    let kind = query.kind.as_deref().map(str::parse::<RightKind>).transpose().map_err(wrong)?;
+    let after = query.after.as_deref().filter(|text| !text.is_empty()).map(str::parse).transpose().map_err(wrong)?;
     // No name is empty, so this position is before the first right of the kind. All earlier rights have other kinds.
     let after = after.max(kind.map(|kind| RightId::new(kind, "")));
-    let limit = query.number("limit")?.unwrap_or(PAGE);
+    let limit = query.limit.unwrap_or(PAGE);
     let rights = state.answer(state.client(&headers).rights(after, limit)).await?;
     let is_meant = |line: &RightLine| kind.is_none_or(|kind| line.right.kind == kind);
     let rights = rights.into_iter().take_while(is_meant).map(RightRow::from).collect();
-    Ok(Json(Rights { schema: Schema, rights }))
+    Ok(Rights { schema: Schema, rights })
 }
 
-async fn show(State(state): State<HttpState>, right: RightId, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
-    let query = Query::parse(query.as_deref(), &["after", "after_fence", "wait", "watch", "waiters"])?;
+async fn show(state: HttpState, headers: HeaderMap, right: RightId, query: RightQuery) -> Answer<Reply<Right>> {
     if let Some(form) = Form::asked(&query)? {
-        return right_watch::respond(&state, right, &headers, form);
+        return right_watch::respond(&state, right, &headers, form).map(Reply::other);
     }
     let client = state.client(&headers);
-    let after = query.text("after").map(revision).transpose()?;
-    let after_fence = query.text("after_fence").map(fence).transpose()?;
-    let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+    let RightQuery { after, after_fence, .. } = query;
+    let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let first = page(&client, &right, after_fence.unwrap_or(Fence(0)));
     let view = match (after, after_fence) {
         (Some(_), Some(_)) => {
@@ -159,16 +119,16 @@ async fn show(State(state): State<HttpState>, right: RightId, RawQuery(query): R
         _ => state.answer(first).await?,
     };
     let mut answer = right_answer(&right, view);
-    if query.flag("waiters") && answer.waiting > 0 && client.require(Version::LARGE_BACKLOG).await.is_ok() {
+    if query.waiters && answer.waiting > 0 && client.require(Version::LARGE_BACKLOG).await.is_ok() {
         answer.waiters = waiters(&state, &client, right.clone()).await?;
     }
-    Ok(Json(answer).into_response())
+    Ok(Reply::new(answer))
 }
 
 /// Returns the first claims that wait for a right.
 async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
     let said = state.answer(client.read(Question::Waiters(right))).await?;
-    let Said::Waiters(claims) = said else { return Err(unexpected(&said).into()) };
+    let claims: Vec<(ClaimId, SessionId)> = said.try_into().map_err(Error::from)?;
     let times = state.revision_times.lock().unwrap_or_else(PoisonError::into_inner);
     let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
         claim: claim.to_string(),
@@ -179,16 +139,15 @@ async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<V
 }
 
 async fn follow(
-    State(state): State<HttpState>,
-    (right, id): (RightId, String),
-    RawQuery(query): RawQuery,
+    state: HttpState,
     headers: HeaderMap,
-) -> Result<Json<Claim>, Diagnostic> {
-    let query = Query::parse(query.as_deref(), &["wait", "held-by"])?;
-    let mut wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+    (right, id): (RightId, Name),
+    query: ClaimQuery,
+) -> Answer<Claim> {
+    let mut wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let claim = claim_id(&id)?;
     let client = state.client(&headers);
-    if let Some(holder) = query.text("held-by") {
+    if let Some(holder) = query.held_by.as_deref() {
         // The query is answered only when the claim has ended.
         let question = Question::AwaitEnd { session: session(holder)?, claims: vec![claim] };
         match tokio::time::timeout(wait, state.answer(long(&client, question))).await {
@@ -204,79 +163,58 @@ async fn follow(
         // Without an answer, the claim may wait, or the cluster may have no quorum. This query finds out.
         None => state.answer(client.read(Question::Claim { right: right.clone(), claim })).await?,
     };
-    let Said::Claim(claim_state) = said else { return Err(unexpected(&said).into()) };
-    Ok(Json(claim_answer(&right, claim, claim_state)))
+    Ok(claim_answer(&right, claim, said.try_into().map_err(Error::from)?))
 }
 
 async fn set_value(
-    State(state): State<HttpState>,
-    (right, id): (RightId, String),
-    query: RawQuery,
+    state: HttpState,
     headers: HeaderMap,
-    body: Body,
-) -> Result<Json<Changed>, Diagnostic> {
-    let (session, claim, value) = (owner(query)?, claim_id(&id)?, whole(body)?);
+    (right, id): (RightId, Name),
+    Upload { query, bytes }: Upload<OwnerQuery>,
+) -> Answer<Changed> {
+    let (session, claim, value) = (owner(query)?, claim_id(&id)?, bytes?);
     change(&state, &headers, RightOperation::SetValue { right, session, claim, value }).await
 }
 
 async fn settle(
-    State(state): State<HttpState>,
-    (right, id): (RightId, String),
-    query: RawQuery,
+    state: HttpState,
     headers: HeaderMap,
-    body: Body,
-) -> Result<Json<Changed>, Diagnostic> {
-    let (session, claim, outcome) = (owner(query)?, claim_id(&id)?, whole(body)?);
+    (right, id): (RightId, Name),
+    Upload { query, bytes }: Upload<OwnerQuery>,
+) -> Answer<Changed> {
+    let (session, claim, outcome) = (owner(query)?, claim_id(&id)?, bytes?);
     change(&state, &headers, RightOperation::Settle { right, session, claim, outcome }).await
 }
 
 async fn give_back(
-    State(state): State<HttpState>,
-    (right, id): (RightId, String),
-    query: RawQuery,
+    state: HttpState,
     headers: HeaderMap,
-) -> Result<Json<Claim>, Diagnostic> {
+    (right, id): (RightId, Name),
+    query: OwnerQuery,
+) -> Answer<Claim> {
     let (session, claim) = (owner(query)?, claim_id(&id)?);
     state.answer(release(&state.client(&headers), right.clone(), (session, claim))).await?;
-    Ok(Json(claim_answer(&right, claim, ClaimState::Gone)))
+    Ok(claim_answer(&right, claim, ClaimState::Gone))
 }
 
-async fn forget(
-    State(state): State<HttpState>,
-    right: RightId,
-    headers: HeaderMap,
-) -> Result<Json<Changed>, Diagnostic> {
+async fn forget(state: HttpState, headers: HeaderMap, right: RightId, (): ()) -> Answer<Changed> {
     let revision = state.answer(forget_all(&state.client(&headers), &right)).await?;
     Ok(changed_at(Some(&right), revision))
 }
 
-async fn push(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<(StatusCode, Json<Changed>), Diagnostic> {
+async fn push(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewItem>) -> Answer<Reply<Changed>> {
     let NewItem { value, value_encoding, priority } = parsed(body, r#"{"value": "img-42", "priority": 0}"#)?;
     let value = bytes(value, value_encoding.as_ref())?;
     let pushed = change(&state, &headers, RightOperation::Push { queue: name.into(), value, priority }).await?;
-    Ok((StatusCode::CREATED, pushed))
+    Ok(Reply::new(pushed).status(StatusCode::CREATED))
 }
 
-async fn count(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Result<Json<Counter>, Diagnostic> {
+async fn count(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Counter> {
     let question = Question::Counter(name.as_str().into());
     counter(name, state.answer(state.client(&headers).read(question)).await?)
 }
 
-async fn add(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Json<Counter>, Diagnostic> {
+async fn add(state: HttpState, headers: HeaderMap, name: Name, body: Body<Addition>) -> Answer<Counter> {
     let Addition { by, once } = parsed(body, r#"{"by": 1}"#)?;
     let once = body::idempotency_key(&headers).or(once);
     let add = Add { counter: name.as_str().into(), by, once: once.map(Into::into) };
@@ -284,11 +222,7 @@ async fn add(
     counter(name, state.answer(state.client(&headers).write(operation)).await?)
 }
 
-async fn remove_counter(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Result<Json<Changed>, Diagnostic> {
+async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Changed> {
     let missing = format!("no counter `{}`", name.escape_debug());
     let operation = Operation::Counter(CounterOperation::Remove(name.into()));
     let answer = state.answer(state.client(&headers).write(operation)).await;
@@ -299,28 +233,23 @@ async fn remove_counter(
     Ok(changed_at(None, written(answer)?))
 }
 
-async fn change(
-    state: &HttpState,
-    headers: &HeaderMap,
-    operation: RightOperation,
-) -> Result<Json<Changed>, Diagnostic> {
+async fn change(state: &HttpState, headers: &HeaderMap, operation: RightOperation) -> Answer<Changed> {
     let right = operation.right();
     let revision = written(state.answer(state.client(headers).write(Operation::Right(operation))).await?)?;
     Ok(changed_at(Some(&right), revision))
 }
 
-fn changed_at(right: Option<&RightId>, revision: Revision) -> Json<Changed> {
-    Json(Changed { schema: Schema, right: right.map(RightId::to_string), revision: revision.0 })
+fn election(name: Name) -> RightId {
+    RightId::new(RightKind::Election, name)
 }
 
-fn counter(name: String, answer: Said) -> Result<Json<Counter>, Diagnostic> {
-    match answer {
-        Said::Counted(counted) => {
-            let revision = counted.revision.0;
-            Ok(Json(Counter { schema: Schema, counter: name, value: counted.value, revision }))
-        }
-        other => Err(unexpected(&other).into()),
-    }
+fn changed_at(right: Option<&RightId>, revision: Revision) -> Changed {
+    Changed { schema: Schema, right: right.map(RightId::to_string), revision: revision.0 }
+}
+
+fn counter(name: String, answer: Said) -> Answer<Counter> {
+    let Counted { value, revision, .. } = answer.try_into().map_err(Error::from)?;
+    Ok(Counter { schema: Schema, counter: name, value, revision: revision.0 })
 }
 
 /// Returns a right in the form of the answers.
@@ -377,8 +306,8 @@ fn mode(kind: RightKind, new: &NewClaim) -> Result<Mode, Diagnostic> {
     })
 }
 
-fn parsed<T: serde::de::DeserializeOwned>(body: Body, example: &str) -> Result<T, Diagnostic> {
-    body::from_json(&whole(body)?).map_err(|error| {
+fn parsed<T: serde::de::DeserializeOwned>(body: Body<T>, example: &str) -> Result<T, Diagnostic> {
+    body::parsed(body, |error| {
         Diagnostic::new(Code::Usage, format!("invalid request: {error}")).hint(format!("send {example}"))
     })
 }
@@ -389,9 +318,8 @@ fn bytes(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic>
 }
 
 /// Returns the session in whose name a claim is changed or released.
-fn owner(RawQuery(query): RawQuery) -> Result<SessionId, Diagnostic> {
-    let query = Query::parse(query.as_deref(), &["session"])?;
-    let named = query.text("session").ok_or_else(|| {
+fn owner(query: OwnerQuery) -> Result<SessionId, Diagnostic> {
+    let named = query.session.as_deref().ok_or_else(|| {
         Diagnostic::new(Code::Usage, "the request does not name the session of the claim")
             .hint("add `?session=s42`; to take the right from another session, end it: `tenure session kill s42`")
     })?;
@@ -404,20 +332,6 @@ fn session(text: &str) -> Result<SessionId, Diagnostic> {
 
 fn claim_id(text: &str) -> Result<ClaimId, Diagnostic> {
     number(text, 'c').map(ClaimId)
-}
-
-fn revision(text: &str) -> Result<Revision, Diagnostic> {
-    text.parse().map(Revision).map_err(|_| {
-        Diagnostic::new(Code::Usage, format!("`{}` is not a revision", text.escape_debug()))
-            .hint("send the `revision` of the last answer")
-    })
-}
-
-fn fence(text: &str) -> Result<Fence, Diagnostic> {
-    text.parse().map(Fence).map_err(|_| {
-        Diagnostic::new(Code::Usage, format!("`{}` is not a fence", text.escape_debug()))
-            .hint("send the `fence` of the last of the `holders`")
-    })
 }
 
 fn number(text: &str, letter: char) -> Result<u64, Diagnostic> {

@@ -5,14 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use api::coordination::sessions::{self, SessionsQuery};
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
 use api::types::{
     EndedSession, NewSession, OpenedSession, Schema, Session, SessionKind, SessionState, Sessions, millis,
 };
-use axum::Json;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::IntoResponse as _;
 use protocol::SessionId;
 use protocol::profile::shortened;
 use protocol::state::{About, OpenSession, SessionView};
@@ -23,13 +22,19 @@ use crate::cluster::node_access::{Member, name_of};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::body::Body;
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::{Answer, Reply, Routes};
 
-pub(crate) async fn open(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(sessions::LIST, list);
+    routes.add(sessions::OPEN, open);
+    routes.add(sessions::GET, show);
+    routes.add(sessions::RENEW, renew);
+    routes.add(sessions::END, end);
+}
+
+async fn open(state: HttpState, headers: HeaderMap, (): (), body: Body<NewSession>) -> Answer<Reply<OpenedSession>> {
     let asked = Instant::now();
-    let new: NewSession = body::from_json(&body::whole(body)?).map_err(|error| {
+    let new: NewSession = body::parsed(body, |error| {
         Diagnostic::new(Code::Usage, format!("invalid session: {error}"))
             .hint(r#"send {"ttl_ms": 6000, "label": "indexer"}"#)
     })?;
@@ -46,52 +51,35 @@ pub(crate) async fn open(State(state): State<HttpState>, headers: HeaderMap, bod
         // A process on the same machine may let this node watch it.
         node: state.node.identity().node.to_string(),
     };
-    Ok((StatusCode::CREATED, [("location", format!("/v1/sessions/{id}"))], Json(opened)).into_response())
+    Ok(Reply::new(opened).status(StatusCode::CREATED).headers([("location", sessions::GET.path(&id))]))
 }
 
-pub(crate) async fn list(
-    State(state): State<HttpState>,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Result<Json<Sessions>, Diagnostic> {
-    let query = Query::parse(query.as_deref(), &["after", "limit"])?;
-    let after = query.text("after").map_or(Ok(SessionId(0)), parse)?;
-    let limit = query.number("limit")?.unwrap_or(PAGE);
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery) -> Answer<Sessions> {
+    let after = query.after.as_deref().map_or(Ok(SessionId(0)), parse)?;
+    let limit = query.limit.unwrap_or(PAGE);
     let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
     let members = state.node.members();
     let sessions = sessions.into_iter().map(|view| session(view, &members)).collect();
-    Ok(Json(Sessions { schema: Schema, sessions }))
+    Ok(Sessions { schema: Schema, sessions })
 }
 
-pub(crate) async fn show(
-    State(state): State<HttpState>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<Json<Session>, Diagnostic> {
+async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
     let view = look(&state, &headers, parse(&id)?).await?;
-    Ok(Json(session(view, &state.node.members())))
+    Ok(session(view, &state.node.members()))
 }
 
-pub(crate) async fn renew(
-    State(state): State<HttpState>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<Json<Session>, Diagnostic> {
+async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
     let (asked, id) = (Instant::now(), parse(&id)?);
     state.answer(state.client(&headers).renew_session(id)).await?;
     let view = look(&state, &headers, id).await?;
     let valid_for_ms = Some(valid_for(view.ttl, asked));
-    Ok(Json(Session { valid_for_ms, ..session(view, &state.node.members()) }))
+    Ok(Session { valid_for_ms, ..session(view, &state.node.members()) })
 }
 
-pub(crate) async fn end(
-    State(state): State<HttpState>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<Json<EndedSession>, Diagnostic> {
+async fn end(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<EndedSession> {
     let id = parse(&id)?;
     state.answer(state.client(&headers).end_session(id)).await?;
-    Ok(Json(EndedSession { schema: Schema, session: id.to_string(), state: SessionState::Ended }))
+    Ok(EndedSession { schema: Schema, session: id.to_string(), state: SessionState::Ended })
 }
 
 async fn look(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {

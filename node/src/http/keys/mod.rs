@@ -3,3 +3,10 @@
 pub(crate) mod kv;
 pub(crate) mod revision_times;
 pub(crate) mod tree;
+
+use super::server::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    kv::routes(routes);
+    tree::routes(routes);
+}

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Body;
+use api::keys::tree::{self, TreeQuery};
 use api::types::{
     Encoding, ImportedTreeKey, Schema, TreeAnswer, TreeImport, TreeImported, TreeKey, TreePath, TreeStepResult,
     TreeTransaction, TreeTransactionStep, encoded, given, millis,
 };
-use axum::Json;
-use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use protocol::state::{
     AccessList, Caller, ImportedKey, Life, PathView, Stat, Stepped, TreeFault, TreeResult, TreeStep,
@@ -24,22 +23,26 @@ use zookeeper::wire::Acl;
 use crate::http::HttpState;
 use crate::http::coordination::sessions;
 use crate::http::server::body;
-use crate::http::server::body::{Body, shapes};
-use crate::http::server::problem::{Answer, naming};
-use crate::http::server::query::Query;
+use crate::http::server::body::shapes;
+use crate::http::server::problem::naming;
+use crate::http::server::routes::{Answer, Routes};
 
-pub(crate) async fn read(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
-    let query = Query::parse(query.as_deref(), &["key", "after", "admin"])?;
-    let [key, after] = ["key", "after"].map(|name| query.text(name).unwrap_or_default());
-    let tree = tree(&state, &headers, query.flag("admin"));
-    let view = state.answer(tree.read_after(key, after)).await.map_err(|why| naming("key", key, why))?;
-    Ok(Json(document(key, view)).into_response())
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(tree::READ, read);
+    routes.add(tree::CHANGE, apply);
+    routes.add(tree::IMPORT, import);
 }
 
-pub(crate) async fn apply(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+async fn read(state: HttpState, headers: HeaderMap, (): (), query: TreeQuery) -> Answer<TreePath> {
+    let [key, after] = [&query.key, &query.after].map(|text| text.as_deref().unwrap_or_default());
+    let tree = tree(&state, &headers, query.admin);
+    let view = state.answer(tree.read_after(key, after)).await.map_err(|why| naming("key", key, why))?;
+    Ok(document(key, view))
+}
+
+async fn apply(state: HttpState, headers: HeaderMap, (): (), body: Body<TreeTransaction>) -> Answer<TreeAnswer> {
     let body = body::counted(body, &shapes::TREE_TRANSACTION)?;
-    let request: TreeTransaction =
-        body::from_json(&body::whole(body)?).map_err(|error| malformed(format!("invalid transaction: {error}")))?;
+    let request: TreeTransaction = body::parsed(body, |error| malformed(format!("invalid transaction: {error}")))?;
     let steps: Vec<TreeStep> = request.steps.into_iter().map(step).collect::<Result<_, _>>()?;
     let keys: Vec<String> = steps.iter().map(|step| step.key().to_owned()).collect();
     let done = match state.answer(tree(&state, &headers, request.admin).apply(steps)).await? {
@@ -54,16 +57,16 @@ pub(crate) async fn apply(State(state): State<HttpState>, headers: HeaderMap, bo
         Stepped::Changed(stat) => TreeStepResult { key, version: Some(stat.version) },
         Stepped::Passed => TreeStepResult { key, version: None },
     };
-    Ok(Json(TreeAnswer { schema: Schema, results: keys.into_iter().zip(done).map(result).collect() }).into_response())
+    Ok(TreeAnswer { schema: Schema, results: keys.into_iter().zip(done).map(result).collect() })
 }
 
-pub(crate) async fn import(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+async fn import(state: HttpState, headers: HeaderMap, (): (), body: Body<TreeImport>) -> Answer<TreeImported> {
     let body = body::counted(body, &shapes::IMPORT)?;
-    let request: TreeImport = body::from_json(&body::whole(body)?)
-        .map_err(|error| Diagnostic::new(Code::Usage, format!("invalid import: {error}")))?;
+    let request: TreeImport =
+        body::parsed(body, |error| Diagnostic::new(Code::Usage, format!("invalid import: {error}")))?;
     let keys = request.keys.into_iter().map(imported).collect::<Result<_, _>>()?;
     let revision = state.answer(tree(&state, &headers, true).import(Revision(request.above), keys)).await?;
-    Ok(Json(TreeImported { schema: Schema, revision: revision.0 }).into_response())
+    Ok(TreeImported { schema: Schema, revision: revision.0 })
 }
 
 fn tree(state: &HttpState, headers: &HeaderMap, is_admin: bool) -> Tree {

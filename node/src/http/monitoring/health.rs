@@ -1,8 +1,9 @@
 //! The health checks. `/livez` succeeds if the control plane answers, and `/readyz` if the node is ready.
 //! `readiness.rs` contains the conditions.
 
+use api::cluster::monitoring::{self, HealthQuery};
 use api::diagnostic::{Code, Diagnostic};
-use axum::extract::{RawQuery, State};
+use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 
@@ -10,21 +11,26 @@ use crate::cluster::readiness;
 use crate::cluster::readiness::Check;
 use crate::cluster::readiness_state::DISK_MAX;
 use crate::http::HttpState;
+use crate::http::server::routes::{Answer, Routes};
 
-pub(crate) async fn livez(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Response {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(monitoring::LIVE, livez);
+    routes.add(monitoring::READY, readyz);
+}
+
+async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
     let answers = state.node.status().await.is_some();
     let silent = || Diagnostic::new(Code::NoQuorum, "the control plane does not answer");
-    render(&[Check::new("control", (!answers).then(silent))], query.as_deref())
+    Ok(render(&[Check::new("control", (!answers).then(silent))], query.verbose))
 }
 
-pub(crate) async fn readyz(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Response {
-    render(&readiness::checks(&*state.node, DISK_MAX).await, query.as_deref())
+async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
+    Ok(render(&readiness::checks(&*state.node, DISK_MAX).await, query.verbose))
 }
 
-fn render(checks: &[Check], query: Option<&str>) -> Response {
+fn render(checks: &[Check], is_verbose: bool) -> Response {
     let is_good = checks.iter().all(|check| check.failure.is_none());
     let status = if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let is_verbose = query.is_some_and(|query| query.split('&').any(|word| word.starts_with("verbose")));
     let mut text = String::new();
     for check in checks {
         match &check.failure {

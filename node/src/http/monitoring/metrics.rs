@@ -9,8 +9,9 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
+use api::cluster::monitoring;
+use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::effects::Part;
 use protocol::replica::{Figures, Status, TaskTimes};
@@ -20,6 +21,7 @@ use super::exposition::Page;
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
 use crate::http::access::admission;
+use crate::http::server::routes::{Answer, Routes};
 
 /// Installs the recorder of this process. Only for binaries. Must be called within a Tokio runtime, which then runs the
 /// recorder's maintenance.
@@ -41,7 +43,11 @@ pub fn install() {
     }
 }
 
-pub(crate) async fn show(State(state): State<HttpState>) -> Response {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(monitoring::METRICS, show);
+}
+
+async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
     let mut page = Page::new(RECORDER.get().map(PrometheusHandle::render).unwrap_or_default());
     let (status, figures) = tokio::join!(state.node.status(), state.node.figures());
     if let Some(status) = status {
@@ -55,7 +61,7 @@ pub(crate) async fn show(State(state): State<HttpState>) -> Response {
         add_room(&mut page, &figures.room);
         add_limits(&mut page, &figures.limits);
     }
-    ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response()
+    Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response())
 }
 
 /// Returns the figures with the first kinds and limits that the request may see.

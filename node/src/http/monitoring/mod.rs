@@ -3,4 +3,14 @@
 pub(crate) mod exposition;
 pub(crate) mod health;
 pub mod metrics;
+mod overview;
 pub(crate) mod page;
+
+use super::server::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    health::routes(routes);
+    metrics::routes(routes);
+    overview::routes(routes);
+    page::routes(routes);
+}

@@ -11,39 +11,38 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 
+use api::cluster::monitoring;
 use api::diagnostic::{Code, Diagnostic};
-use axum::extract::{Path, Request, State};
+use api::endpoint::Name;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 
 use crate::http::HttpState;
 use crate::http::access::origins;
-use crate::http::server::problem::Answer;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(monitoring::PAGE, index);
+    routes.add(monitoring::PAGE_FILE, file);
+}
 
 /// A file of the page: its name, its content type and its content.
 type File = (&'static str, &'static str, &'static str);
 
 /// Returns the page. Its policy names the nodes to which it may move when this one has died.
-pub(crate) async fn index(State(state): State<HttpState>, headers: HeaderMap) -> Response {
+async fn index(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     // A policy cannot name IPv6 addresses.
     let nodes = origins::addresses(&*state.node, &headers).filter(SocketAddr::is_ipv4).take(NODES_MAX);
     let nodes: Vec<String> = nodes.map(|address| address.to_string()).collect();
-    respond(INDEX, &format!("{POLICY}; connect-src 'self' {}", nodes.join(" ")), &headers)
+    Ok(respond(INDEX, &format!("{POLICY}; connect-src 'self' {}", nodes.join(" ")), &headers))
 }
 
 /// Returns a file that the page needs.
-pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Answer {
+async fn file(_: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer {
     let file = FILES.into_iter().find(|(known, ..)| *known == name);
     let file =
         file.ok_or_else(|| Diagnostic::new(Code::NotFound, format!("no such path: /ui/{}", name.escape_debug())))?;
     Ok(respond(file, POLICY, &headers))
-}
-
-/// Returns true if the request is for a file of the page, or for the redirect to it.
-pub(crate) fn is_asked(request: &Request) -> bool {
-    let path = request.uri().path();
-    request.method().is_safe()
-        && (path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_browser(request.headers())))
 }
 
 /// Returns true if the client prefers a page to plain text.

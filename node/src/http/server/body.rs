@@ -10,23 +10,21 @@ mod shape;
 pub(crate) mod shapes;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, unescaped_path};
 use api::parse;
 use api::types::BODY_MAX;
 use axum::body::Bytes;
-use axum::extract::rejection::BytesRejection;
+use axum::extract::{FromRequest as _, Request};
 use axum::http::{HeaderMap, StatusCode};
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::completion::Completion;
 use self::shape::Shape;
 
-/// A request body as axum passes it to a handler.
-pub(crate) type Body = Result<Bytes, BytesRejection>;
-
 /// Returns the whole body. The error for a body that is too large differs from the one for an incomplete body, for
 /// example after a malformed chunk.
-pub(crate) fn whole(body: Body) -> Result<Bytes, Diagnostic> {
-    body.map_err(|rejection| match rejection.status() {
+pub(super) async fn whole(request: Request) -> Result<Bytes, Diagnostic> {
+    Bytes::from_request(request, &()).await.map_err(|rejection| match rejection.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
             Diagnostic::new(Code::TooLarge, format!("the body is larger than {} bytes", BODY_MAX))
                 .hint("send smaller batches; store large payloads elsewhere and pass a reference")
@@ -36,11 +34,19 @@ pub(crate) fn whole(body: Body) -> Result<Bytes, Diagnostic> {
 }
 
 /// Returns the body as it came, unless one of its lists or maps has more entries than `shape` allows.
-pub(crate) fn counted(body: Body, shape: &'static Shape) -> Result<Body, Diagnostic> {
-    if let Ok(bytes) = &body {
+pub(crate) fn counted<T>(body: Body<T>, shape: &'static Shape) -> Result<Body<T>, Diagnostic> {
+    if let Ok(bytes) = &body.bytes {
         shape.check(&parse::text_of_file(bytes))?;
     }
     Ok(body)
+}
+
+/// Parses a body. `invalid` returns the error for JSON that is malformed or is not a `T`.
+pub(crate) fn parsed<T: DeserializeOwned>(
+    body: Body<T>,
+    invalid: impl FnOnce(serde_json::Error) -> Diagnostic,
+) -> Result<T, Diagnostic> {
+    from_json(&body.bytes?).map_err(invalid)
 }
 
 /// Parses JSON.
@@ -60,7 +66,7 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Option<String> {
 /// belong to the text, so they stay.
 fn header_text(value: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(value) else { return value.iter().copied().map(char::from).collect() };
-    match String::from_utf8(super::query::unescaped_path(text)) {
+    match String::from_utf8(unescaped_path(text)) {
         Ok(decoded) if text.is_ascii() && !decoded.is_ascii() => decoded,
         _ => text.to_owned(),
     }

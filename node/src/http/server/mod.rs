@@ -1,13 +1,12 @@
-//! The parts that all routes share: connections, bodies, queries, streams and errors.
+//! The parts that all routes share: connections, routing, bodies, streams and errors.
 
 pub(crate) mod body;
 pub(crate) mod explain;
 pub(crate) mod handshakes;
 pub(crate) mod listening;
-pub(crate) mod openapi;
 pub(crate) mod panics;
 pub(crate) mod problem;
-pub(crate) mod query;
+pub(crate) mod routes;
 pub(crate) mod socket;
 pub(crate) mod stale;
 pub(crate) mod streams;

@@ -1,10 +1,6 @@
 //! Converts errors into HTTP answers.
 
 use api::diagnostic::{Code, Diagnostic};
-use axum::response::Response;
-
-/// The return type of all handlers.
-pub(crate) type Answer = Result<Response, Diagnostic>;
 
 /// Names what a request has not found. `kind` is the word for it. Other errors stay as they are.
 pub(crate) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic {

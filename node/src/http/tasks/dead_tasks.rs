@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Body;
+use api::tasks::dead_tasks;
 use api::types::{DroppedTasks, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
-use axum::Json;
-use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use protocol::TaskId;
 use protocol::state::TaskLimits;
 use sdk::client::{Client, ClientInternals as _};
@@ -18,10 +17,15 @@ use super::task::{parsed, task_id};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::body::{Body, shapes};
-use crate::http::server::problem::Answer;
+use crate::http::server::body::shapes;
+use crate::http::server::routes::{Answer, Routes};
 
-pub(crate) async fn replay(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(dead_tasks::REPLAY, replay);
+    routes.add(dead_tasks::DROP, drop);
+}
+
+async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<ReplayedTasks> {
     let client = state.client(&headers);
     let Chosen { tasks: mut dead, next, is_named } = chosen(&state, &client, body).await?;
     if !is_named && !admission::name_prefix().is_empty() {
@@ -33,14 +37,14 @@ pub(crate) async fn replay(State(state): State<HttpState>, headers: HeaderMap, b
         replay: replay.task.to_string(),
         fresh: replay.fresh,
     });
-    Ok(Json(ReplayedTasks { schema: Schema, tasks: tasks.collect(), next }).into_response())
+    Ok(ReplayedTasks { schema: Schema, tasks: tasks.collect(), next })
 }
 
-pub(crate) async fn drop(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<DroppedTasks> {
     let client = state.client(&headers);
     let Chosen { tasks, next, .. } = chosen(&state, &client, body).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
-    Ok(Json(DroppedTasks { schema: Schema, dropped, next }).into_response())
+    Ok(DroppedTasks { schema: Schema, dropped, next })
 }
 
 /// The tasks that one request is about.
@@ -53,7 +57,7 @@ struct Chosen {
 }
 
 /// Returns the tasks that the body names, or the first ones that meet its conditions.
-async fn chosen(state: &HttpState, client: &Client, body: Body) -> Result<Chosen, Diagnostic> {
+async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>) -> Result<Chosen, Diagnostic> {
     let body = body::counted(body, &shapes::DEAD_TASKS)?;
     let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all } =
         parsed(body).map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}, or {"all": true}"#))?;

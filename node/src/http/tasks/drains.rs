@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use api::endpoint::Name;
+use api::tasks::kinds::{self, DrainQuery};
 use api::types::{DrainedNode, Schema};
-use axum::Json;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use protocol::state::PauseView;
 
 use super::task::WAIT_MAX;
@@ -14,17 +13,16 @@ use crate::cluster::node_access::name_of;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::roster::{Aim, Found};
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(kinds::DRAIN_NODE, drain);
+    routes.add(kinds::UNDRAIN_NODE, undrain);
+}
 
 /// Drains the worker of a node. With `?wait=30s`, answers when its attempts have ended or the wait has expired.
-pub(crate) async fn drain(
-    State(state): State<HttpState>,
-    Path(node): Path<String>,
-    headers: HeaderMap,
-    RawQuery(query): RawQuery,
-) -> Answer {
-    let wait = Query::parse(query.as_deref(), &["wait"])?.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQuery) -> Answer<DrainedNode> {
+    let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let found = state.find(&node, Aim::Living, &headers).await?;
     let client = state.client(&headers);
     let running = tokio::select! {
@@ -36,7 +34,7 @@ pub(crate) async fn drain(
 }
 
 /// Gives the worker of a node attempts again.
-pub(crate) async fn undrain(State(state): State<HttpState>, Path(node): Path<String>, headers: HeaderMap) -> Answer {
+async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<DrainedNode> {
     let found = state.find(&node, Aim::Living, &headers).await?;
     let client = state.client(&headers);
     state.answer(client.resume_worker(found.node)).await?;
@@ -55,9 +53,9 @@ impl HttpState {
     }
 }
 
-fn answer(state: &HttpState, Found { node, note }: Found, is_drained: bool, running: u32) -> axum::response::Response {
+fn answer(state: &HttpState, Found { node, note }: Found, is_drained: bool, running: u32) -> DrainedNode {
     let label = name_of(&state.node.members(), node);
-    Json(DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, note }).into_response()
+    DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, note }
 }
 
 /// Time limit for the orders in an answer that is useful without them.

@@ -20,7 +20,7 @@ use sdk::error::Error;
 
 use super::task;
 use crate::http::HttpState;
-use crate::http::server::problem::Answer;
+use crate::http::server::routes::Answer;
 
 /// Answers as soon as one of the tasks has ended or the wait has expired, with all tasks that have ended by then.
 pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> Answer {

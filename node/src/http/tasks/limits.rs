@@ -3,31 +3,31 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
+use api::pages::PageQuery;
+use api::tasks::limits;
 use api::types::{Limit, Limits, NewLimit, Schema, millis};
-use axum::Json;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use protocol::state::{self, LimitView, Rate};
 
 use crate::http::HttpState;
 use crate::http::server::body;
-use crate::http::server::body::Body;
-use crate::http::server::problem::{Answer, naming};
-use crate::http::server::query::Query;
+use crate::http::server::problem::naming;
+use crate::http::server::routes::{Answer, Routes};
 
-pub(crate) async fn set(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(limits::LIST, list);
+    routes.add(limits::GET, show);
+    routes.add(limits::SET, set);
+    routes.add(limits::REMOVE, remove);
+}
+
+async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewLimit>) -> Answer<Limit> {
     let invalid = |why: String| {
         Diagnostic::new(Code::Invalid, why)
             .hint(r#"send for example {"at_once": 5} or {"starts": 100, "per_ms": 60000}"#)
     };
-    let new: NewLimit =
-        body::from_json(&body::whole(body)?).map_err(|error| invalid(format!("invalid limit: {error}")))?;
+    let new: NewLimit = body::parsed(body, |error| invalid(format!("invalid limit: {error}")))?;
     if new.per_ms.is_some() && new.starts.is_none() {
         return Err(invalid("`per_ms` needs `starts`".into()));
     }
@@ -36,30 +36,29 @@ pub(crate) async fn set(
     let client = state.client(&headers);
     state.answer(client.set_limit(&name, limit)).await?;
     let limit = state.answer(client.limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
-    Ok(Json(answer(limit)).into_response())
+    Ok(answer(limit))
 }
 
-pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
-    let query = Query::parse(query.as_deref(), &["after", "limit"])?;
-    let after = query.text("after").filter(|after| !after.is_empty()).map(str::to_owned);
-    let count = query.number("limit")?.unwrap_or(100).clamp(1, LIST_MAX);
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Limits> {
+    let after = query.after.filter(|after| !after.is_empty());
+    let count = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let found = state.answer(state.client(&headers).limits(after, count)).await?;
     let next = found.last().map(|last| last.name.clone());
     let limits = found.into_iter().map(answer).collect();
-    Ok(Json(Limits { schema: Schema, limits, next }).into_response())
+    Ok(Limits { schema: Schema, limits, next })
 }
 
-pub(crate) async fn show(State(state): State<HttpState>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
+async fn show(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Limit> {
     let limit = state.answer(state.client(&headers).limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
-    Ok(Json(answer(limit)).into_response())
+    Ok(answer(limit))
 }
 
 /// Removes a limit, and answers with what it was.
-pub(crate) async fn remove(State(state): State<HttpState>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
+async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Limit> {
     let client = state.client(&headers);
     let limit = state.answer(client.limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
     state.answer(client.remove_limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
-    Ok(Json(answer(limit)).into_response())
+    Ok(answer(limit))
 }
 
 fn answer(view: LimitView) -> Limit {

@@ -12,3 +12,16 @@ pub(crate) mod task;
 pub(crate) mod task_answer;
 pub(crate) mod task_logs;
 pub(crate) mod workers;
+
+use super::server::routes::Routes;
+
+pub(super) fn routes(routes: &mut Routes) {
+    task::routes(routes);
+    task_logs::routes(routes);
+    dead_tasks::routes(routes);
+    workers::routes(routes);
+    schedules::routes(routes);
+    limits::routes(routes);
+    pauses::routes(routes);
+    drains::routes(routes);
+}

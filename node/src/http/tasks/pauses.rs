@@ -3,20 +3,29 @@
 use std::collections::BTreeMap;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Name;
+use api::pages::PageQuery;
+use api::tasks::kinds;
 use api::types::{ChangedKind, Kind, KindState, Kinds, Schema};
-use axum::Json;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 
 use crate::http::HttpState;
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::{Answer, Routes};
 
-pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
-    let query = Query::parse(query.as_deref(), &["after", "limit"])?;
-    let after = query.text("after").filter(|after| !after.is_empty()).map(str::to_owned);
-    let limit = query.number("limit")?.unwrap_or(100).clamp(1, LIST_MAX);
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(kinds::LIST, list);
+    routes.add(kinds::PAUSE, pause);
+    routes.add(kinds::DRAIN, drain);
+    routes.add(kinds::RESUME, resume);
+    routes.refuse_verbs("/v1/kinds/{kind}/{verb}", |kind, verb| {
+        let why = format!("no such path: /v1/kinds/{}/{}", kind.escape_debug(), verb.escape_debug());
+        Diagnostic::new(Code::NotFound, why).hint("use pause, drain or resume")
+    });
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Kinds> {
+    let after = query.after.filter(|after| !after.is_empty());
+    let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let client = state.client(&headers);
     let known = state.answer(client.kinds(after.clone(), limit)).await?;
     let mut kinds: BTreeMap<String, Kind> =
@@ -29,27 +38,22 @@ pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, Raw
     }
     let kinds: Vec<Kind> = kinds.into_values().take(limit as usize).collect();
     let next = kinds.last().filter(|_| kinds.len() == limit as usize).map(|last| last.kind.clone());
-    Ok(Json(Kinds { schema: Schema, kinds, next }).into_response())
+    Ok(Kinds { schema: Schema, kinds, next })
 }
 
-/// Pauses, drains or resumes a kind of task.
-pub(crate) async fn change(
-    State(state): State<HttpState>,
-    Path((kind, verb)): Path<(String, String)>,
-    headers: HeaderMap,
-) -> Answer {
-    let client = state.client(&headers);
-    let (changed, new) = match verb.as_str() {
-        "pause" => (state.answer(client.pause_kind(&kind)).await, KindState::Paused),
-        "drain" => (state.answer(client.drain_kind(&kind)).await, KindState::Draining),
-        "resume" => (state.answer(client.resume_kind(&kind)).await, KindState::Open),
-        _ => {
-            let why = format!("no such path: /v1/kinds/{}/{}", kind.escape_debug(), verb.escape_debug());
-            return Err(Diagnostic::new(Code::NotFound, why).hint("use pause, drain or resume"));
-        }
-    };
-    changed?;
-    Ok(Json(ChangedKind { schema: Schema, kind, state: new }).into_response())
+async fn pause(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> Answer<ChangedKind> {
+    state.answer(state.client(&headers).pause_kind(&kind)).await?;
+    Ok(ChangedKind { schema: Schema, kind, state: KindState::Paused })
+}
+
+async fn drain(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> Answer<ChangedKind> {
+    state.answer(state.client(&headers).drain_kind(&kind)).await?;
+    Ok(ChangedKind { schema: Schema, kind, state: KindState::Draining })
+}
+
+async fn resume(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> Answer<ChangedKind> {
+    state.answer(state.client(&headers).resume_kind(&kind)).await?;
+    Ok(ChangedKind { schema: Schema, kind, state: KindState::Open })
 }
 
 const LIST_MAX: u32 = 1000;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
+use api::pages::PageQuery;
+use api::tasks::schedules::{self, ScheduleQuery};
 use api::types::{Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, millis};
-use axum::Json;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::IntoResponse as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::UnixTime;
@@ -17,18 +17,27 @@ use sdk::tasks::schedules::next_ticks;
 use super::task::plan;
 use crate::http::HttpState;
 use crate::http::server::body;
-use crate::http::server::body::{Body, shapes};
-use crate::http::server::problem::{Answer, naming};
-use crate::http::server::query::Query;
+use crate::http::server::body::shapes;
+use crate::http::server::problem::naming;
+use crate::http::server::routes::{Answer, Reply, Routes};
 
-pub(crate) async fn set(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(schedules::LIST, list);
+    routes.add(schedules::GET, show);
+    routes.add(schedules::SET, set);
+    routes.add(schedules::REMOVE, remove);
+    routes.add(schedules::RUN, run);
+    routes.add(schedules::PAUSE, pause);
+    routes.add(schedules::RESUME, resume);
+    routes.refuse_verbs("/v1/schedules/{name}/{verb}", |name, verb| {
+        let why = format!("no such path: /v1/schedules/{}/{}", name.escape_debug(), verb.escape_debug());
+        Diagnostic::new(Code::NotFound, why).hint("use run, pause or resume")
+    });
+}
+
+async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSchedule>) -> Answer<Schedule> {
     let body = body::counted(body, &shapes::SCHEDULE)?;
-    let new: NewSchedule = body::from_json(&body::whole(body)?).map_err(|error| {
+    let new: NewSchedule = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid schedule: {error}"))
             .hint(r#"send for example {"cron": "0 2 * * *", "zone": "Europe/Berlin", "task": {"kind": "report"}}"#)
     })?;
@@ -42,63 +51,48 @@ pub(crate) async fn set(
     let client = state.client(&headers);
     state.answer(client.set_schedule(&name, state::Schedule { timing, task, overlap, missed, limits })).await?;
     let schedule = state.answer(client.schedule(&name)).await?;
-    Ok(Json(answer(&schedule, 1)).into_response())
+    Ok(answer(&schedule, 1))
 }
 
-pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
-    let query = Query::parse(query.as_deref(), &["after", "limit"])?;
-    let after = query.text("after").filter(|after| !after.is_empty()).map(str::to_owned);
-    let limit = query.number("limit")?.unwrap_or(100).clamp(1, LIST_MAX);
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Schedules> {
+    let after = query.after.filter(|after| !after.is_empty());
+    let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let found = state.answer(state.client(&headers).schedules(after, limit)).await?;
     // A page may be shorter than the limit although there are more schedules.
     let next = found.last().map(|last| last.name.clone());
     let schedules = found.iter().map(|schedule| answer(schedule, 1)).collect();
-    Ok(Json(Schedules { schema: Schema, schedules, next }).into_response())
+    Ok(Schedules { schema: Schema, schedules, next })
 }
 
-pub(crate) async fn show(
-    State(state): State<HttpState>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    RawQuery(query): RawQuery,
-) -> Answer {
-    let count = Query::parse(query.as_deref(), &["next"])?.number("next")?.unwrap_or(1).min(NEXT_MAX);
+async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQuery) -> Answer<Schedule> {
+    let count = query.next.unwrap_or(1).min(NEXT_MAX);
     let schedule =
         state.answer(state.client(&headers).schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    Ok(Json(answer(&schedule, count as usize)).into_response())
+    Ok(answer(&schedule, count as usize))
 }
 
 /// Removes a schedule, and answers with what it was.
-pub(crate) async fn remove(State(state): State<HttpState>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
+async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
     let client = state.client(&headers);
     let schedule = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
     state.answer(client.remove_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    Ok(Json(answer(&schedule, 0)).into_response())
+    Ok(answer(&schedule, 0))
 }
 
-/// Runs, pauses or resumes a schedule.
-pub(crate) async fn change(
-    State(state): State<HttpState>,
-    Path((name, verb)): Path<(String, String)>,
-    headers: HeaderMap,
-) -> Answer {
-    let client = state.client(&headers);
-    let changed = match verb.as_str() {
-        "run" => {
-            let task = state.answer(client.run_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-            let started = StartedTask { schema: Schema, id: task.to_string() };
-            return Ok((StatusCode::CREATED, Json(started)).into_response());
-        }
-        "pause" => state.answer(client.pause_schedule(&name)).await,
-        "resume" => state.answer(client.resume_schedule(&name)).await,
-        _ => {
-            let why = format!("no such path: /v1/schedules/{}/{}", name.escape_debug(), verb.escape_debug());
-            return Err(Diagnostic::new(Code::NotFound, why).hint("use run, pause or resume"));
-        }
-    };
-    changed.map_err(|why| naming("schedule", &name, why))?;
-    let schedule = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    Ok(Json(answer(&schedule, 1)).into_response())
+async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Reply<StartedTask>> {
+    let task =
+        state.answer(state.client(&headers).run_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    Ok(Reply::new(StartedTask { schema: Schema, id: task.to_string() }).status(StatusCode::CREATED))
+}
+
+async fn pause(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
+    state.answer(state.client(&headers).pause_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    show(state, headers, name, ScheduleQuery::default()).await
+}
+
+async fn resume(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
+    state.answer(state.client(&headers).resume_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    show(state, headers, name, ScheduleQuery::default()).await
 }
 
 fn timing(new: &NewSchedule) -> Result<Timing, Diagnostic> {

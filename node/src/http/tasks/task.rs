@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
+use api::tasks::task::{self, TaskQuery, TasksQuery};
 use api::types::{
     Budget, CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask,
     RecordedTasks, Schema, Task, TaskState, Tasks, encoded, from_base64,
 };
 use api::{parse, trace_context, types};
-use axum::Json;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::IntoResponse as _;
 use protocol::TaskId;
 use protocol::state::{
     Delivery, Operation, PlanView, Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage,
@@ -25,17 +24,27 @@ use sdk::handler::{reports, traces};
 use sdk::tasks::explanation::Facts;
 use sdk::tasks::search::{Found, Purge, Purged};
 use sdk::tasks::{attached, dead_tasks, explanation, search};
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::task_answer;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::body::{Body, shapes};
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::body::shapes;
+use crate::http::server::routes::{Answer, Reply, Routes};
 use crate::http::server::{body, stale};
 
-pub(crate) async fn submit(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(task::SUBMIT, submit);
+    routes.add(task::SUBMIT_BATCH, submit_batch);
+    routes.add(task::LIST, list);
+    routes.add(task::GET, show);
+    routes.add(task::EXPLAIN, explain);
+    routes.add(task::CANCEL, cancel);
+    routes.add(task::PURGE, purge);
+}
+
+async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask>) -> Answer<Reply<Recorded>> {
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let once_key = task.once_key.clone();
@@ -46,14 +55,19 @@ pub(crate) async fn submit(State(state): State<HttpState>, headers: HeaderMap, b
     let first = submitted.first().ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster recorded no task"))?;
     let status = if first.fresh { StatusCode::CREATED } else { StatusCode::OK };
     let id = first.task.to_string();
-    let location = [("location", format!("/v1/tasks/{id}"))];
+    let location = [("location", task::GET.path(&id))];
     let is_other = state.payloads.differ(*first, &payload);
     let note = is_other.then(|| format!("task {id} has this once key: its first payload counts, this one is ignored"));
     let recorded = Recorded { schema: Schema, id, fresh: first.fresh, once_key, note };
-    Ok((status, location, Json(recorded)).into_response())
+    Ok(Reply::new(recorded).status(status).headers(location))
 }
 
-pub(crate) async fn submit_batch(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+async fn submit_batch(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: Body<NewTasks>,
+) -> Answer<Reply<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
     if tasks.is_empty() {
         let why = format!("a batch has 1 to {} tasks, not 0", shapes::TASKS_MAX);
@@ -73,34 +87,32 @@ pub(crate) async fn submit_batch(State(state): State<HttpState>, headers: Header
     let submitted = state.record(&headers, specs, plans).await?;
     let tasks = submitted.iter().map(|one| RecordedTask { id: one.task.to_string(), fresh: one.fresh }).collect();
     let status = if submitted.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, Json(RecordedTasks { schema: Schema, tasks })).into_response())
+    Ok(Reply::new(RecordedTasks { schema: Schema, tasks }).status(status))
 }
 
-pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, RawQuery(query): RawQuery) -> Answer {
-    let known = ["after", "before", "newest", "limit", "state", "kind", "since", "ended", "wait", "dead"];
-    let query = Query::parse(query.as_deref(), &known)?;
-    if let Some(ids) = query.text("ended") {
-        let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
-        return super::ended::show(&state, &headers, ids, wait).await;
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -> Answer<Reply<Tasks>> {
+    if let Some(ids) = query.ended.as_deref() {
+        let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
+        return super::ended::show(&state, &headers, ids, wait).await.map(Reply::other);
     }
-    let (after, before) = (query.task("after")?, query.task("before")?);
-    let is_newest_first = query.flag("newest") || before.is_some();
+    let (after, before) = (query.after, query.before);
+    let is_newest_first = query.newest || before.is_some();
     if after.is_some() && is_newest_first {
         return Err(Diagnostic::new(Code::Usage, "`after` cannot be combined with `before` or `newest`"));
     }
-    let limit = query.number("limit")?.unwrap_or(100).clamp(1, LIST_MAX);
-    let states = parse::list(query.text("state").unwrap_or_default()).map(TaskState::from);
+    let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
+    let states = parse::list(query.state.as_deref().unwrap_or_default()).map(TaskState::from);
     // A set, because a state may be named twice.
     let mut stages: BTreeSet<TaskStage> = states.map(|state| stage(&state)).collect::<Result<_, _>>()?;
-    let is_dead = query.flag("dead");
+    let is_dead = query.dead;
     if is_dead && stages.is_empty() {
         stages = TaskStage::ALL.into_iter().filter(|stage| stage.is_dead()).collect();
     } else if is_dead && !stages.iter().all(|stage| stage.is_dead()) {
         return Err(Diagnostic::new(Code::Usage, "dead tasks are `failed` or `lost`, and have no other state"));
     }
-    let kind = query.text("kind").filter(|kind| !kind.is_empty()).map(str::to_owned);
+    let kind = query.kind.filter(|kind| !kind.is_empty());
     let client = state.client(&headers);
-    let since = state.answer(search::begin_of(&client, query.duration("since")?)).await?;
+    let since = state.answer(search::begin_of(&client, query.since)).await?;
     let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
     let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
     if is_dead {
@@ -120,18 +132,12 @@ pub(crate) async fn list(State(state): State<HttpState>, headers: HeaderMap, Raw
             task.progress = task.attempt.as_ref().and_then(|attempt| known.remove(attempt));
         }
     }
-    Ok(Json(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }).into_response())
+    Ok(Reply::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
 }
 
-pub(crate) async fn show(
-    State(state): State<HttpState>,
-    headers: HeaderMap,
-    Path(id): Path<String>,
-    RawQuery(query): RawQuery,
-) -> Answer {
+async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) -> Answer<Task> {
     let id = task_id(&id)?;
-    let query = Query::parse(query.as_deref(), &["wait"])?;
-    let wait = query.duration("wait")?.unwrap_or_default().min(WAIT_MAX);
+    let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let client = state.client(&headers);
     let begin = Instant::now();
     let task = tokio::select! {
@@ -158,7 +164,7 @@ pub(crate) async fn show(
     if let Some(attempt) = &task.attempt {
         task.progress = reports::progress_of(&state.progress_reader(&headers), id, attempt).await;
     }
-    Ok(Json(task).into_response())
+    Ok(task)
 }
 
 /// Adds the plan of a task that has not ended to the answer about it.
@@ -168,7 +174,7 @@ fn add_plan(task: &mut Task, PlanView { start, deadline, after, .. }: PlanView) 
     task.after = after.into_iter().map(|task| task.to_string()).collect();
 }
 
-pub(crate) async fn explain(State(state): State<HttpState>, headers: HeaderMap, Path(id): Path<String>) -> Answer {
+async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<ExplainedTask> {
     let id = task_id(&id)?;
     let client = state.client(&headers);
     let mut facts = state.answer(Facts::read(&client, id)).await.map_err(|error| about(id, error))?;
@@ -177,7 +183,7 @@ pub(crate) async fn explain(State(state): State<HttpState>, headers: HeaderMap, 
     if let Some(why) = &mut facts.unled {
         *why = state.no_quorum(client.patience().min(explanation::PATIENCE)).await.message;
     }
-    Ok(Json(ExplainedTask { schema: Schema, explanation: facts.explanation() }).into_response())
+    Ok(ExplainedTask { schema: Schema, explanation: facts.explanation() })
 }
 
 /// Returns the answer for a task. If the task was cancelled, its output so far is included. The request for it began at
@@ -190,15 +196,9 @@ pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskV
     task
 }
 
-pub(crate) async fn cancel(
-    State(state): State<HttpState>,
-    headers: HeaderMap,
-    Path(id): Path<String>,
-    body: Body,
-) -> Answer {
+async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<CancelTask>) -> Answer<Task> {
     let id = task_id(&id)?;
-    let body = body::whole(body)?;
-    let CancelTask { reason } = if body.is_empty() { CancelTask::default() } else { from_json(&body)? };
+    let CancelTask { reason } = parsed_or_default(body)?;
     let client = state.client(&headers);
     let answer =
         state.answer(client.write(Operation::Cancel { task: id, reason })).await.map_err(|error| about(id, error))?;
@@ -206,11 +206,11 @@ pub(crate) async fn cancel(
         protocol::state::Answer::Task(task) => *task,
         _ => state.answer(client.wait(id, Duration::ZERO)).await?,
     };
-    Ok(Json(task_answer::task(&task, &state.node.members())).into_response())
+    Ok(task_answer::task(&task, &state.node.members()))
 }
 
 /// Removes waiting tasks, for a limited time. The field `next` of the answer is the start of the next request.
-pub(crate) async fn purge(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTasks>) -> Answer<PurgedTasks> {
     let PurgeTasks { kind, since_ms, after, before, all, reason } =
         parsed(body).map_err(|why| why.hint(r#"send for example {"kind": "tenure.echo"}, or {"all": true}"#))?;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
@@ -225,7 +225,7 @@ pub(crate) async fn purge(State(state): State<HttpState>, headers: HeaderMap, bo
     // The answer must be there before the client gives up.
     let patience = SEARCH_MAX.min(client.patience() / 2);
     let Purged { count, next } = state.answer(search::purge(&client, &wanted, patience)).await?;
-    Ok(Json(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) }).into_response())
+    Ok(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) })
 }
 
 impl HttpState {
@@ -327,12 +327,13 @@ fn is_nothing(payload: &Option<Box<RawValue>>) -> bool {
     payload.as_ref().is_none_or(|json| json.get() == "null")
 }
 
-pub(crate) fn parsed<T: serde::de::DeserializeOwned>(body: Body) -> Result<T, Diagnostic> {
-    from_json(&body::whole(body)?)
+/// Parses a body that may be empty.
+pub(crate) fn parsed_or_default<T: DeserializeOwned + Default>(body: Body<T>) -> Result<T, Diagnostic> {
+    if body.bytes.as_ref().is_ok_and(|bytes| bytes.is_empty()) { Ok(T::default()) } else { parsed(body) }
 }
 
-fn from_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Diagnostic> {
-    body::from_json(body).map_err(|error| {
+pub(crate) fn parsed<T: DeserializeOwned>(body: Body<T>) -> Result<T, Diagnostic> {
+    body::parsed(body, |error| {
         let what = if error.is_data() { "invalid request" } else { "the body is not valid JSON" };
         let code = if error.is_data() { Code::Invalid } else { Code::MalformedJson };
         Diagnostic::new(code, format!("{what}: {error}"))

@@ -20,8 +20,9 @@ use std::time::Duration;
 
 use actors::links::cluster::OutputQuestion;
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Name;
+use api::tasks::task::{self, LogsQuery};
 use axum::body::Body;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
@@ -34,23 +35,20 @@ use sdk::handler::task_logs::Part;
 use super::task::{WAIT_MAX, about, task_id};
 use crate::cluster::node_access::{Presence, name_of};
 use crate::http::HttpState;
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::{Answer, Routes};
 use crate::http::server::streams::Place;
 
-pub(crate) async fn show(
-    State(state): State<HttpState>,
-    headers: HeaderMap,
-    Path(id): Path<String>,
-    RawQuery(query): RawQuery,
-) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(task::LOGS, show);
+}
+
+async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) -> Answer {
     let id = task_id(&id)?;
-    let query = Query::parse(query.as_deref(), &["attempt", "offset", "follow", "wait"])?;
-    let (offset, wait) = (query.position("offset")?.unwrap_or_default(), query.duration("wait")?);
+    let (offset, wait) = (query.offset.unwrap_or_default(), query.wait);
     // This read also checks that the request may see the task.
     let client = state.client(&headers);
     let task = state.answer(client.wait(id, Duration::ZERO)).await.map_err(|error| about(id, error))?;
-    let attempt = attempt_of(&task, query.number("attempt")?)?;
+    let attempt = attempt_of(&task, query.attempt)?;
     let source = Source { state, client, attempt, node: node_of(&task, attempt)? };
     if let Some(wait) = wait {
         let part = source.part(offset, wait.min(WAIT_MAX)).await?;
@@ -64,7 +62,7 @@ pub(crate) async fn show(
     let place = source.state.streams.take()?;
     let first = source.part(offset, Duration::ZERO).await?;
     let head = about_output(attempt, first.offset);
-    let sending = Sending { source, part: first, is_followed: query.flag("follow"), _place: place };
+    let sending = Sending { source, part: first, is_followed: query.follow, _place: place };
     Ok((head, Body::from_stream(stream::try_unfold(sending, Sending::step))).into_response())
 }
 

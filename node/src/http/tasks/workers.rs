@@ -11,16 +11,16 @@
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
 use api::parse;
+use api::tasks::workers;
 use api::types::{
-    ChangedWorker, FailAttempt, NewCheckpoint, NewOutput, NewUndo, NewWorker, PollTasks, PolledTask, PolledTasks,
-    RecordedAttempt, RegisteredWorker, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders, encoded,
-    given, millis,
+    ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewUndo, NewWorker, PollTasks, PolledTask,
+    PolledTasks, RecordedAttempt, RegisteredWorker, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders,
+    encoded, given, millis,
 };
-use axum::Json;
-use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::IntoResponse as _;
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use protocol::state::{HistoryEvent, TaskSpec, TaskState, TaskView};
@@ -40,11 +40,29 @@ use super::task_answer;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::body::{Body, Completion, shapes};
-use crate::http::server::problem::Answer;
+use crate::http::server::body::{Completion, shapes};
+use crate::http::server::routes::{Answer, Reply, Routes};
 use crate::tasks::http_workers::{Outside, Poll, Registration};
 
-pub(crate) async fn register(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(workers::REGISTER, register);
+    routes.add(workers::POLL, poll);
+    routes.add(workers::HEARTBEAT, heartbeat);
+    routes.add(workers::COMPLETE, complete);
+    routes.add(workers::FAIL, fail);
+    routes.add(workers::CHECKPOINT, checkpoint);
+    routes.add(workers::UNDO, undo);
+    routes.add(workers::LOG, log);
+    routes.add(workers::DRAIN, drain);
+    routes.add(workers::REMOVE, leave);
+}
+
+async fn register(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: Body<NewWorker>,
+) -> Answer<Reply<RegisteredWorker>> {
     let body = body::counted(body, &shapes::WORKER)?;
     let NewWorker { kinds, slots, ttl_ms } = read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
     for kind in &kinds {
@@ -63,15 +81,10 @@ pub(crate) async fn register(State(state): State<HttpState>, headers: HeaderMap,
     let worker = workers.register(Registration { kinds, slots, ttl, token, revocation })?;
     let ttl_ms = millis(workers.touch(&worker, token)?);
     let node = state.node.identity().node.to_string();
-    Ok((StatusCode::CREATED, Json(RegisteredWorker { schema: Schema, worker, ttl_ms, node })).into_response())
+    Ok(Reply::new(RegisteredWorker { schema: Schema, worker, ttl_ms, node }).status(StatusCode::CREATED))
 }
 
-pub(crate) async fn poll(
-    State(state): State<HttpState>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
+async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTasks>) -> Answer<PolledTasks> {
     let body = body::counted(body, &shapes::HELD)?;
     let PollTasks { max, wait_ms, held } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
     let workers = state.node.http_workers();
@@ -91,10 +104,10 @@ pub(crate) async fn poll(
     workers.touch(&id, admission::token())?;
     // Without a master, each checkpoint takes its whole time limit, so they are read together.
     let tasks = join_all(fetched.into_iter().map(polled)).await;
-    Ok(Json(PolledTasks { schema: Schema, tasks, is_leaving }).into_response())
+    Ok(PolledTasks { schema: Schema, tasks, is_leaving })
 }
 
-pub(crate) async fn heartbeat(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+async fn heartbeat(state: HttpState, _: HeaderMap, id: Name, body: Body<WorkerHeartbeat>) -> Answer<WorkerOrders> {
     let body = body::counted(body, &shapes::HELD)?;
     let WorkerHeartbeat { held, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
     let workers = state.node.http_workers();
@@ -110,18 +123,18 @@ pub(crate) async fn heartbeat(State(state): State<HttpState>, Path(id): Path<Str
         () = state.stopping.cancelled() => Vec::new(),
     };
     let stop = stop.into_iter().map(|fence| fence.0).collect();
-    Ok(Json(WorkerOrders { schema: Schema, stop }).into_response())
+    Ok(WorkerOrders { schema: Schema, stop })
 }
 
-pub(crate) async fn complete(
-    State(state): State<HttpState>,
-    Path(id): Path<String>,
+async fn complete(
+    state: HttpState,
     headers: HeaderMap,
-    body: Body,
-) -> Answer {
-    let refuse = state.refusing(&id, &body);
+    id: Name,
+    body: Body<CompleteAttempt>,
+) -> Answer<RecordedAttempt> {
+    let refuse = state.refusing(&id, &body.bytes);
     let Completion { attempt, fence, output, output_encoding, effects } =
-        read(body, r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
+        read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
     let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
     let is_new = state.held(&id, attempt, fence).is_some_and(|held| {
@@ -133,13 +146,8 @@ pub(crate) async fn complete(
     state.recorded(&view, attempt, |event| *event == HistoryEvent::Done)
 }
 
-pub(crate) async fn fail(
-    State(state): State<HttpState>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
-    let refuse = state.refusing(&id, &body);
+async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAttempt>) -> Answer<RecordedAttempt> {
+    let refuse = state.refusing(&id, &body.bytes);
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
     let FailAttempt { attempt, fence, message, retry, output, output_encoding } =
         read(body, example).inspect_err(&refuse)?;
@@ -154,7 +162,7 @@ pub(crate) async fn fail(
 }
 
 /// Stores a checkpoint as a key. The key is removed together with the result, or when it has expired.
-pub(crate) async fn checkpoint(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewCheckpoint>) -> Answer<ChangedWorker> {
     let NewCheckpoint { fence, checkpoint, checkpoint_encoding } =
         read(body, r#"{"fence": 7, "checkpoint": "row 64"}"#)?;
     let workers = state.node.http_workers();
@@ -166,17 +174,12 @@ pub(crate) async fn checkpoint(State(state): State<HttpState>, Path(id): Path<St
     }
     let held = state.live(&id, Fence(fence), "checkpoint")?;
     state.answer(held.cx.store_checkpoint(data)).await?;
-    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+    Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
 /// Records a task that undoes a side effect if the attempt ends without a result. The token of the worker must allow to
 /// submit the task.
-pub(crate) async fn undo(
-    State(state): State<HttpState>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
+async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo>) -> Answer<ChangedWorker> {
     let NewUndo { fence, kind, payload, payload_encoding } =
         read(body, r#"{"fence": 7, "kind": "refund", "payload": "payment 42"}"#)?;
     state.node.http_workers().touch(&id, admission::token())?;
@@ -184,11 +187,11 @@ pub(crate) async fn undo(
     let held = state.live(&id, Fence(fence), "undo task")?;
     let client = state.client(&headers);
     state.answer(client.undo_attempt(held.cx.task(), Fence(fence), TaskSpec::new(kind, payload))).await?;
-    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+    Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
 /// Adds output to the log of an attempt that runs.
-pub(crate) async fn log(State(state): State<HttpState>, Path(id): Path<String>, body: Body) -> Answer {
+async fn log(state: HttpState, _: HeaderMap, id: Name, body: Body<NewOutput>) -> Answer<ChangedWorker> {
     let NewOutput { fence, offset, output, output_encoding } =
         read(body, r#"{"fence": 7, "output": "42 of 64 rows\n"}"#)?;
     let workers = state.node.http_workers();
@@ -198,21 +201,21 @@ pub(crate) async fn log(State(state): State<HttpState>, Path(id): Path<String>, 
         return Err(invalid(format!("`offset` is at most {OFFSET_MAX}")));
     }
     workers.held(&id, Fence(fence)).ok_or_else(|| not_held("output", fence))?.log(offset, &output);
-    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+    Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
-pub(crate) async fn drain(State(state): State<HttpState>, Path(id): Path<String>) -> Answer {
+async fn drain(state: HttpState, _: HeaderMap, id: Name, (): ()) -> Answer<ChangedWorker> {
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
     workers.drain(&id);
-    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+    Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
-pub(crate) async fn leave(State(state): State<HttpState>, Path(id): Path<String>) -> Answer {
+async fn leave(state: HttpState, _: HeaderMap, id: Name, (): ()) -> Answer<ChangedWorker> {
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
     workers.remove(&id);
-    Ok(Json(ChangedWorker { schema: Schema, worker: id }).into_response())
+    Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
 /// The only field that the node needs of a report that it refuses.
@@ -223,7 +226,7 @@ struct Refused {
 
 impl HttpState {
     /// Returns a function that notes the refusal of this report at its attempt.
-    fn refusing<'a>(&'a self, id: &'a str, body: &Body) -> impl Fn(&Diagnostic) + use<'a> {
+    fn refusing<'a>(&'a self, id: &'a str, body: &Result<Bytes, Diagnostic>) -> impl Fn(&Diagnostic) + use<'a> {
         let report = body.as_ref().ok().cloned().unwrap_or_default();
         move |why| {
             let workers = self.node.http_workers();
@@ -280,11 +283,15 @@ impl HttpState {
     }
 
     /// Returns the answer to a result: an error if the history of the task has no such event for the attempt.
-    fn recorded(&self, view: &TaskView, attempt: Attempt, is_meant: impl Fn(&HistoryEvent) -> bool) -> Answer {
+    fn recorded(
+        &self,
+        view: &TaskView,
+        attempt: Attempt,
+        is_meant: impl Fn(&HistoryEvent) -> bool,
+    ) -> Answer<RecordedAttempt> {
         let task = task_answer::task(view, &self.node.members());
         if view.history.iter().any(|line| line.attempt == attempt.number && is_meant(&line.what)) {
-            let recorded = RecordedAttempt { schema: Schema, attempt: attempt.to_string(), state: task.state };
-            return Ok(Json(recorded).into_response());
+            return Ok(RecordedAttempt { schema: Schema, attempt: attempt.to_string(), state: task.state });
         }
         let is_reason =
             |kind: &TaskEventKind| !matches!(kind, TaskEventKind::Assigned | TaskEventKind::LateResultRefused);
@@ -345,10 +352,8 @@ fn not_held(what: &str, fence: u64) -> Diagnostic {
     Diagnostic::new(Code::Fenced, format!("the {what} was refused: this worker has no attempt with fence {fence}"))
 }
 
-fn read<T: DeserializeOwned>(body: Body, example: &str) -> Result<T, Diagnostic> {
-    let body = body::whole(body)?;
-    body::from_json(&body)
-        .map_err(|error| invalid(format!("invalid request: {error}")).hint(format!("send for example {example}")))
+fn read<T: DeserializeOwned>(body: Body<T>, example: &str) -> Result<T, Diagnostic> {
+    body::parsed(body, |error| invalid(format!("invalid request: {error}")).hint(format!("send for example {example}")))
 }
 
 fn invalid(why: String) -> Diagnostic {

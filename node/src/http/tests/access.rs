@@ -205,11 +205,12 @@ async fn a_refused_token_is_refused_again_without_the_cluster() {
 async fn a_node_without_a_quorum_accepts_the_tokens_that_it_has_seen() {
     let fixture = guarded();
     let seen = fixture.holder("seen", ClientRole::Observer, "").await;
-    let unseen = fixture.holder("unseen", ClientRole::Observer, "").await.timeout(Duration::from_millis(100));
+    let unseen = fixture.holder("unseen", ClientRole::Observer, "").await;
     seen.get::<Value>("/v1/status").await.unwrap();
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
     seen.get::<Value>("/v1/kv?stale").await.unwrap();
-    assert_eq!(unseen.get::<Value>("/v1/kv?stale").await.unwrap_err().code, Code::NoQuorum);
+    let refused = unseen.send_to(&unseen.nodes()[0], Request::get("/v1/kv?stale")).await;
+    assert_eq!(refused.unwrap_err().code, Code::NoQuorum);
 }
 
 #[tokio::test]

@@ -21,21 +21,3 @@ async fn each_described_path_has_exactly_the_described_methods() {
         assert_eq!(allowed, operations.as_object().unwrap().keys().cloned().collect(), "{path}");
     }
 }
-
-/// A router cannot list its routes, so this test reads them in its source.
-#[test]
-fn each_route_is_described() {
-    let description = description();
-    let described: Vec<&String> = description["paths"].as_object().unwrap().keys().collect();
-    let sources = [include_str!("../mod.rs"), include_str!("../coordination/rights.rs")];
-    let routes = sources.iter().flat_map(|source| source.split(".route(\"").skip(1));
-    let routes: Vec<_> = routes.map(|rest| rest.split('"').next().unwrap().replace('*', "")).collect();
-    assert!(routes.len() > 50, "{routes:?}");
-    for route in routes {
-        let is_described = match route.strip_suffix("{verb}") {
-            Some(base) => described.iter().any(|path| path.starts_with(base)),
-            None => described.contains(&&route),
-        };
-        assert!(is_described, "add {route} to `openapi/operations.rs`");
-    }
-}

@@ -8,63 +8,62 @@
 //! * A read with `If-None-Match: REVISION` returns 304 if the key has not changed.
 
 mod history;
-pub(crate) mod txn;
+mod txn;
 mod watch;
 
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Name, Upload};
+use api::keys::kv::{self, KeyQuery, KeysQuery, PutQuery};
 use api::types::{Key, Keys, Schema, WrittenKey, encoded};
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use protocol::Revision;
 use protocol::state::{Expect, Value};
 use sdk::error::Error;
 use sdk::keys::kv::Writing;
 
+use self::watch::Watch;
 use crate::http::HttpState;
 use crate::http::coordination::sessions;
-use crate::http::server::body;
-use crate::http::server::body::Body;
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::{Answer, Reply, Routes};
 
-/// Lists a page of the keys with a prefix, or watches them.
-pub(crate) async fn list(State(state): State<HttpState>, RawQuery(query): RawQuery, headers: HeaderMap) -> Answer {
-    let known = ["prefix", "after", "limit", "keys_only", "watch", "from", "snapshot", "wait"];
-    let query = Query::parse(query.as_deref(), &known)?;
-    let prefix = query.text("prefix").unwrap_or_default();
-    if query.flag("watch") {
-        return watch::watch(&state, prefix, &query, &headers).await;
-    }
-    let mut listing = state.client(&headers).kv().list(prefix).after(query.text("after").unwrap_or_default());
-    if let Some(limit) = query.number("limit")? {
-        listing = listing.limit(limit);
-    }
-    listing = if query.flag("keys_only") { listing.keys_only() } else { listing };
-    let page = state.answer(listing).await?;
-    let keys: Vec<_> = page.entries.iter().map(|(key, value)| document(key, value, !query.flag("keys_only"))).collect();
-    let answer = Keys { schema: Schema, keys, more: page.more, revision: page.revision.0 };
-    let mut response = Json(answer).into_response();
-    set_revision(&mut response, page.revision);
-    Ok(response)
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(kv::LIST, list);
+    routes.add(kv::GET, read);
+    routes.add(kv::PUT, write);
+    routes.add(kv::DELETE, remove);
+    routes.add(kv::TRANSACT, txn::run);
 }
 
-pub(crate) async fn read(
-    State(state): State<HttpState>,
-    Path(key): Path<String>,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Answer {
-    let query = Query::parse(query.as_deref(), &["watch", "from", "snapshot", "wait", "history"])?;
-    if query.flag("watch") {
-        return watch::watch(&state, &key, &query, &headers).await;
+/// Lists a page of the keys with a prefix, or watches them.
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) -> Answer<Reply<Keys>> {
+    let prefix = query.prefix.as_deref().unwrap_or_default();
+    if query.watch {
+        let watch = Watch { from: query.from, has_snapshot: query.snapshot, wait: query.wait };
+        return watch.respond(&state, prefix, &headers).await.map(Reply::other);
+    }
+    let mut listing = state.client(&headers).kv().list(prefix).after(query.after.as_deref().unwrap_or_default());
+    if let Some(limit) = query.limit {
+        listing = listing.limit(limit);
+    }
+    listing = if query.keys_only { listing.keys_only() } else { listing };
+    let page = state.answer(listing).await?;
+    let keys: Vec<_> = page.entries.iter().map(|(key, value)| document(key, value, !query.keys_only)).collect();
+    let answer = Keys { schema: Schema, keys, more: page.more, revision: page.revision.0 };
+    Ok(Reply::new(answer).headers(revision_headers(page.revision)))
+}
+
+async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) -> Answer {
+    if query.watch {
+        let watch = Watch { from: query.from, has_snapshot: query.snapshot, wait: query.wait };
+        return watch.respond(&state, &key, &headers).await;
     }
     let value = state.answer(state.client(&headers).kv().get(&key)).await?.ok_or_else(|| missing(&key))?;
-    if query.flag("history") {
+    if query.history {
         return Ok(Json(state.answer(history::read(&state.client(&headers), &key, &value)).await?).into_response());
     }
     let wants_json =
@@ -73,7 +72,7 @@ pub(crate) async fn read(
     if !listed(&headers, header::IF_MATCH, modified).unwrap_or(true) {
         return Err(Error::Conflict { current: modified }.into());
     }
-    let mut response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
+    let response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if wants_json {
         Json(Key { schema: Some(Schema), ..document(&key, &value, true) }).into_response()
@@ -82,7 +81,7 @@ pub(crate) async fn read(
         let headers = [("content-type", "application/octet-stream"), ("x-content-type-options", "nosniff")];
         (headers, value.value).into_response()
     };
-    set_revision(&mut response, modified);
+    let mut response = (revision_headers(modified), response).into_response();
     let headers = response.headers_mut();
     headers.insert("x-created-revision", HeaderValue::from(created.0));
     // A cache may store the value, but must check the revision every time.
@@ -91,23 +90,21 @@ pub(crate) async fn read(
     Ok(response)
 }
 
-pub(crate) async fn write(
-    State(state): State<HttpState>,
-    Path(key): Path<String>,
-    RawQuery(query): RawQuery,
+async fn write(
+    state: HttpState,
     headers: HeaderMap,
-    body: Body,
-) -> Answer {
-    let query = Query::parse(query.as_deref(), &["session", "ttl", "seq"])?;
+    key: Name,
+    Upload { query, bytes }: Upload<PutQuery>,
+) -> Answer<Reply<WrittenKey>> {
     let expect = expectation(&headers)?;
-    let (owner, ttl) = (query.text("session").map(sessions::parse).transpose()?, query.duration("ttl")?);
-    if query.flag("seq") && expect != Expect::Any {
+    let (owner, ttl) = (query.session.as_deref().map(sessions::parse).transpose()?, query.ttl);
+    if query.seq && expect != Expect::Any {
         return Err(Diagnostic::new(Code::Usage, "`?seq` always creates a new key, so it has no precondition")
             .hint("send it without `If-Match` and `If-None-Match`"));
     }
-    let value = value(body)?;
+    let value = value(bytes?)?;
     let kv = state.client(&headers).kv();
-    if query.flag("seq") {
+    if query.seq {
         let mut making = kv.create_seq(&key, value);
         making = if let Some(owner) = owner { making.owner(owner) } else { making };
         making = if let Some(ttl) = ttl { making.ttl(ttl) } else { making };
@@ -128,7 +125,7 @@ pub(crate) async fn write(
     Ok(written(&key, revision, is_new))
 }
 
-pub(crate) async fn remove(State(state): State<HttpState>, Path(key): Path<String>, headers: HeaderMap) -> Answer {
+async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> Answer<Reply<WrittenKey>> {
     let removing = state.client(&headers).kv().delete(&key).expect(expectation(&headers)?);
     let revision = state.answer(removing).await.map_err(|error| about(&key, error))?;
     Ok(written(&key, revision, false))
@@ -155,8 +152,8 @@ impl HttpState {
     }
 }
 
-fn value(body: Body) -> Result<Bytes, Diagnostic> {
-    let (value, limit) = (body::whole(body)?, protocol::wire::MAX_VALUE);
+fn value(value: Bytes) -> Result<Bytes, Diagnostic> {
+    let limit = protocol::wire::MAX_VALUE;
     if value.len() > limit {
         return Err(Error::TooLarge { len: value.len() as u64, limit: limit as u64 }.into());
     }
@@ -182,19 +179,14 @@ fn number(text: &str) -> Result<u64, Diagnostic> {
     text.parse().map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not a number", text.escape_debug())))
 }
 
-fn written(key: &str, revision: Revision, is_new: bool) -> Response {
+fn written(key: &str, revision: Revision, is_new: bool) -> Reply<WrittenKey> {
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let answer = WrittenKey { schema: Schema, key: key.to_owned(), revision: revision.0 };
-    let mut response = (status, Json(answer)).into_response();
-    set_revision(&mut response, revision);
-    response
+    Reply::new(answer).status(status).headers(revision_headers(revision))
 }
 
-fn set_revision(response: &mut Response, revision: Revision) {
-    response.headers_mut().insert("x-revision", HeaderValue::from(revision.0));
-    if let Ok(tag) = HeaderValue::from_str(&format!("\"{revision}\"")) {
-        response.headers_mut().insert(header::ETAG, tag);
-    }
+fn revision_headers(revision: Revision) -> [(&'static str, String); 2] {
+    [("x-revision", revision.0.to_string()), ("etag", format!("\"{revision}\""))]
 }
 
 /// Returns true if one of the entity tags in the header matches this revision. Returns `None` if there is no such

@@ -12,28 +12,30 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Body;
 use api::types::{
     Encoding, Key, Schema, StepResult, Transaction, TransactionAnswer, TransactionCondition, TransactionStep, given,
 };
-use axum::Json;
-use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use protocol::state::{Condition, Delete, Expect, KeyOperation, KeyResult, Put};
 use protocol::{Fence, Revision};
 
-use super::{document, set_revision};
+use super::{document, revision_headers};
 use crate::http::HttpState;
 use crate::http::coordination::sessions;
 use crate::http::server::body;
-use crate::http::server::body::{Body, shapes};
-use crate::http::server::problem::Answer;
+use crate::http::server::body::shapes;
+use crate::http::server::routes::{Answer, Reply};
 
-pub(crate) async fn run(State(state): State<HttpState>, headers: HeaderMap, body: Body) -> Answer {
+pub(super) async fn run(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: Body<Transaction>,
+) -> Answer<Reply<TransactionAnswer>> {
     let body = body::counted(body, &shapes::TRANSACTION)?;
-    let request: Transaction =
-        body::from_json(&body::whole(body)?).map_err(|error| malformed(format!("invalid transaction: {error}")))?;
+    let request: Transaction = body::parsed(body, |error| malformed(format!("invalid transaction: {error}")))?;
     let transaction = protocol::state::Transaction {
         when: request.when.into_iter().map(condition).collect::<Result<_, _>>()?,
         then: request.then.into_iter().map(step).collect::<Result<_, _>>()?,
@@ -42,9 +44,7 @@ pub(crate) async fn run(State(state): State<HttpState>, headers: HeaderMap, body
     let done = state.answer(state.client(&headers).kv().txn().of(transaction)).await?;
     let results: Vec<_> = done.results.into_iter().map(result).collect();
     let answer = TransactionAnswer { schema: Schema, held: done.held, revision: done.revision.0, results };
-    let mut response = Json(answer).into_response();
-    set_revision(&mut response, done.revision);
-    Ok(response)
+    Ok(Reply::new(answer).headers(revision_headers(done.revision)))
 }
 
 fn condition(when: TransactionCondition) -> Result<Condition, Diagnostic> {

@@ -26,28 +26,36 @@ use tokio::time::Instant;
 
 use super::{document, number};
 use crate::http::HttpState;
-use crate::http::server::problem::Answer;
-use crate::http::server::query::Query;
+use crate::http::server::routes::Answer;
 use crate::http::server::streams::named;
 use crate::http::tasks::task;
 
-pub(super) async fn watch(state: &HttpState, prefix: &str, query: &Query, headers: &HeaderMap) -> Answer {
-    let from = begin(query, headers)?;
-    if let Some(wait) = query.duration("wait")? {
-        return once(state, prefix, from, wait.min(task::WAIT_MAX), headers).await;
+/// The parameters of a watch.
+pub(super) struct Watch {
+    pub(super) from: Option<u64>,
+    pub(super) has_snapshot: bool,
+    pub(super) wait: Option<Duration>,
+}
+
+impl Watch {
+    pub(super) async fn respond(self, state: &HttpState, prefix: &str, headers: &HeaderMap) -> Answer {
+        let Self { from, has_snapshot, wait } = self;
+        let from = begin(from, headers)?;
+        if let Some(wait) = wait {
+            return once(state, prefix, from, wait.min(task::WAIT_MAX), headers).await;
+        }
+        let place = state.streams.take()?;
+        let mut watching = state.client(headers).kv().watch(prefix);
+        if let Some(revision) = from {
+            watching = watching.from(revision);
+        }
+        if has_snapshot {
+            watching = watching.with_snapshot();
+        }
+        let watch = state.answer(watching).await?;
+        let mut teller = Teller { has_snapshot, begun: None };
+        Ok(place.respond(watch.told().flat_map(move |event| stream::iter(teller.events(event)))))
     }
-    let place = state.streams.take()?;
-    let mut watching = state.client(headers).kv().watch(prefix);
-    if let Some(revision) = from {
-        watching = watching.from(revision);
-    }
-    let has_snapshot = query.flag("snapshot");
-    if has_snapshot {
-        watching = watching.with_snapshot();
-    }
-    let watch = state.answer(watching).await?;
-    let mut teller = Teller { has_snapshot, begun: None };
-    Ok(place.respond(watch.told().flat_map(move |event| stream::iter(teller.events(event)))))
 }
 
 /// Returns one answer, with or without changes.
@@ -192,9 +200,9 @@ fn gone(key: &str, why: KeyEnd, revision: Revision) -> KeyChange {
 
 /// Returns the revision from which to continue. A browser that reconnects sends it in a header, together with its first
 /// address. Otherwise it comes from the query.
-fn begin(query: &Query, headers: &HeaderMap) -> Result<Option<Revision>, Diagnostic> {
+fn begin(from: Option<u64>, headers: &HeaderMap) -> Result<Option<Revision>, Diagnostic> {
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
-    last.or(query.text("from")).map(|text| number(text).map(Revision)).transpose()
+    Ok(last.map(number).transpose()?.or(from).map(Revision))
 }
 
 #[cfg(test)]

@@ -1,0 +1,42 @@
+//! The routes that introduce the interface: the overview at `/`, and `/openapi.json`.
+
+use api::cluster::monitoring;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse as _, Redirect};
+
+use super::page;
+use crate::cluster::node_access::Identity;
+use crate::http::HttpState;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(monitoring::OVERVIEW, about);
+    routes.add(monitoring::DESCRIPTION, description);
+}
+
+/// Returns a short overview of the port. A browser is sent to the page.
+async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
+    let vary = [(header::VARY, "accept")];
+    if page::is_browser(&headers) {
+        return Ok((vary, Redirect::temporary(monitoring::PAGE.route.path)).into_response());
+    }
+    let Identity { cluster, name, .. } = state.node.identity();
+    let host = headers.get("host").and_then(|host| host.to_str().ok()).unwrap_or("HOST:PORT");
+    let text = format!(
+        "This is Tenure: node {name} of the cluster {cluster}.\n\n\
+         /ui            the page for browsers\n\
+         /v1/status     the master, and the number of tasks\n\
+         /v1/members    the nodes\n\
+         /v1/tasks      tasks\n\
+         /v1/kv         keys\n\
+         /readyz        whether this node is ready\n\
+         /metrics       metrics for Prometheus\n\
+         /openapi.json  all routes\n\n\
+         On the command line: tenure --node {host} status\n"
+    );
+    Ok((vary, text).into_response())
+}
+
+async fn description(_: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
+    Ok(([(header::CONTENT_TYPE, "application/json")], api::openapi::TEXT).into_response())
+}

@@ -1,0 +1,167 @@
+//! The routes of a node: each endpoint of the crate `api` with its handler.
+//!
+//! A handler gets the state, the headers, the parameters of the path, and the query or body. The compiler checks the
+//! last two and the answer against the declaration.
+//!
+//! # Invariants
+//!
+//! * Each declared endpoint has exactly one handler. Otherwise the server does not start.
+
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use api::client::Raw;
+use api::diagnostic::Diagnostic;
+use api::endpoint::{Endpoint, Input, PathParameters, Route};
+use axum::body::Bytes;
+use axum::extract::{Path, RawPathParams, Request, State};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, on, post};
+use axum::{Json, Router};
+use futures_util::future::BoxFuture;
+use protocol::state::RightKind;
+use serde::Serialize;
+
+use super::body;
+use crate::http::HttpState;
+
+/// The routes that have a handler so far.
+#[derive(Default)]
+pub(crate) struct Routes {
+    router: Router<HttpState>,
+    served: Vec<Route>,
+}
+
+impl Routes {
+    /// Adds the handler of an endpoint. The header `Allow` lists the methods of a path in the order of these calls.
+    pub(crate) fn add<P: PathParameters + 'static, I: Input + 'static, A: 'static, R: Answers<A> + 'static, F>(
+        &mut self,
+        endpoint: Endpoint<P, I, A>,
+        handler: impl Fn(HttpState, HeaderMap, P, I) -> F + Send + Sync + 'static,
+    ) where
+        F: Future<Output = Answer<R>> + Send + 'static,
+    {
+        // Only this closure is compiled for each endpoint.
+        let handler = move |Call { state, headers, kind, path, uri, body }| -> Answer<BoxFuture<'static, Answer>> {
+            let path = P::read(kind, &mut path.iter().map(|(_, value)| value));
+            let path = path.expect("a path has the parameters of its declaration");
+            let answer = handler(state, headers, path, I::read(uri.query().unwrap_or_default(), body)?);
+            Ok(Box::pin(async move { answer.await.map(R::into_http) }))
+        };
+        self.insert(endpoint.route, I::HAS_BODY, Arc::new(handler));
+    }
+
+    /// Adds the error for a path that has a name and then an unknown verb.
+    pub(crate) fn refuse_verbs(&mut self, path: &str, error: fn(name: &str, verb: &str) -> Diagnostic) {
+        let refuse = move |Path((name, verb)): Path<(String, String)>| async move { error(&name, &verb) };
+        self.router = std::mem::take(&mut self.router).route(path, post(refuse));
+    }
+
+    /// Returns the router.
+    ///
+    /// # Panics
+    ///
+    /// If an endpoint has no handler, or is missing in [`api::routes::all`].
+    pub(crate) fn finish(self) -> Router<HttpState> {
+        let name = |route: &Route| format!("{} {}", route.method, route.path);
+        let declared: BTreeSet<_> = api::routes::all().map(name).collect();
+        let served: BTreeSet<_> = self.served.iter().map(name).collect();
+        let unmatched: Vec<_> = declared.symmetric_difference(&served).collect();
+        assert!(unmatched.is_empty(), "these endpoints lack a handler, or their line in `api::routes`: {unmatched:?}");
+        self.router
+    }
+
+    fn insert(&mut self, route: Route, has_body: bool, handler: Handler) {
+        let method = MethodFilter::try_from(route.method.clone()).expect("an endpoint has a standard method");
+        for (path, kind) in route.paths() {
+            let handler = handler.clone();
+            let serve = move |State(state): State<HttpState>, path: RawPathParams, mut request: Request| async move {
+                let (headers, uri) = (std::mem::take(request.headers_mut()), request.uri().clone());
+                let body = if has_body { body::whole(request).await } else { Ok(Bytes::new()) };
+                let answer = handler(Call { state, headers, kind, path, uri, body })?;
+                answer.await
+            };
+            self.router = std::mem::take(&mut self.router).route(&path, on(method, serve));
+        }
+        self.served.push(route);
+    }
+}
+
+/// A handler without its types. It fails at once if the query is invalid.
+type Handler = Arc<dyn Fn(Call) -> Answer<BoxFuture<'static, Answer>> + Send + Sync>;
+
+/// A request whose parameters are not parsed yet.
+struct Call {
+    state: HttpState,
+    headers: HeaderMap,
+    /// The kind of right, if the route has a path for each kind.
+    kind: Option<RightKind>,
+    path: RawPathParams,
+    uri: Uri,
+    body: Result<Bytes, Diagnostic>,
+}
+
+/// The result of a handler.
+pub(crate) type Answer<T = Response> = Result<T, Diagnostic>;
+
+/// A value with which a handler may answer an endpoint whose declared answer is `A`.
+pub(crate) trait Answers<A> {
+    fn into_http(self) -> Response;
+}
+
+impl<A: Serialize> Answers<A> for A {
+    fn into_http(self) -> Response {
+        Json(self).into_response()
+    }
+}
+
+impl<A> Answers<A> for Reply<A> {
+    fn into_http(self) -> Response {
+        self.response
+    }
+}
+
+impl Answers<Raw> for Response {
+    fn into_http(self) -> Response {
+        self
+    }
+}
+
+/// An answer `A` that needs more than the status 200: another status, headers, or another form.
+pub(crate) struct Reply<A> {
+    response: Response,
+    answer: PhantomData<fn() -> A>,
+}
+
+impl<A: Serialize> Reply<A> {
+    pub(crate) fn new(answer: A) -> Self {
+        Self::other(Json(answer).into_response())
+    }
+
+    /// Returns another answer that the endpoint has with certain parameters, for example a stream.
+    pub(crate) fn other(response: Response) -> Self {
+        Self { response, answer: PhantomData }
+    }
+
+    pub(crate) fn status(mut self, status: StatusCode) -> Self {
+        *self.response.status_mut() = status;
+        self
+    }
+
+    pub(crate) fn headers<const N: usize>(self, headers: [(&'static str, String); N]) -> Self {
+        Self::other((headers, self.response).into_response())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "PUT /v1/limits/{name}")]
+    fn an_endpoint_without_a_handler_is_named() {
+        drop(Routes::default().finish());
+    }
+}
