@@ -1,4 +1,4 @@
-//! Golden scripts: text files in `scripts/`, each of which shows one rule with the behaviour of whole nodes.
+//! Golden scripts: text files in `scripts/SUBJECT/`, each of which shows one rule with the behaviour of whole nodes.
 //!
 //! The first line of a script is the rule. Steps follow: some commands, a line `---`, and the expected output. The
 //! hosts are named after their roles when the script begins: `m` is the master, `x`, `y`, ... are the other nodes, and
@@ -32,8 +32,11 @@ use crate::world::{Seen, World};
 #[test]
 fn every_script_says_what_is_so() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/scripts");
-    let entries = std::fs::read_dir(&folder).expect("the scripts lie beside this file");
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a readable entry").path()).collect();
+    let entries = |folder: PathBuf| {
+        let entries = std::fs::read_dir(folder).expect("the scripts lie in one folder per subject");
+        entries.map(|entry| entry.expect("a readable entry").path())
+    };
+    let mut paths: Vec<PathBuf> = entries(folder).flat_map(entries).collect();
     paths.sort();
     let mut wrong = String::new();
     for path in &paths {

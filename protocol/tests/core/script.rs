@@ -1,4 +1,4 @@
-//! Golden scripts: text files in `scripts/`, each of which shows one rule.
+//! Golden scripts: text files in `scripts/SUBJECT/`, each of which shows one rule.
 //!
 //! The first line of a script is the rule. Blocks follow: commands, a line `---`, the expected output, an empty line.
 //! `TENURE_BLESS=1` replaces the expected output by the actual one. Read every line of the difference before you keep
@@ -258,10 +258,11 @@ pub const PROMISE: Duration = Profile::LAN.promise;
 #[test]
 fn every_script_shows_what_it_says() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/core/scripts");
-    let mut paths: Vec<PathBuf> = std::fs::read_dir(folder)
-        .expect("the scripts are there")
-        .map(|entry| entry.expect("readable").path())
-        .collect();
+    let entries = |folder: PathBuf| {
+        let entries = std::fs::read_dir(folder).expect("the scripts lie in one folder per subject");
+        entries.map(|entry| entry.expect("a readable entry").path())
+    };
+    let mut paths: Vec<PathBuf> = entries(folder).flat_map(entries).collect();
     paths.sort();
     let mut differing = Vec::new();
     for path in paths.iter().filter(|path| path.extension().is_some_and(|end| end == "txt")) {
