@@ -79,7 +79,7 @@ fn a_large_library_is_known_only_where_it_belongs() {
         ("redb", &["actors"]),
         ("tokio-rustls", &["security"]),
         ("aws-lc-rs", &["security"]),
-        ("axum", &["node/api", "node/cli", "node"]),
+        ("axum", &["node/api", "node"]),
         ("clap", &["node/cli", "node/lab", "node"]),
         ("syn", &["macros"]),
     ] {
