@@ -4,9 +4,8 @@
 use std::fs::{File, Permissions};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::net::{SocketAddr, UnixListener};
+use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -17,7 +16,6 @@ use api::client::Request;
 use api::types::{Changed, NewItem, Right};
 use axum::http::Method;
 use nix::sys::signal::{Signal, kill};
-use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, getuid};
 
 use crate::command_line::{ask, err};
@@ -153,9 +151,13 @@ fn a_place_in_line_outlasts_the_time_that_one_answer_may_take() {
     assert_eq!((first.code(), second.code()), (Some(0), Some(0)));
 }
 
-/// A command whose children keep writing their fence to `ledger`. One of them has a Unix session of its own.
-const BROOD: &str = "tick='while :; do echo tick $TENURE_FENCE >> ledger; sleep 0.02; done'
-    sh -c \"$tick\" & (sh -c \"$tick\" &); setsid sh -c \"$tick\" & wait";
+/// Returns a command whose children keep writing their fence to `ledger`. One of them has a Unix session of its own,
+/// unless the fallback is in use, which cannot find such a process.
+fn brood() -> String {
+    let tick = "sh -c 'while :; do echo tick $TENURE_FENCE >> ledger; sleep 0.02; done'";
+    let detach = if platform::is_portable() { "" } else { "setsid" };
+    format!("{tick} & ({tick} &); {detach} {tick} & wait")
+}
 
 /// Waits until a process has a child, and returns it.
 fn child_of(cluster: &TestCluster, parent: Pid) -> Pid {
@@ -174,11 +176,13 @@ fn a_right_passes_on_when_all_that_its_command_has_started_is_gone_whoever_is_ki
     let guardian = |holder: &Running| child_of(&cluster, holder.pid());
     let command = |holder: &Running| child_of(&cluster, guardian(holder));
     let victims: [&dyn Fn(&Running) -> Pid; 3] = [&Running::pid, &guardian, &command];
-    let mut holder = start(&cluster, &["lock", "c", "--wait", "--ttl", "1h", "--", "sh", "-c", BROOD]);
+    // With the fallback, the lock of a killed holder passes on only when its session has expired.
+    let (ttl, brood) = (if platform::is_portable() { "12s" } else { "1h" }, brood());
+    let mut holder = start(&cluster, &["lock", "c", "--wait", "--ttl", ttl, "--", "sh", "-c", &brood]);
     for victim in victims {
         cluster.until("all of the command is at work", || lines(&cluster, "ledger").len() > 20);
         let next =
-            start(&cluster, &["lock", "c", "--wait", "--ttl", "1h", "--", "sh", "-c", &format!("rm ledger; {BROOD}")]);
+            start(&cluster, &["lock", "c", "--wait", "--ttl", ttl, "--", "sh", "-c", &format!("rm ledger; {brood}")]);
         cluster.until("the next one stands in line", || has_line(&cluster, "c"));
         let fence = lines(&cluster, "ledger")[0].1;
         kill(victim(&holder), Signal::SIGKILL).expect("it runs");
@@ -217,7 +221,7 @@ fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
 #[test]
 fn a_command_ends_before_the_next_one_begins_although_its_holder_is_frozen() {
     let cluster = TestCluster::start();
-    let lock = ["lock", "f", "--wait", "--ttl", "6s", "--grace", "100ms", "--", "sh", "-c", BROOD];
+    let lock = ["lock", "f", "--wait", "--ttl", "6s", "--grace", "100ms", "--", "sh", "-c", &brood()];
     let mut first = start(&cluster, &lock);
     cluster.until("it holds the lock", || !lines(&cluster, "ledger").is_empty());
     let held = Instant::now();
@@ -238,17 +242,15 @@ fn a_command_ends_before_the_next_one_begins_although_its_holder_is_frozen() {
 #[test]
 fn a_command_is_not_begun_when_its_right_is_about_to_end() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let name = format!("tenure-test-{:032x}", rand::random::<u128>());
-    let address = SocketAddr::from_abstract_name(&name).expect("a short name");
-    let listener = UnixListener::bind_addr(&address).expect("nobody else has it");
+    let socket = folder.path().join("guardian").display().to_string();
+    let listener = UnixListener::bind(&socket).expect("the path is short");
     let begun = folder.path().join("begun");
     // The test takes the part of `tenure lock`, which tells the guardian how long the right is valid.
     let guard = |left: Duration| {
-        let mut command = command(&["guardian", &name, "1s", "--", "touch"], folder.path());
+        let mut command = command(&["guardian", &socket, "1s", "--", "touch"], folder.path());
         let mut guardian = Running(command.arg(&begun).spawn().expect("the binary is there"));
         let (mut link, _) = listener.accept().expect("it calls");
-        let now = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).expect("the boot clock exists"));
-        let until = u64::try_from((now + left).as_nanos()).expect("the machine is young");
+        let until = u64::try_from((platform::uptime() + left).as_nanos()).expect("the machine is young");
         link.write_all(&until.to_be_bytes()).expect("it listens");
         guardian.code()
     };

@@ -17,10 +17,16 @@ struct Holder {
 
 impl Holder {
     fn start(cluster: &TestCluster, label: &str, ttl: Duration) -> Self {
+        Self::start_with(cluster, label, ttl, &[])
+    }
+
+    /// Starts a holder with additional environment variables.
+    fn start_with(cluster: &TestCluster, label: &str, ttl: Duration, variables: &[(&str, &str)]) -> Self {
         let links: Vec<String> = cluster.processes.links().iter().map(ToString::to_string).collect();
         let mut child = Command::new(std::env::current_exe().expect("a test knows its program"))
             .args(["--exact", "coordination::sessions::a_process_that_holds_a_session", "--nocapture"])
             .env(HOLD, format!("{label} {} {}", ttl.as_millis(), links.join(",")))
+            .envs(variables.iter().copied())
             .stdout(Stdio::piped())
             .spawn()
             .expect("this program starts again");
@@ -71,6 +77,18 @@ fn a_killed_process_loses_its_session_at_once_and_not_when_its_time_is_over() {
     holder.process.code();
     cluster.until("its session is gone", || cluster.sessions("killed").is_empty());
     cluster.until("nobody watches it", || witnessed(&cluster) == 0);
+}
+
+#[test]
+fn with_the_portable_fallback_a_killed_process_loses_its_session_when_its_time_is_over() {
+    let cluster = TestCluster::start();
+    let ttl = Duration::from_secs(8);
+    let begin = Instant::now();
+    let mut holder = Holder::start_with(&cluster, "portable", ttl, &[(platform::SWITCH, "1")]);
+    holder.process.signal(Signal::SIGKILL);
+    holder.process.code();
+    cluster.until("its session has expired", || cluster.sessions("portable").is_empty());
+    assert!(begin.elapsed() >= ttl, "it ended after {:?}", begin.elapsed());
 }
 
 #[test]
