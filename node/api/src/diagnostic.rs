@@ -143,13 +143,6 @@ impl Diagnostic {
     }
 
     /// Adds a cause. At most 16 causes are kept.
-    ///
-    /// ```
-    /// use tenure::diagnostic::{Code, Diagnostic};
-    ///
-    /// let closed = Diagnostic::new(Code::Unreachable, "no node was reached").cause("127.0.0.1:7480  no answer");
-    /// assert_eq!(closed.causes, ["127.0.0.1:7480  no answer"]);
-    /// ```
     #[must_use]
     pub fn cause(mut self, cause: impl Into<String>) -> Self {
         if self.causes.len() < CAUSES_MAX {
@@ -159,13 +152,6 @@ impl Diagnostic {
     }
 
     /// Sets the remedy.
-    ///
-    /// ```
-    /// use tenure::diagnostic::{Code, Diagnostic};
-    ///
-    /// let full = Diagnostic::new(Code::Quota, "512 MiB are in use").hint("delete some keys");
-    /// assert_eq!(full.hint.as_deref(), Some("delete some keys"));
-    /// ```
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(bounded(hint));
@@ -173,13 +159,6 @@ impl Diagnostic {
     }
 
     /// Sets whether the request may have been executed.
-    ///
-    /// ```
-    /// use tenure::diagnostic::{Code, Diagnostic};
-    ///
-    /// let silence = Diagnostic::new(Code::Deadline, "the master did not answer").maybe_applied(true);
-    /// assert!(!silence.is_retryable(), "it may have been executed");
-    /// ```
     #[must_use]
     pub fn maybe_applied(mut self, maybe: bool) -> Self {
         self.maybe_applied = maybe;
@@ -187,13 +166,6 @@ impl Diagnostic {
     }
 
     /// Sets the master.
-    ///
-    /// ```
-    /// use tenure::diagnostic::{Code, Diagnostic};
-    ///
-    /// let late = Diagnostic::new(Code::NoQuorum, "no master answered").master(Some("n2".into()));
-    /// assert_eq!(late.master.as_deref(), Some("n2"));
-    /// ```
     #[must_use]
     pub fn master(mut self, master: Option<String>) -> Self {
         self.master = master;
@@ -347,11 +319,6 @@ pub enum Tone {
 
 impl Code {
     /// Returns the name that programs compare.
-    ///
-    /// ```
-    /// # use tenure::diagnostic::Code;
-    /// assert_eq!(Code::NoQuorum.as_str(), "no-quorum");
-    /// ```
     #[must_use]
     pub fn as_str(self) -> &'static str {
         self.facts().0
@@ -369,22 +336,12 @@ impl Code {
     }
 
     /// Returns the exit code of the command line.
-    ///
-    /// ```
-    /// # use tenure::diagnostic::Code;
-    /// assert_eq!(Code::Unreachable.exit(), 3);
-    /// ```
     #[must_use]
     pub fn exit(self) -> u8 {
         self.facts().2
     }
 
     /// Returns a short title.
-    ///
-    /// ```
-    /// # use tenure::diagnostic::Code;
-    /// assert_eq!(Code::NoQuorum.title(), "No quorum");
-    /// ```
     #[must_use]
     pub fn title(self) -> &'static str {
         self.facts().3

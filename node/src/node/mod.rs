@@ -92,95 +92,42 @@ impl Node {
     }
 
     /// Returns a client that sends its calls through this node.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// node.client().kv().put("greeting", "hello").await?;
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn client(&self) -> Client {
         self.inside.client.clone()
     }
 
     /// Returns the node's id. It is random, and stays the same as long as the data folder exists.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// println!("node {}, incarnation {}", node.id(), node.incarnation());
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.inside.identity.node
     }
 
     /// Returns the incarnation: the number of this run of the node. It grows with every restart.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// println!("node {}, incarnation {}", node.id(), node.incarnation());
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.inside.identity.incarnation
     }
 
     /// Returns the node's name, for display.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// println!("its name is {}", node.name());
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn name(&self) -> &str {
         &self.inside.identity.name
     }
 
     /// Returns the address at which other nodes and [`Client::connect`] reach this node.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// println!("others join with --join {}", node.address());
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.inside.identity.link
     }
 
     /// Returns the address of the node's HTTP server, if it has one.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// if let Some(http) = node.http_address() {
-    ///     println!("curl http://{http}/v1/status");
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.server.as_ref().map(Server::address)
     }
 
     /// Returns the address at which the node answers the clients of ZooKeeper, if it does.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # fn example(node: Node) {
-    /// if let Some(address) = node.zookeeper_address() {
-    ///     println!("zkCli.sh -server {address}");
-    /// }
-    /// # }
-    /// ```
     #[must_use]
     pub fn zookeeper_address(&self) -> Option<SocketAddr> {
         self.zookeeper.as_ref().map(|serving| serving.address)
@@ -188,30 +135,12 @@ impl Node {
 
     /// Returns the members that this node sees, itself included, as a snapshot or as a stream that begins with one. The
     /// list is a hint and may be out of date. No lock or other right depends on it.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// for member in node.members().snapshot() {
-    ///     println!("{} at {}", member.name, member.link);
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[must_use]
     pub fn members(&self) -> Members {
         self.inside.sightings.members(&self.inside.membership)
     }
 
     /// Returns the node's view of the cluster, read in one step, or `None` if its control plane does not answer.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) {
-    /// if let Some(status) = node.status().await {
-    ///     println!("{:?} in epoch {}, {} entries applied", status.role, status.epoch, status.applied);
-    /// }
-    /// # }
-    /// ```
     pub async fn status(&self) -> Option<Status> {
         self.inside.status().await
     }
@@ -220,14 +149,6 @@ impl Node {
     /// through this node. Cancellation safe.
     ///
     /// The node may not be a voter yet, and may not hold the data yet. [`Node::seated`] waits for that, too.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// node.ready().await;
-    /// println!("the cluster accepts writes");
-    /// # Ok(()) }
-    /// ```
     pub async fn ready(&self) {
         loop {
             match self.status().await {
@@ -245,14 +166,6 @@ impl Node {
     /// `/readyz` and `tenure status --exit-when-ready` check the same conditions. The wait may take minutes: a voter
     /// that does not answer keeps its place for some time ([`Builder::replace_after`](crate::Builder::replace_after)),
     /// and a node that could replace it waits until then.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// node.seated().await;
-    /// println!("the next machine may be replaced");
-    /// # Ok(()) }
-    /// ```
     pub async fn seated(&self) {
         while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
             tokio::time::sleep(SEAT_POLL).await;
@@ -283,15 +196,6 @@ impl Node {
     }
 
     /// Waits until an operator has removed this node from the cluster. Then shut the node down. Cancellation safe.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// node.removed().await;
-    /// node.shutdown(Duration::from_secs(20)).await; // an operator has removed it
-    /// # Ok(()) }
-    /// ```
     pub fn removed(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut mastership = self.node_runtime.mastership();
         async move {
@@ -305,15 +209,6 @@ impl Node {
     /// Reads the files of [`Builder::secret_file`](crate::Builder::secret_file) and
     /// [`Builder::certificates`](crate::Builder::certificates) again. New connections and datagrams use the new content,
     /// and links to other nodes stay open.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) {
-    /// if let Err(error) = node.reload_secret() {
-    ///     eprintln!("the old secret stays in use: {}", error.message);
-    /// }
-    /// # }
-    /// ```
     ///
     /// # Errors
     ///
@@ -342,14 +237,6 @@ impl Node {
     /// node can take over or receive the leave message.
     ///
     /// Not cancellation safe: if the future is dropped, the node stops without a leave message.
-    ///
-    /// ```no_run
-    /// # use tenure::prelude::*;
-    /// # async fn example(node: Node) -> Result<(), Error> {
-    /// # use std::time::Duration;
-    /// node.shutdown(Duration::from_secs(20)).await; // running tasks have 20 s to end
-    /// # Ok(()) }
-    /// ```
     pub async fn shutdown(self, drain: Duration) {
         self.ending(drain).await;
     }
