@@ -1,7 +1,8 @@
 //! Simulation of whole nodes: every state machine, the real routing, and faults of the network, the disks and the
 //! clocks. All invariants are checked after every step.
 //!
-//! `TENURE_SEEDS=500 cargo test -p tenure-protocol --test cluster swarm -- --nocapture` runs that many seeds.
+//! `TENURE_SEEDS=500 cargo test -p tenure-protocol --test cluster swarm -- --nocapture` runs that many seeds. The
+//! default is a quick part of what `.ci/run` asks for.
 //! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster replay -- --nocapture` prints the events of one seed.
 //! With `TENURE_TRACE=1` the output includes every heartbeat.
 //! `TENURE_ZOOKEEPER=1` replays a seed with ZooKeeper's clients.
@@ -61,14 +62,14 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn swarm() {
-    let count = number("TENURE_SEEDS").unwrap_or(300);
+    let count = number("TENURE_SEEDS").unwrap_or(20);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw);
 }
 
 #[test]
 fn swarm_with_zookeeper_clients() {
-    let count = number("TENURE_SEEDS").map_or(30, |count| count.div_ceil(3));
+    let count = number("TENURE_SEEDS").map_or(10, |count| count.div_ceil(3));
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw_with_zookeeper);
 }

@@ -6,11 +6,12 @@ use protocol::{Epoch, Profile};
 
 use crate::dice::Dice;
 use crate::laws::Laws;
+use crate::swarm::seeds;
 use crate::world::{MS, World};
 
 #[test]
 fn slow_disks_alone_lead_to_no_new_epoch() {
-    for seed in 0..300 {
+    for seed in seeds(0..15) {
         let mut dice = Dice(seed ^ 0xd15c);
         let count = dice.pick(&[1, 3, 3, 4, 5]);
         let (mut world, mut laws) = (World::new(count, dice.any()), Laws::default());

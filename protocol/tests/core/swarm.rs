@@ -595,8 +595,8 @@ pub fn words(panic: Box<dyn Any + Send>) -> String {
     }
 }
 
-/// Returns the seeds in `TENURE_SEEDS`, or `default`.
-fn seeds(default: Range<u64>) -> Range<u64> {
+/// Returns the seeds in `TENURE_SEEDS`, or `default`. The defaults are a quick part of what `.ci/run` asks for.
+pub fn seeds(default: Range<u64>) -> Range<u64> {
     let Ok(asked) = std::env::var("TENURE_SEEDS") else { return default };
     let number = |word: &str| word.trim().parse::<u64>().expect("TENURE_SEEDS is a number or a range like 0..100");
     match asked.split_once("..") {
@@ -608,7 +608,7 @@ fn seeds(default: Range<u64>) -> Range<u64> {
 #[test]
 fn no_seed_breaks_a_law() {
     let mut totals = (0, 0, 0, (0, 0));
-    let (mut installs, seeds) = (0, seeds(0..1000));
+    let (mut installs, seeds) = (0, seeds(0..100));
     for seed in seeds.clone() {
         let run = play(Run::new(seed)).unwrap_or_else(|why| {
             panic!("seed {seed}: {why}\n  TENURE_SEEDS={seed} cargo test -p tenure-protocol --test core no_seed_breaks_a_law")
@@ -630,7 +630,7 @@ fn no_seed_breaks_a_law() {
 #[test]
 fn no_old_copy_of_a_disk_breaks_a_law() {
     let mut restores = 0;
-    for seed in seeds(0..200) {
+    for seed in seeds(0..20) {
         let run = play(Run::new(seed).with_restores()).unwrap_or_else(|why| {
             panic!("seed {seed}: {why}\n  TENURE_SEEDS={seed} cargo test -p tenure-protocol --test core no_old_copy")
         });

@@ -4,7 +4,7 @@
 //! three state machines.
 //!
 //! A failing seed is printed. `TENURE_SEED=7 cargo test -p tenure-protocol --test machines -- --nocapture` runs only
-//! seed 7.
+//! seed 7. `TENURE_SEEDS` is the number of seeds.
 
 #![allow(clippy::disallowed_methods)] // The test reads its seed from the environment, which the state machines must not use.
 
@@ -30,7 +30,7 @@ fn everything_asked_for_is_done_once_whatever_breaks() {
         println!("{}", run(seed).summary());
         return;
     }
-    let seeds = env::var("TENURE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(100);
+    let seeds = env::var("TENURE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(20);
     for seed in 1..=seeds {
         if let Err(cause) = panic::catch_unwind(|| run(seed)) {
             println!(
