@@ -36,7 +36,7 @@ pub struct Reserved {
 
 /// Finds a free port and binds it.
 pub fn hold(ip: IpAddr) -> io::Result<Held> {
-    let low = ephemeral_low().clamp(FIRST + 1000, 60_000);
+    let low = platform::system().first_ephemeral_port().unwrap_or(USUAL_EPHEMERAL).clamp(FIRST + 1000, 60_000);
     for _ in 0..TRIES {
         let port = 2 * rand::random_range(FIRST / 2..low / 2);
         let address = SocketAddr::from((ip, port));
@@ -58,15 +58,10 @@ pub fn reserve(count: usize) -> io::Result<Vec<Reserved>> {
     (0..count).map(|_| hold(Ipv4Addr::LOCALHOST.into()).map(reserved)).collect()
 }
 
-/// Returns the first port of the range for outgoing connections.
-fn ephemeral_low() -> u16 {
-    std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")
-        .ok()
-        .and_then(|text| text.split_whitespace().next()?.parse().ok())
-        .unwrap_or(32_768)
-}
-
 const FIRST: u16 = 10_000;
+
+/// The first port for outgoing connections, if the system does not tell it.
+const USUAL_EPHEMERAL: u16 = 32_768;
 
 const TRIES: usize = 10_000;
 
