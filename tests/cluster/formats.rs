@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use api::types::{Counter, Limit, Quota, Right, Schedule, TaskState, TreePath};
-use protocol::version::Version;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -58,7 +57,6 @@ fn data_of_format_8_opens_whole() {
 #[test]
 fn data_with_a_refusal_that_fits_into_no_snapshot_opens_and_is_saved() {
     let Opened { cluster, folder } = &Opened::from("long-refusal.tar.gz");
-    cluster.until("the node serves", || cluster.answer(0).version == Some(Version::NEWEST.0));
     let mut save = command(&["backup", "save", "saved"], folder.path());
     save.current_dir(folder.path()).env("TENURE_NODES", cluster.processes.https().join(","));
     let saved = save.output().expect("the binary is there");
@@ -84,7 +82,6 @@ fn the_present_format_is_written() {
         settings.nodes = 1;
         settings.folder = Some(folder.clone());
     });
-    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
     for line in CONTENT.lines() {
         let words: Vec<&str> = line.split('|').map(str::trim).collect();
         let ran = command(&words, &folder).env("TENURE_NODES", cluster.processes.https().join(",")).output();
@@ -117,7 +114,6 @@ schedule | pause | nightly";
 
 /// Checks what every data folder in `tests/data` holds.
 fn check(cluster: &TestCluster) {
-    cluster.until("the version rises", || cluster.answer(0).version == Some(Version::NEWEST.0));
     assert_eq!(cluster.get("app/colour").as_deref(), Some("blue"));
     assert_eq!(cluster.get("app/gone"), None);
     let visits: Counter = cluster.wait(cluster.client.get("/v1/counters/visits")).expect("it is there");

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::support::sockets::links;
-use crate::support::{PATIENCE, TestCluster, Writer};
+use crate::support::{PATIENCE, TestCluster, Writer, sized};
 
 /// Starts a cluster in which the first `voters` nodes vote.
 fn cluster(nodes: usize, voters: u8, flags: &[&str]) -> TestCluster {
@@ -151,7 +151,7 @@ fn three_machines_are_replaced_one_after_the_other_and_nothing_is_lost() {
     cluster.put("first", "1").expect("a whole cluster acknowledges");
     // Enough data that its transfer takes a moment.
     let page = "x".repeat(700_000);
-    for number in 0..10 {
+    for number in (0..sized(3, 10)).rev() {
         cluster.put(&format!("page{number}"), &page).expect("a whole cluster acknowledges");
     }
     for place in 0..3 {
@@ -163,7 +163,7 @@ fn three_machines_are_replaced_one_after_the_other_and_nothing_is_lost() {
         assert_eq!(cluster.answer(place).part, Part::Voter);
     }
     assert_eq!(cluster.get("first").as_deref(), Some("1"));
-    assert_eq!(cluster.get("page9").map(|value| value.len()), Some(page.len()));
+    assert_eq!(cluster.get("page0").map(|value| value.len()), Some(page.len()));
 }
 
 #[test]

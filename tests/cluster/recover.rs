@@ -8,18 +8,19 @@ use std::time::Duration;
 
 use api::client::Request;
 use api::types::{
-    Claim, Counter, Key, Keys, Members, NewClaim, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
+    Claim, Counter, Key, Keys, Members, NewClaim, Presence, Right, Rights, RosterStatus, Sessions, Task, TaskState,
+    Tasks,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tenure::Fence;
 use tenure::fenced::Gate;
 
-use crate::support::{TestCluster, command, sized};
+use crate::support::{TestCluster, command, lan, sized};
 
 #[test]
 fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
-    let mut cluster = TestCluster::start();
+    let mut cluster = TestCluster::with(lan);
     let fence = fill(&cluster);
     let folder = |place: usize| cluster.processes.folder().join(format!("n{}", place + 1));
     let folders = [folder(0), folder(1), folder(2)];
@@ -30,6 +31,10 @@ fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
 
     // Everything can be read, and is marked as possibly old.
     cluster.until("nobody leads", || cluster.answer(2).master.is_none());
+    cluster.until("the last node misses the others", || {
+        let seen: Members = cluster.wait(cluster.processes.get(2, "/v1/members")).unwrap_or_default();
+        seen.members.iter().filter(|member| member.state == Some(Presence::Alive)).count() == 1
+    });
     let before = read_all(&cluster, &["--stale"]);
     let refused = tenure(&cluster, &["task", "ls", "--timeout", "5s"]);
     assert_eq!(refused.status.code(), Some(4), "{refused:?}");
@@ -140,7 +145,7 @@ fn survives_kills(folder: &Path, seen: &Value) {
     let copy = folder.with_extension("copy");
     let mut found = [0, 0];
     // The steps grow with the delay, so that a slow machine needs few more of them.
-    for delay in std::iter::successors(Some(0), |delay| Some(delay + 5 + delay / sized(4, 20))) {
+    for delay in std::iter::successors(Some(0), |delay| Some(delay + 5 + delay / sized(2, 20))) {
         fs::create_dir(&copy).expect("a folder of this test");
         for file in fs::read_dir(folder).expect("it is there").map(|file| file.expect("a readable entry")) {
             fs::copy(file.path(), copy.join(file.file_name())).expect("a file of the node");

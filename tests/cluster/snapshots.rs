@@ -6,7 +6,7 @@
 use api::types::{Part, Status};
 use futures_util::future::join_all;
 
-use crate::support::{TestCluster, Writer, put};
+use crate::support::{TestCluster, Writer, put, sized};
 
 #[test]
 fn log_and_file_stay_bounded_under_endless_writes() {
@@ -32,7 +32,7 @@ fn log_and_file_stay_bounded_under_endless_writes() {
     cluster.ready();
     assert!((0..3).all(|place| cluster.answer(place).log_base > GENESIS), "they begin after what is forgotten");
     for place in 0..KEYS {
-        assert_eq!(cluster.get(&format!("fill-{place}")).map(|value| value.len()), Some(VALUE_BYTES));
+        assert_eq!(cluster.get(&format!("fill-{place}")).map(|value| value.len()), Some(value_bytes()));
     }
     until_equal(&cluster);
 }
@@ -58,7 +58,7 @@ fn a_node_that_was_killed_starts_from_its_snapshot_and_its_log() {
 
 #[test]
 fn a_node_that_was_away_for_too_long_is_sent_the_state_while_writes_go_on() {
-    let mut cluster = cluster_with_much_state();
+    let mut cluster = cluster_with_much_state(sized(2, 12));
     let (master, _) = cluster.master_after(0);
     let victim = (master + 1) % 3;
     let writer = Writer::start(&cluster);
@@ -73,7 +73,7 @@ fn a_node_that_was_away_for_too_long_is_sent_the_state_while_writes_go_on() {
 
 #[test]
 fn another_master_goes_on_when_the_one_that_sends_the_state_is_killed() {
-    let mut cluster = cluster_with_much_state();
+    let mut cluster = cluster_with_much_state(sized(6, 12));
     let writer = Writer::start(&cluster);
     let (master, epoch) = cluster.master_after(0);
     let victim = (master + 1) % 3;
@@ -101,7 +101,7 @@ fn another_master_goes_on_when_the_one_that_sends_the_state_is_killed() {
 
 #[test]
 fn a_node_with_an_empty_disk_is_sent_the_state_and_votes_again() {
-    let mut cluster = cluster_with_much_state();
+    let mut cluster = cluster_with_much_state(sized(2, 12));
     let writer = Writer::start(&cluster);
     until_compacted(&cluster, &[0, 1, 2], GENESIS);
     let (master, _) = cluster.master_after(0);
@@ -127,11 +127,11 @@ fn cluster_with_snapshots_every(entries: u64) -> TestCluster {
 
 /// Starts a cluster with so much state that a snapshot has many chunks. During the transfer, the sender accepts eight
 /// times as many entries before it writes another snapshot, which would make the current one useless. Together with the
-/// higher `--snapshot-every`, that is enough time.
-fn cluster_with_much_state() -> TestCluster {
+/// higher `--snapshot-every`, that is enough time. Each round adds 1.6 MB.
+fn cluster_with_much_state(rounds: usize) -> TestCluster {
     let cluster = cluster_with_snapshots_every(5 * EVERY);
     let value = "s".repeat(200_000);
-    for round in 0..12 {
+    for round in 0..rounds {
         write_all(&cluster, (0..KEYS).map(|place| (format!("large-{round}-{place}"), value.as_str())));
     }
     cluster
@@ -180,11 +180,15 @@ fn until_equal(cluster: &TestCluster) {
 /// Writes a few keys again and again, several at a time. Returns the total number of bytes written so far.
 fn fill(cluster: &TestCluster, rounds: std::ops::Range<usize>) -> u64 {
     let end = rounds.end;
-    let value = "v".repeat(VALUE_BYTES);
+    let value = "v".repeat(value_bytes());
     for _ in rounds {
         write_all(cluster, (0..KEYS).map(|place| (format!("fill-{place}"), value.as_str())));
     }
-    (end * KEYS * VALUE_BYTES) as u64
+    (end * KEYS * value_bytes()) as u64
+}
+
+fn value_bytes() -> usize {
+    sized(4, 32) * 1024
 }
 
 fn write_all<'a>(cluster: &TestCluster, writes: impl Iterator<Item = (String, &'a str)>) {
@@ -218,5 +222,3 @@ const SHORT: u64 = 15 * EVERY;
 
 /// Number of keys that are written at a time.
 const KEYS: usize = 8;
-
-const VALUE_BYTES: usize = 32 * 1024;

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use serde_json::Value;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{Running, TestCluster, command};
+use crate::support::{Running, TestCluster, Turn, command};
 
 #[test]
 fn every_setting_is_shown_with_its_source() {
@@ -88,6 +88,7 @@ fn an_address_that_cannot_work_is_refused_before_anything_is_written() {
 
 #[test]
 fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
+    let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let folder = folder.path();
     assert!(run(folder, &["secret", "new", "secret"], &[]).status.success());

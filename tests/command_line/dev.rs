@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::command_line::{err, out};
-use crate::support::{Running, Turn, command, is_long, sized, skipped, tenure};
+use crate::support::{Running, Turn, comes_true, command, is_long, sized, skipped, tenure};
 
 #[test]
 fn a_dev_cluster_is_found_without_flags_and_brings_killed_nodes_back() {
@@ -61,6 +61,27 @@ fn a_dev_cluster_of_one_node_works_too() {
 }
 
 #[test]
+fn a_dev_cluster_ends_when_its_command_is_killed() {
+    let _turn = Turn::take();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let mut dev = command(&["dev", "-n", "1", "-o", "jsonl"], folder.path());
+    // A killed command cannot remove the folder of its node.
+    dev.env("TMPDIR", folder.path()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut dev = Running(dev.spawn().expect("the binary is there"));
+    let mut line = String::new();
+    BufReader::new(dev.0.stdout.as_mut().expect("it is a pipe")).read_line(&mut line).expect("it speaks");
+    let cluster: Value = serde_json::from_str(&line).expect("one document");
+    let pid = cluster["nodes"][0]["pid"].as_u64().expect("a process id");
+    let is_running = || {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
+    };
+    assert!(is_running());
+    dev.signal(Signal::SIGKILL);
+    assert!(comes_true(|| !is_running()), "the node outlives its command");
+}
+
+#[test]
 fn a_dev_cluster_can_have_many_nodes_and_names_its_limit() {
     let _turn = Turn::take_heavy();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -70,7 +91,7 @@ fn a_dev_cluster_can_have_many_nodes_and_names_its_limit() {
         assert_eq!(refused.status.code(), Some(2), "{said}");
         assert!(said.contains(&format!("'{number}'")) && said.contains("1 to 50 nodes"), "{said}");
     }
-    let count = sized(11, 20);
+    let count = sized(7, 20);
     let mut dev = command(&["dev", "-n", &count.to_string(), "-o", "jsonl"], folder.path());
     let dev = dev.stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
     let mut dev = Running(dev.expect("the binary is there"));

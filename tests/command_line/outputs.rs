@@ -301,7 +301,7 @@ fn a_command_has_as_long_to_end_as_its_session_allows() {
 
 #[test]
 fn an_item_reaches_its_command_whatever_is_in_it() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let (long, library) = (vec![b'x'; 200 * 1024], cluster.library());
     let nodes = cluster.processes.https().join(",");
     let pop = |script: &str| {
@@ -390,7 +390,7 @@ fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answer
 
 #[test]
 fn a_body_that_is_not_json_is_refused_and_the_node_lives_on() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let post = |body: &str| {
         let request = api::client::Request::post("/v1/tasks").bytes(body.to_owned());
         cluster.wait(cluster.http().send(request)).expect_err("it is wrong").code.as_str()
@@ -403,7 +403,7 @@ fn a_body_that_is_not_json_is_refused_and_the_node_lives_on() {
 
 #[test]
 fn a_node_that_cannot_start_says_why() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let data = folder.path().join("data").display().to_string();
     let any = "127.0.0.1:0";

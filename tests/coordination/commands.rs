@@ -42,7 +42,7 @@ fn until_gone(cluster: &TestCluster, what: &str, pid: &str) {
 
 #[test]
 fn what_a_command_wrote_arrives_as_it_is_however_it_ended() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let script = r#"printf 'caf\351 %s' "$0"; printf 'caf\351 why\n' >&2; case $0 in late) exec sleep 600;; *) exit "$0";; esac"#;
     for (line, limit, said) in [("0", "1h", ""), ("3", "1h", "exit code 3"), ("late", "3s", "timed out after 3s")] {
         let args = ["-q", "map", "--retries=0", "--attempt-timeout", limit, "--", "sh", "-c", script];
@@ -67,7 +67,7 @@ fn what_a_command_wrote_arrives_as_it_is_however_it_ended() {
 
 #[test]
 fn one_odd_entry_does_not_end_the_others() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let folder = cluster.processes.folder().join("files");
     std::fs::create_dir(&folder).expect("the folder is there");
     for name in [&b"a b"[..], b"caf\xe9", b"c"] {
@@ -92,12 +92,9 @@ fn a_command_ends_with_whoever_waits_for_it() {
     let exec = json!({ "command": ["sh", "-c", script] }).to_string();
     let submit = ["submit", "--wait", "exec", &exec];
     let mapped = ["map", "--", "sh", "-c", &script];
-    let ends = [
-        (&submit[..], Signal::SIGKILL),
-        (&submit, Signal::SIGHUP),
-        (&mapped, Signal::SIGKILL),
-        (&mapped, Signal::SIGTERM),
-    ];
+    // With the fallback, the session of a killed client lasts for another minute.
+    let abrupt = if platform::is_portable() { Signal::SIGTERM } else { Signal::SIGKILL };
+    let ends = [(&submit[..], abrupt), (&submit, Signal::SIGHUP), (&mapped, abrupt), (&mapped, Signal::SIGTERM)];
     for (count, (args, end)) in ends.into_iter().enumerate() {
         let mut child = start(&cluster, args);
         child.stdin.take().expect("it is a pipe").write_all(b"x\n").expect("it reads");
@@ -126,7 +123,7 @@ fn a_command_ends_with_whoever_waits_for_it() {
 
 #[test]
 fn a_command_under_a_right_gets_the_signals_and_has_time_for_them() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let heard = cluster.ledger("heard");
     for (count, passed) in ["TERM", "HUP", "USR1"].into_iter().enumerate() {
         // The shell ends at once, and the program that it has started cleans up. (Shells let such a program ignore
@@ -149,7 +146,7 @@ fn a_command_under_a_right_gets_the_signals_and_has_time_for_them() {
 
 #[test]
 fn an_ignored_sigchld_changes_nothing() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let done = cluster.ledger("done");
     let nodes = cluster.processes.https().join(",");
     let run = |args: &str| {
@@ -169,7 +166,7 @@ fn an_ignored_sigchld_changes_nothing() {
 
 #[test]
 fn what_a_command_was_started_to_ignore_does_not_end_it() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let (begun, done) = (cluster.ledger("begun"), cluster.ledger("done"));
     let nodes = cluster.processes.https().join(",");
     // `nohup` and shells without job control start programs like this.
@@ -189,7 +186,7 @@ fn a_command_in_a_pipeline_leaves_the_terminal_to_the_others() {
     if Command::new("script").arg("--version").output().is_err() {
         return skipped("there is no program `script`");
     }
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let begun = cluster.ledger("begun");
     let nodes = cluster.processes.https().join(",");
     let lock = format!("{BINARY} --node {nodes} lock a -- sh -c '{}; exec wc -l'", begun.append("x"));
@@ -226,7 +223,7 @@ fn the_first_process_of_a_container_ends_though_sigchld_was_ignored() {
 
 #[test]
 fn a_client_that_was_taken_for_gone_has_its_task_done_all_the_same() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let begun = cluster.ledger("begun");
     // The first attempt waits forever.
     let script =
@@ -281,7 +278,7 @@ fn a_command_has_time_to_end_with_its_node_before_another_node_begins_it() {
 
 #[test]
 fn whoever_follows_ends_with_its_reader() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let id = cluster.submit_script("exec sleep 600");
     for args in [&["kv", "watch", "w/"][..], &["members", "--watch"], &["status", "--watch"], &["task", "wait", &id]] {
         let mut child = start(&cluster, args);

@@ -84,7 +84,7 @@ fn a_lock_outlives_the_master_and_passes_on_when_its_holder_is_killed() {
 
 #[test]
 fn a_holder_that_was_frozen_for_too_long_stops_its_command_and_says_that_the_right_was_lost() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let under = script("ledger", "never");
     let elect = ["elect", "e", "--ttl", "6s", "--grace", "100ms", "--", "sh", "-c", &under];
     let mut first = start(&cluster, &elect);
@@ -101,7 +101,7 @@ fn a_holder_that_was_frozen_for_too_long_stops_its_command_and_says_that_the_rig
 
 #[test]
 fn what_many_try_to_do_once_is_done_once() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let once = ["once", "migrate", "--", "sh", "-c", "echo done $TENURE_FENCE >> ledger"];
     let runners: Vec<Running> = (0..5).map(|_| start(&cluster, &once)).collect();
     for mut runner in runners {
@@ -114,7 +114,7 @@ fn what_many_try_to_do_once_is_done_once() {
 
 #[test]
 fn a_barrier_that_does_not_open_in_time_says_so() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let waited = ask(&cluster, &["barrier", "b", "2", "--timeout=5s"]);
     assert_eq!(waited.status.code(), Some(124), "{}", err(&waited));
     assert!(err(&waited).contains("the barrier `b` has not opened within 5s"), "{}", err(&waited));
@@ -123,7 +123,7 @@ fn a_barrier_that_does_not_open_in_time_says_so() {
 #[test]
 fn a_killed_holder_hands_over_at_once_however_long_its_session_would_live() {
     // The node of the holder has a handle of its process, so the lock does not wait for the hour to pass.
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let under = script("ledger", "go");
     let lock = ["lock", "b", "--wait", "--ttl", "1h", "--", "sh", "-c", &under];
     let mut first = start(&cluster, &lock);
@@ -138,7 +138,7 @@ fn a_killed_holder_hands_over_at_once_however_long_its_session_would_live() {
 
 #[test]
 fn a_place_in_line_outlasts_the_time_that_one_answer_may_take() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let under = script("ledger", "go");
     let lock = ["lock", "w", "--wait", "--timeout", "4s", "--", "sh", "-c", &under];
     let mut first = start(&cluster, &lock);
@@ -172,7 +172,7 @@ fn child_of(cluster: &TestCluster, parent: Pid) -> Pid {
 
 #[test]
 fn a_right_passes_on_when_all_that_its_command_has_started_is_gone_whoever_is_killed() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let guardian = |holder: &Running| child_of(&cluster, holder.pid());
     let command = |holder: &Running| child_of(&cluster, guardian(holder));
     let victims: [&dyn Fn(&Running) -> Pid; 3] = [&Running::pid, &guardian, &command];
@@ -199,7 +199,7 @@ fn a_right_passes_on_when_all_that_its_command_has_started_is_gone_whoever_is_ki
 
 #[test]
 fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let under = script("ledger", "never");
     let mut holder = start(&cluster, &["lock", "d", "--ttl", "1h", "--", "sh", "-c", &under]);
     cluster.until("it holds the lock", || lines(&cluster, "ledger").len() == 1);
@@ -220,7 +220,7 @@ fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
 
 #[test]
 fn a_command_ends_before_the_next_one_begins_although_its_holder_is_frozen() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let lock = ["lock", "f", "--wait", "--ttl", "6s", "--grace", "100ms", "--", "sh", "-c", &brood()];
     let mut first = start(&cluster, &lock);
     cluster.until("it holds the lock", || !lines(&cluster, "ledger").is_empty());
@@ -263,7 +263,7 @@ fn a_process_of_another_user_that_the_guardian_may_not_kill_holds_up_nobody() {
     if !getuid().is_root() {
         return skipped("only root can start processes of other users");
     }
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let folder = cluster.processes.folder();
     // This program runs as root, no matter which user starts it, and so does everything that it starts.
     let root = folder.join("root");
@@ -288,7 +288,7 @@ fn a_process_of_another_user_that_the_guardian_may_not_kill_holds_up_nobody() {
 
 #[test]
 fn a_command_with_a_session_owns_what_goes_with_it() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let nodes = cluster.processes.https().join(",");
     let script = format!(
         "{BINARY} --node {nodes} kv put workers/w1 here --session $TENURE_SESSION; until [ -e go ]; do sleep 0.05; done"
@@ -303,7 +303,7 @@ fn a_command_with_a_session_owns_what_goes_with_it() {
 
 #[test]
 fn what_was_recorded_is_said_to_be_although_the_first_answer_is_lost() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let item = NewItem { value: "holiday.png".into(), ..NewItem::default() };
     cluster.wait(cluster.client.post::<Changed>("/v1/queues/thumbs/items", &item)).expect("it is pushed");
     for args in [&["once", "migrate", "--", "true"][..], &["queue", "pop", "thumbs", "--", "true"]] {

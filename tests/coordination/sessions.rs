@@ -71,12 +71,13 @@ pub fn witnessed(cluster: &TestCluster) -> u64 {
 fn a_killed_process_loses_its_session_at_once_and_not_when_its_time_is_over() {
     let cluster = TestCluster::start();
     let mut holder = Holder::start(&cluster, "killed", Duration::from_secs(3600));
-    cluster.until("all nodes watch it", || witnessed(&cluster) == 3);
+    // Each node also watches the sessions under which the other two run attempts.
+    cluster.until("all nodes watch it", || witnessed(&cluster) == 3 * 3);
     assert_eq!(cluster.sessions("killed").len(), 1);
     holder.process.signal(Signal::SIGKILL);
     holder.process.code();
     cluster.until("its session is gone", || cluster.sessions("killed").is_empty());
-    cluster.until("nobody watches it", || witnessed(&cluster) == 0);
+    cluster.until("no node watches it", || witnessed(&cluster) == 3 * 2);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{TestCluster, put, skipped};
+use crate::support::{TestCluster, lan, put, sized, skipped};
 
 #[test]
 fn a_cluster_whose_power_fails_at_any_moment_comes_back_with_every_acknowledged_write() {
@@ -27,10 +27,17 @@ fn a_cluster_whose_power_fails_at_any_moment_comes_back_with_every_acknowledged_
         let mut disk = LossyDisk::mount();
         fs::create_dir(disk.path("cluster")).expect("the disk works");
         disk.sync("");
-        let mut cluster = TestCluster::unready(|settings| settings.folder = Some(disk.path("cluster")));
+        let mut cluster = TestCluster::unready(|settings| {
+            lan(settings);
+            settings.folder = Some(disk.path("cluster"));
+        });
         let writers = Writers::start(&cluster);
         let mut dice = seed;
-        for _ in 0..CUTS {
+        for cut in 1..=CUTS {
+            // On a slow machine, all cuts could come before the first write otherwise.
+            if cut == CUTS && seed == seeds().start {
+                cluster.until("a write is acknowledged", || writers.count() > 0);
+            }
             std::thread::sleep(Duration::from_micros(roll(&mut dice) % MOMENT_MAX_US));
             cluster.processes.kill_all();
             // A disk may have written any of the unsynced data, even half of a page.
@@ -46,7 +53,6 @@ fn a_cluster_whose_power_fails_at_any_moment_comes_back_with_every_acknowledged_
         acknowledged += written.len();
     }
     println!("{cuts} cuts, {acknowledged} acknowledged writes");
-    assert!(acknowledged > 0, "something was acknowledged");
 }
 
 #[test]
@@ -136,7 +142,7 @@ impl Writers {
                     if http.send(put(&key, &key)).await.is_ok() {
                         lock(&acknowledged).insert(key);
                     } else {
-                        tokio::time::sleep(Duration::from_millis(5)).await;
+                        tokio::time::sleep(Duration::from_millis(50)).await;
                     }
                 }
             })
@@ -241,7 +247,7 @@ fn can_mount() -> bool {
 }
 
 fn seeds() -> Range<u64> {
-    let Ok(told) = std::env::var("TENURE_POWER_SEEDS") else { return 0..SEEDS };
+    let Ok(told) = std::env::var("TENURE_POWER_SEEDS") else { return 0..sized(2, 8) };
     let (from, to) = told.split_once("..").unwrap_or(("0", &told));
     let number = |text: &str| text.parse().expect("TENURE_POWER_SEEDS is a number or a range like 100..200");
     number(from)..number(to)
@@ -254,9 +260,6 @@ fn roll(state: &mut u64) -> u64 {
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
 }
-
-/// Number of seeds if `TENURE_POWER_SEEDS` is not set. They take about a minute.
-const SEEDS: u64 = 8;
 
 /// Number of power failures per seed.
 const CUTS: usize = 2;

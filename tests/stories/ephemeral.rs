@@ -10,6 +10,7 @@ use nix::sys::signal::{Signal, raise};
 use tenure::kv::{KeyEnd, WatchEvent, put};
 use tenure::prelude::*;
 
+use crate::coordination::sessions::witnessed;
 use crate::support::{Ledger, PATIENCE, Running, TestCluster, runtime};
 
 /// Another process that owns everything that a session can own. While it holds its lock, it writes a line of work every
@@ -167,6 +168,8 @@ fn what_a_killed_process_owned_changes_hands_in_one_step() {
     let cluster = TestCluster::start();
     let ledger = cluster.ledger("work");
     let mut owner = Owner::start(&cluster, &ledger, HOUR);
+    // Each node also watches the other two.
+    cluster.until("a node watches the process", || witnessed(&cluster) > 3 * 2);
     let heir = Heir::stand_in_line(&cluster, &owner);
     owner.process.signal(Signal::SIGKILL);
     owner.process.code();

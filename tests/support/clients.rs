@@ -124,7 +124,7 @@ async fn drive(cluster: Cluster, clock: &Clock, seed: u64) -> Notes {
             notes.push((key, Timed { begin, end: is_known.then_some(end), act }));
         }
         // The pause keeps the history short.
-        tokio::time::sleep(Duration::from_millis(sized(40, 5))).await;
+        tokio::time::sleep(Duration::from_millis(sized(80, 5))).await;
     }
     notes
 }

@@ -1,5 +1,6 @@
 //! A cluster for tests with faults, and the tools that check what happened to it.
 
+mod brake;
 mod clients;
 mod files;
 mod first_release;
@@ -28,6 +29,7 @@ use nix::unistd::Pid;
 use tenure::builtin::exec::{self, Exec};
 use tenure::diagnostic::Diagnostic;
 
+pub use brake::Brake;
 pub use clients::Clients;
 pub use files::{Terminal, write_script};
 pub use first_release::FirstRelease;
@@ -43,8 +45,10 @@ pub struct TestCluster {
     pub processes: Processes,
     /// A client that tries again until [`PATIENCE`] is over.
     pub client: Cluster,
+    /// Holds up the clients that write in the background.
+    pub brake: Brake,
     runtime: tokio::runtime::Runtime,
-    // Must be the last field, so that the next test starts its cluster only after this one has been removed.
+    // Must be the last field, so that the turn ends only after the cluster has been removed.
     _turn: Turn,
 }
 
@@ -54,7 +58,12 @@ impl TestCluster {
         Self::with(|_| {})
     }
 
-    /// Does the same with other settings.
+    /// Starts a cluster with three slots, for a test that harms no node. The quick test has one node instead of three.
+    pub fn of_any_size() -> Self {
+        Self::with(|settings| (settings.nodes, settings.slots) = sized((1, 3), (3, 1)))
+    }
+
+    /// Starts three nodes with other settings.
     pub fn with(change: impl FnOnce(&mut Settings)) -> Self {
         Self::ready_in(Turn::take(), change)
     }
@@ -89,7 +98,7 @@ impl TestCluster {
         let runtime = runtime();
         let processes = start(&runtime, settings).unwrap_or_else(|error| panic!("{error:#?}"));
         let client = Cluster::new(processes.https()).timeout(PATIENCE).patient();
-        Self { processes, client, runtime, _turn: turn }
+        Self { processes, client, brake: Brake::default(), runtime, _turn: turn }
     }
 
     pub fn wait<F: Future>(&self, future: F) -> F::Output {

@@ -16,7 +16,7 @@ use tenure::builtin::exec::Report;
 use tenure::diagnostic::{Code, Diagnostic};
 use tokio::task::JoinHandle;
 
-use super::{Ledger, TestCluster, shell, sized};
+use super::{Brake, Ledger, TestCluster, shell, sized};
 
 /// Running clients. Each asks another node first.
 pub struct Submitters {
@@ -31,6 +31,7 @@ struct Shared {
     /// Number of submissions that were acknowledged.
     recorded: AtomicU64,
     starts: Ledger,
+    brake: Brake,
     is_over: AtomicBool,
 }
 
@@ -52,6 +53,7 @@ impl Submitters {
             tokens: AtomicU64::new(1),
             recorded: AtomicU64::new(0),
             starts: cluster.ledger("starts"),
+            brake: cluster.brake.clone(),
             is_over: AtomicBool::new(false),
         });
         let clients = cluster
@@ -105,6 +107,7 @@ async fn drive(cluster: Cluster, shared: &Shared) -> Notes {
         if shared.is_over.load(Ordering::SeqCst) {
             break;
         }
+        shared.brake.released().await;
         let recent = notes.tasks.len().checked_sub(1 + step % 4).map(|place| notes.tasks[place].clone());
         match (step % 5, recent) {
             (1 | 2, Some(task)) => look(&cluster, shared, task, &mut notes).await,

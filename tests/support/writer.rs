@@ -31,10 +31,11 @@ impl Writer {
         let (is_over, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (over, count) = (Arc::clone(&is_over), Arc::clone(&acknowledged));
         // Writing the same value again does no harm. An acknowledged write only has to be there.
-        let http = cluster.http().patient();
+        let (http, brake) = (cluster.http().patient(), cluster.brake.clone());
         let task = cluster.spawn(async move {
             let (mut written, mut last) = (Written::default(), Instant::now());
             while !over.load(Ordering::SeqCst) {
+                brake.released().await;
                 let number = count.load(Ordering::SeqCst);
                 let key = format!("load-{number}");
                 match http.send(put(&key, &key).repeatable()).await {
@@ -85,7 +86,7 @@ impl Writer {
 }
 
 /// Pause between two writes of a quick test. It leaves processor time to the other tests.
-const QUICK_PAUSE: Duration = Duration::from_millis(15);
+const QUICK_PAUSE: Duration = Duration::from_millis(25);
 
 /// Number of keys that are read at a time.
 const READERS: usize = 8;

@@ -74,7 +74,7 @@ pub fn most_at_once<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> i32 {
 
 #[test]
 fn one_task_runs_at_a_time_for_each_key() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let submit = |script: &str| {
         let key = ["submit", "exec", &format!(r#"{{"command":["sh","-c","{script}"]}}"#), "--one-per", "customer-17"];
         out(&ask(&cluster, &key))

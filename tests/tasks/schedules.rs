@@ -36,7 +36,7 @@ fn each_date_submits_one_task_although_the_master_dies() {
 
 #[test]
 fn a_submitted_task_waits_for_its_time_and_for_others() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let submit = |flags: &[&str]| out(&ask(&cluster, &[&["submit", "tenure.echo", "1"], flags].concat()));
     let date = Timestamp::now() + SignedDuration::from_secs(1);
     let first = submit(&["--at", &date.to_string()]);
@@ -49,7 +49,7 @@ fn a_submitted_task_waits_for_its_time_and_for_others() {
 
 #[test]
 fn imported_crontabs_neither_replace_nor_repeat_jobs() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let file = cluster.processes.folder().join("crontab");
     for text in ["# server A\r\n@daily cd /a && ./backup\r\n", "@daily cd /b && ./report\n", "@daily cd /a && ./backup"]
     {

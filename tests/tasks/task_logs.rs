@@ -44,7 +44,7 @@ fn a_task_is_followed_from_another_node_also_after_its_worker_died() {
 
 #[test]
 fn a_command_may_write_more_than_a_result_holds() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let task = cluster.submit(shell("seq 2000000"));
     let wait = ask(&cluster, &["task", "wait", &task]);
     assert!(wait.status.success(), "{}", err(&wait));

@@ -16,7 +16,7 @@ use crate::support::{PATIENCE, Running, TestCluster, command, runtime, tenure};
 
 #[test]
 fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let nodes = cluster.processes.https().join(",");
     let mut worker = command(&["--node", &nodes, "worker", "exec", "count", "--", "wc", "-c"], folder.path());
@@ -29,7 +29,7 @@ fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them
 
 #[test]
 fn an_empty_or_large_file_does_not_replace_a_checkpoint() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let script = r#"case $TENURE_ATTEMPT in
         *#1) echo good > "$TENURE_CHECKPOINT"; exit 1 ;;

@@ -9,7 +9,7 @@ use api::types::Status;
 use lab::processes;
 use tokio::task::JoinHandle;
 
-use crate::support::TestCluster;
+use crate::support::{TestCluster, sized};
 
 /// A running client. It ends when this is dropped.
 pub struct Observer {
@@ -42,21 +42,23 @@ impl Observer {
                         lock(&notes).add(*node, status);
                     }
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(Duration::from_millis(sized(100, 10))).await;
             }
         });
         Self { seen, task }
     }
 
-    /// Waits until each node has reported the same state as each other node from now on.
+    /// Waits until each node has reported the same state as each other node from now on. Under load, two nodes
+    /// are seen at the same index only by chance, so the clients rest meanwhile.
     pub fn compare(&self, cluster: &TestCluster) {
         let nodes = cluster.processes.len();
         lock(&self.seen).forget();
-        cluster.until("all nodes have the same state", || {
+        let are_equal = || {
             let seen = lock(&self.seen);
             assert_eq!(seen.different, [""; 0]);
             seen.equal.len() == nodes * (nodes - 1) / 2
-        });
+        };
+        cluster.brake.apply_during(|| cluster.until("all nodes have the same state", are_equal));
     }
 
     /// Returns the greatest version of the cluster that a node has reported. Nodes of release 0.1.0 report none.
@@ -93,5 +95,3 @@ impl Seen {
 fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().expect("no thread panics with it")
 }
-
-const PAUSE: Duration = Duration::from_millis(30);

@@ -9,7 +9,7 @@ use api::types::{NewTask, NewTasks, RecordedTasks, TaskEventKind, TaskState};
 use futures_util::{StreamExt as _, stream};
 use tokio::task::JoinHandle;
 
-use crate::support::{PATIENCE, TestCluster, sized};
+use crate::support::{Brake, PATIENCE, TestCluster, sized};
 
 /// Running clients. Each asks another node first.
 pub struct Submissions {
@@ -25,15 +25,15 @@ struct Submitted {
 }
 
 impl Submissions {
-    /// Starts the clients, which submit 40 or 200 tasks per second together.
+    /// Starts the clients, which submit 20 or 200 tasks per second together.
     pub fn start(cluster: &TestCluster) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let clients = cluster
             .spread(CLIENTS)
             .enumerate()
             .map(|(client, nodes)| {
-                let is_over = Arc::clone(&is_over);
-                cluster.spawn(async move { submit(nodes.timeout(PATIENCE).patient(), client, &is_over).await })
+                let (is_over, brake) = (Arc::clone(&is_over), cluster.brake.clone());
+                cluster.spawn(async move { submit(nodes.timeout(PATIENCE).patient(), client, &is_over, &brake).await })
             })
             .collect();
         Self { begin: Instant::now(), is_over, clients }
@@ -59,12 +59,13 @@ impl Submissions {
     }
 }
 
-async fn submit(cluster: Cluster, client: usize, is_over: &AtomicBool) -> Vec<Submitted> {
+async fn submit(cluster: Cluster, client: usize, is_over: &AtomicBool, brake: &Brake) -> Vec<Submitted> {
     // After a pause of the cluster, the clients catch up.
-    let mut ticks = tokio::time::interval(Duration::from_secs(CLIENTS as u64) / sized(40, 200));
+    let mut ticks = tokio::time::interval(Duration::from_secs(CLIENTS as u64) / sized(20, 200));
     let mut tasks = Vec::new();
     while !is_over.load(Ordering::SeqCst) {
         ticks.tick().await;
+        brake.released().await;
         let input = format!("{client}-{}", tasks.len());
         // With a once key, a repeated request records no second task.
         let task = NewTask { once_key: Some(input.clone()), ..NewTask::new("tenure.echo", &input) };

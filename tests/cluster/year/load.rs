@@ -97,6 +97,6 @@ async fn write(shared: &Shared) {
             None => drop(shared.rests.fetch_add(1, Ordering::SeqCst)),
         }
         // The pause leaves processor time to the other work.
-        tokio::time::sleep(Duration::from_millis(sized(30, 10))).await;
+        tokio::time::sleep(Duration::from_millis(sized(60, 10))).await;
     }
 }

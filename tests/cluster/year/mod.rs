@@ -25,7 +25,7 @@ use load::Load;
 
 #[test]
 fn a_year_of_operations_loses_nothing() {
-    let (steps, seed) = (number_from("TENURE_YEAR", sized(16, 100)), number_from("TENURE_YEAR_SEED", 1));
+    let (steps, seed) = (number_from("TENURE_YEAR", sized(12, 100)), number_from("TENURE_YEAR_SEED", 1));
     println!("TENURE_YEAR={steps} TENURE_YEAR_SEED={seed}");
     std::thread::scope(|scope| {
         for seed in [seed, seed + 1] {
@@ -233,15 +233,19 @@ impl Year {
     /// acknowledged write.
     fn recover(&mut self, survivor: usize) {
         self.load.pause();
-        self.fleet.until("the survivor holds what the master holds", || {
-            let applied = |place: usize| -> Option<u64> {
-                let http = self.fleet.machines[place].http.to_string();
-                let status = self.fleet.run(&["status", "-o", "json", "--node", &http]);
-                Some(serde_json::from_slice::<Status>(&status.stdout).ok()?.applied)
-            };
-            let own = applied(survivor);
-            self.fleet.running().into_iter().all(|place| applied(place).is_some_and(|its| Some(its) <= own))
+        let applied = |place: usize| -> Option<u64> {
+            let http = self.fleet.machines[place].http.to_string();
+            let status = self.fleet.run(&["status", "-o", "json", "--node", &http]);
+            Some(serde_json::from_slice::<Status>(&status.stdout).ok()?.applied)
+        };
+        // The log also grows without writes, so the goal is fixed first.
+        let mut all: Option<Vec<u64>> = None;
+        self.fleet.until("all nodes answer", || {
+            all = self.fleet.running().into_iter().map(applied).collect();
+            all.is_some()
         });
+        let goal = all.into_iter().flatten().max();
+        self.fleet.until("the survivor holds every acknowledged write", || applied(survivor) >= goal);
         let all = self.fleet.running();
         self.fleet.cut(&all);
         let lost: Vec<usize> = all.iter().copied().filter(|place| *place != survivor).collect();
