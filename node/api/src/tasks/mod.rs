@@ -8,3 +8,7 @@ pub mod progress;
 pub mod schedules;
 pub mod task;
 pub mod workers;
+
+// A comment in `workers` links to it by this path, and that comment is a part of `/openapi.json`.
+#[cfg(doc)]
+use self::task::ReleaseCause;

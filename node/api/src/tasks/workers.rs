@@ -164,7 +164,7 @@ pub struct PreviousAttempt {
 
 words! {
     /// The way in which an attempt ended without a result. All words but the first and the last one are those of a
-    /// [`ReleaseCause`](crate::types::ReleaseCause).
+    /// [`ReleaseCause`](super::ReleaseCause).
     PreviousEnd {
         /// The attempt has failed.
         Failed = "failed",
