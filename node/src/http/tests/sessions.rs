@@ -50,8 +50,8 @@ async fn words_that_describe_no_session_are_refused() {
 
 #[tokio::test]
 async fn a_list_longer_than_a_page_is_read_to_its_end() {
-    use api::client::pages::{holders, rows};
-    use api::types::{RightRow, Session};
+    use api::coordination::rights::{self, RightsQuery};
+    use api::coordination::sessions::{self, SessionsQuery};
 
     let fixture = fixture();
     let about = protocol::state::About::default();
@@ -70,15 +70,25 @@ async fn a_list_longer_than_a_page_is_read_to_its_end() {
         claim(mine, format!("{number:04}"), protocol::state::Mode::Exclusive, "").await.unwrap();
         claim(ours, "all".into(), protocol::state::Mode::Member, "here").await.unwrap();
     }
-    let sessions = |after: Option<&str>, limit| {
-        rows::<Session>(&fixture.cluster, "/v1/sessions?", after.map(str::to_owned), limit)
+    let ids = async |after: Option<String>, limit: u32| {
+        let mut pages = fixture.cluster.pages(sessions::LIST, SessionsQuery { after, limit: None }, limit);
+        let mut ids = Vec::new();
+        while let Some(page) = pages.next().await.unwrap() {
+            ids.extend(page.sessions.into_iter().map(|row| row.session));
+        }
+        ids
     };
-    let all = sessions(None, u32::MAX).await.unwrap();
+    let all = ids(None, u32::MAX).await;
     assert_eq!(all.len(), 1_006, "with that of the node itself");
-    assert_eq!(sessions(None, 1_002).await.unwrap(), all[..1_002]);
-    assert_eq!(sessions(Some(&all[1_002].session), u32::MAX).await.unwrap(), all[1_003..]);
-    let locks = rows::<RightRow>(&fixture.cluster, "/v1/rights?kind=lock", None, u32::MAX).await.unwrap();
+    assert_eq!(ids(None, 1_002).await, all[..1_002]);
+    assert_eq!(ids(Some(all[1_002].clone()), u32::MAX).await, all[1_003..]);
+    let query = RightsQuery { kind: Some("lock".to_owned()), ..RightsQuery::default() };
+    let (mut pages, mut locks) = (fixture.cluster.pages(rights::LIST.rows(), query, u32::MAX), Vec::new());
+    while let Some(page) = pages.next().await.unwrap() {
+        locks.extend(page.rights);
+    }
     assert_eq!((locks.len(), &locks[1_004].json["name"]), (1_005, &json!("1004")));
-    let group = holders(&fixture.cluster, "/v1/groups/all").await.unwrap();
+    let group = protocol::state::RightId::new(protocol::state::RightKind::Group, "all");
+    let group = fixture.cluster.holders(&group).await.unwrap();
     assert_eq!((group.holders.len(), group.more), (1_005, false));
 }
