@@ -1,8 +1,8 @@
 //! The description of the HTTP interface in OpenAPI 3.1.
 //!
 //! A test makes `openapi.json` from the declarations of the endpoints and from their types, and fails if the file
-//! differs. `TENURE_BLESS=1 cargo test --lib openapi` writes it. So a change of the interface shows in the diff, and
-//! the binary contains no generator.
+//! differs. `TENURE_BLESS=1 cargo test --workspace --lib openapi` writes it. So a change of the interface shows in the
+//! diff, and the binary contains no generator.
 
 #[cfg(test)]
 mod document;
