@@ -1,12 +1,14 @@
 //! Tests of `tenure map` with real lines, while nodes die.
 
+use std::fs::File;
 use std::io::Write as _;
 use std::process::{Output, Stdio};
 
+use api::types::NewTask;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{TestCluster, command, sized};
+use crate::support::{TestCluster, comes_true, command, shell, sized};
 
 /// Runs `map` with these lines on stdin. Meanwhile calls `meanwhile` with its process id.
 fn map(
@@ -131,4 +133,51 @@ fn an_interrupted_map_counts_and_takes_also_what_nobody_waits_for_yet() {
     assert_eq!(output.status.code(), Some(130), "{}", text(&output.stderr));
     assert!(text(&output.stderr).contains("stopped: 4 unfinished tasks were cancelled"), "{}", text(&output.stderr));
     cluster.until("nothing is left to do", || cluster.is_idle());
+}
+
+#[test]
+fn lines_run_on_the_needed_node_and_before_tasks_of_lower_priority() {
+    let mut cluster = TestCluster::with(|settings| settings.slots = 1);
+    let (ledger, node) = (cluster.ledger("order"), cluster.processes.label(1).to_owned());
+    let on_node = |script: &str| NewTask { needs: [("name".to_owned(), node.clone())].into(), ..shell(script) };
+    cluster.submit(on_node(&format!("{}; {}", ledger.append("first"), ledger.until_open())));
+    cluster.until("the only slot of the node is taken", || ledger.lines() == ["first"]);
+    let older = cluster.submit(on_node(&ledger.append("older")));
+    let args = ["--priority", "5", "--needs", &format!("name={node}"), "--", "sh", "-c", &ledger.append("$0"), "{}"];
+    let output = map(&mut cluster, &args, &numbers(2), |cluster, _| {
+        let pending = |place| cluster.status(place).and_then(|status| Some(status.tasks?.pending));
+        cluster.until("both lines wait, although other nodes are idle", || (0..3).all(|at| pending(at) == Some(3)));
+        ledger.open();
+    });
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    cluster.ended(&older);
+    assert_eq!(ledger.lines(), ["first", "line 0", "line 1", "older"]);
+}
+
+#[test]
+fn a_label_that_no_node_has_is_named_and_the_run_waits_for_it() {
+    let cluster = TestCluster::start();
+    let (input, notes) = (cluster.ledger("input"), cluster.ledger("notes"));
+    input.write("a");
+    let node = cluster.processes.http(0).to_string();
+    let mut child = command(&["map", "--node", &node, "--needs", "gpu=1", "--", "echo"], cluster.processes.folder())
+        .stdin(File::open(input.path()).unwrap())
+        .stderr(File::create(notes.path()).unwrap())
+        .spawn()
+        .unwrap();
+    let is_named = comes_true(|| notes.lines().iter().any(|note| note.contains("has the label gpu=1")));
+    let is_waiting = child.try_wait().unwrap().is_none();
+    child.kill().and_then(|()| child.wait()).unwrap();
+    assert!(is_named && is_waiting, "{:?}", notes.lines());
+}
+
+#[test]
+fn a_keep_that_is_too_short_is_raised_and_one_that_is_too_long_starts_no_line() {
+    let mut cluster = TestCluster::start();
+    let short = map(&mut cluster, &["--keep", "1ms", "--", "echo"], &numbers(2), |_, _| {});
+    assert_eq!(text(&short.stdout), "line 0\nline 1\n", "{}", text(&short.stderr));
+    assert!(text(&short.stderr).contains("--keep is raised to 120s"), "{}", text(&short.stderr));
+    let long = map(&mut cluster, &["--keep", "1000h", "--", "echo"], &numbers(2), |_, _| {});
+    let stderr = text(&long.stderr);
+    assert!(!long.status.success() && stderr.contains("30 days at most") && !stderr.contains("line 1"), "{stderr}");
 }
