@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use actors::store::backup::{Backup, BackupError, Decoder, Description, Piece};
 use actors::store::{self, RestoreError, StoreError};
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use cli::shell::exit::Exit;
@@ -85,7 +86,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut target = Target::new(file, output)?;
-    let mut download = frame.cluster()?.open("/v1/backup").await?;
+    let mut download = frame.cluster()?.open(&status::BACKUP.path(())).await?;
     let (mut decoder, mut description) = (Decoder::default(), None);
     while let Some(bytes) = download.next().await? {
         decoder.add(&bytes);

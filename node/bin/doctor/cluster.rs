@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use api::client::Cluster;
+use api::cluster::{roster, status};
 use api::diagnostic::Diagnostic;
-use api::types::{Member, Members, Part, Presence, Quota, RosterStatus, Seat};
+use api::types::{Member, Part, Presence, Quota, RosterStatus, Seat};
 use protocol::version::Version;
 
 use super::clock::{self, Ahead};
@@ -29,10 +30,10 @@ impl Seen {
     ///
     /// If no node answers.
     pub(super) async fn ask(client: &Cluster) -> Result<Self, Diagnostic> {
-        let answer: Members = client.get("/v1/members").await?;
+        let answer = client.fetch(status::MEMBERS.at(())).await?;
         let (roster, quota, nodes) = tokio::join!(
-            client.get::<RosterStatus>("/v1/roster"),
-            client.get::<Quota>("/v1/quota"),
+            client.fetch(roster::GET.at(())),
+            client.fetch(status::QUOTA.at(())),
             Nodes::ask(client, &answer.members),
         );
         Ok(Self { members: answer.members, roster: roster.ok(), quota: quota.ok(), nodes })

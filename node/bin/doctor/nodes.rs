@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
+use api::client::Cluster;
+use api::cluster::{monitoring, status};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Member, Presence, Status};
 use cli::cluster::node_facts::{address, epoch_age_s};
@@ -98,14 +99,14 @@ fn is_alive(member: &Member) -> bool {
 async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
     // This answer takes the node the least time, so it is the best one for the clock.
     let sent = actors::unix_ms();
-    let reply = client.send_to(address, Request::get("/")).await?;
+    let reply = client.send_to(address, monitoring::OVERVIEW.at(())).await?;
     let received = actors::unix_ms();
     let clock = reply.header("date").and_then(|date| Ahead::new(date, sent, received));
     let (status, metrics) = tokio::join!(
-        client.send_to(address, Request::get("/v1/status")),
-        client.send_to(address, Request::get("/metrics")),
+        client.send_to(address, status::STATUS.at(())),
+        client.send_to(address, monitoring::METRICS.at(())),
     );
-    let status = status?.json()?;
+    let status = status?.answer()?;
     // Without metrics, some checks are left out.
     let Ok(metrics) = metrics else { return Ok(Answer { status, clock, writes: None, epoch_age_s: None }) };
     let writes = Histogram::read(&String::from_utf8_lossy(&metrics.body));

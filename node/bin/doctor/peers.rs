@@ -4,7 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
+use api::client::Cluster;
+use api::cluster::monitoring;
 use api::diagnostic::Code;
 use futures_util::future::join_all;
 use tokio::net::{TcpStream, lookup_host};
@@ -68,7 +69,7 @@ async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> Peer {
 /// listen there.
 pub(super) async fn identify(address: &str, client: &Cluster) -> Peer {
     let client = Cluster::new([address.to_owned()]).timeout(client.patience());
-    match client.send_to(address, Request::get("/")).await {
+    match client.send_to(address, monitoring::OVERVIEW.at(())).await {
         Ok(reply) if reply.body.starts_with(HTTP_PORT.as_bytes()) => Peer::Http,
         Err(error) if error.message.contains(LINK_PORT) => Peer::Node,
         Err(error) if error.code == Code::Unauthorized || error.message.contains(HTTPS_PORT) => Peer::Http,

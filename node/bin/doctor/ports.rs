@@ -5,8 +5,9 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-use api::client::{Cluster, Request};
-use api::types::{Members, Status};
+use api::client::Cluster;
+use api::cluster::status;
+use api::types::Members;
 use tokio::net::lookup_host;
 
 use super::finding::{Finding, Level};
@@ -117,13 +118,13 @@ impl Answering {
 
 /// Returns the node that serves HTTP at this address, if there is one.
 async fn node(http: &str, client: &Cluster) -> Option<Answering> {
-    let status: Status = client.send_to(http, Request::get("/v1/status")).await.ok()?.json().ok()?;
+    let status = client.send_to(http, status::STATUS.at(())).await.ok()?.answer().ok()?;
     // Any JSON object is a status, because all of its fields may be missing.
     if status.node.is_empty() {
         return None;
     }
-    let members = client.send_to(http, Request::get("/v1/members")).await.ok();
-    let members = members.and_then(|members| members.json().ok()).unwrap_or_default();
+    let members = client.send_to(http, status::MEMBERS.at(())).await.ok();
+    let members = members.and_then(|members| members.answer().ok()).unwrap_or_default();
     let name = format!("node {} of cluster {}", status.label, status.cluster);
     Some(Answering { name, cluster: status.cluster, members })
 }

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Master, Status, millis};
 use cli::shell::context::Context;
@@ -157,7 +158,7 @@ async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
 async fn led(processes: &Processes) -> Option<Status> {
     for _ in 0..LOOKS {
         for place in 0..processes.len() {
-            let status: Option<Status> = processes.get(place, "/v1/status").await;
+            let status = processes.status(place).await;
             if status.as_ref().is_some_and(|status| status.master_is_fresh) {
                 return status;
             }
@@ -170,7 +171,7 @@ async fn led(processes: &Processes) -> Option<Status> {
 /// Returns the label and the epoch of the master, from the first node that hears one.
 async fn master(processes: &Processes) -> Option<(String, u64)> {
     for place in 0..processes.len() {
-        if let Some(master) = processes.get::<Master>(place, "/v1/master").await
+        if let Some(master) = processes.get::<Master>(place, &status::MASTER.path(())).await
             && master.master_is_fresh
         {
             return Some((master.master_label, master.epoch));

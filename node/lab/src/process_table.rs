@@ -1,6 +1,5 @@
 //! The nodes of a cluster of child processes, as one table.
 
-use api::types::Status;
 use cli::shell::output::{Output, Paint};
 
 use crate::processes::Processes;
@@ -9,8 +8,7 @@ use crate::processes::Processes;
 pub(crate) async fn table(processes: &mut Processes, output: &Output) -> (Vec<&'static str>, Vec<Vec<String>>) {
     let mut rows = Vec::with_capacity(processes.len());
     for place in 0..processes.len() {
-        let answer = processes.get(place, "/v1/status").await;
-        let status: Option<Status> = answer.and_then(|answer| serde_json::from_value(answer).ok());
+        let status = processes.status(place).await;
         let (role, state) = match &status {
             Some(status) if status.master.as_ref() == Some(&status.node) => {
                 (output.paint(Paint::Good, &format!("{} master", output.symbol("★"))), true)

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use api::client::Request;
+use api::access::join_tokens;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::{Document, JoinToken, WantedJoinToken, millis};
+use api::types::{WantedJoinToken, millis};
 
 use crate::access::secret::protect_stdout;
 use crate::shell::exit::Exit;
@@ -43,8 +43,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Role::Worker => "worker".to_owned(),
     };
     let wanted = WantedJoinToken { role, ttl_ms: millis(ttl) };
-    let reply = frame.cluster()?.send(Request::post("/v1/join-tokens").json(&wanted)).await?;
-    let token: Document<JoinToken> = reply.json()?;
+    let token = frame.cluster()?.call(join_tokens::CREATE.document(), (), &wanted).await?;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(token),
         Format::Name | Format::Table | Format::Wide => {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use api::client::{Cluster, Request, escape};
+use api::access::tokens;
+use api::client::Cluster;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::{CreatedToken, Document, NewToken, RevokedToken, Token, Tokens, millis};
-use axum::http::Method;
+use api::types::{NewToken, Token, millis};
 use protocol::access::ClientRole;
 use serde_json::json;
 
@@ -62,14 +62,13 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             create(NewToken { name, role: role.to_string(), prefix, ttl_ms }, &secret, frame).await?;
         }
         Verb::Ls { secret } => {
-            let all: Tokens<Document<Token>> = cluster(frame, &secret)?.get("/v1/tokens").await?;
+            let all = cluster(frame, &secret)?.fetch(tokens::LIST.rows().at(())).await?;
             let mut list = frame.output.list("tokens", &["TOKEN", "ROLE", "PREFIX", "EXPIRES"]);
             list.page(&all.tokens, |token| &token.name, |token| cells(token));
             list.end(json!({}));
         }
         Verb::Revoke { name, secret } => {
-            let request = Request::new(Method::DELETE, format!("/v1/tokens/{}", escape(&name)));
-            let revoked: Document<RevokedToken> = cluster(frame, &secret)?.send(request).await?.json()?;
+            let revoked = cluster(frame, &secret)?.fetch(tokens::REVOKE.document().at(&name)).await?;
             if frame.output.is_json() {
                 frame.output.json(revoked);
             } else {
@@ -85,7 +84,7 @@ async fn create(new: NewToken, secret: &SecretArgs, frame: &Frame) -> Result<(),
     let cluster = cluster(frame, secret)?;
     // If this fails, there must not be a token that no one has seen.
     protect_stdout()?;
-    let created: CreatedToken = cluster.send(Request::post("/v1/tokens").json(&new)).await?.json()?;
+    let created = cluster.call(tokens::CREATE, (), &new).await?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(created),
         Format::Table | Format::Wide | Format::Name => frame.output.line(&created.token),

@@ -7,9 +7,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use api::client::{Cluster, escape};
+use api::client::Cluster;
+use api::cluster::events;
 use api::diagnostic::Diagnostic;
-use api::types::{ClusterEvent, ClusterEvents, Document};
+use api::types::{ClusterEvent, ClusterEvents, Document, EventsQuery};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
@@ -53,8 +54,8 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Reads the next events. Waits for one if there are none yet.
     async fn page(&mut self, wait: Duration) -> Result<ClusterEvents<Document<ClusterEvent>>, Diagnostic> {
-        let path = format!("/v1/events?after={}&wait={}ms", escape(&self.after), wait.as_millis());
-        let page: ClusterEvents<Document<ClusterEvent>> = self.cluster.wait(path, wait).await?;
+        let query = EventsQuery { after: Some(self.after.clone()), wait: Some(wait), ..EventsQuery::default() };
+        let page = self.cluster.poll(events::LIST.rows().request((), &query), wait).await?;
         self.after.clone_from(&page.next);
         if page.missing_up_to.is_some() && page.missing_up_to != self.gap {
             self.gap.clone_from(&page.missing_up_to);

@@ -1,10 +1,9 @@
 //! `tenure quota`: shows or sets the memory that all kept data may take.
 
-use api::client::Request;
+use api::cluster::status;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::{Document, NewQuota, Quota};
-use axum::http::Method;
+use api::types::NewQuota;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -20,11 +19,10 @@ pub struct Args {
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let request = match args.size {
-        Some(quota_bytes) => Request::new(Method::PUT, "/v1/quota").json(&NewQuota { quota_bytes }).repeatable(),
-        None => Request::get("/v1/quota"),
+    let quota = match args.size {
+        Some(quota_bytes) => cluster.call(status::SET_QUOTA.document(), (), &NewQuota { quota_bytes }).await?,
+        None => cluster.fetch(status::QUOTA.document().at(())).await?,
     };
-    let quota: Document<Quota> = cluster.send(request).await?.json()?;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(quota),
         Format::Name => output.line(quota.quota_bytes.to_string()),

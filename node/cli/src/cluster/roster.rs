@@ -5,9 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::{Request, escape};
+use api::cluster::{roster, status};
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, RosterStatus, Seat, Status, TransferTarget, Transferred, WaitsFor, Without};
+use api::endpoint::{Endpoint, Name};
+use api::types::{RosterStatus, Seat, TransferTarget, WaitsFor, Without};
 use serde::Serialize;
 
 use crate::shell::exit::Exit;
@@ -56,15 +57,15 @@ pub struct Whom {
 pub async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         MasterVerb::Show => {
-            let status: Document<Status> = frame.cluster()?.get("/v1/status").await?;
+            let status = frame.cluster()?.fetch(status::STATUS.document().at(())).await?;
             let Some(master) = &status.master else {
                 return Err(Diagnostic::new(Code::NoQuorum, "no master is known"));
             };
             print_master(&status, master, &or_dash(status.master_label.as_ref()), status.epoch, frame);
         }
         MasterVerb::Transfer { to } => {
-            let request = Request::post("/v1/master/transfer").json(&TransferTarget { to }).waits(WAIT);
-            let answer: Document<Transferred> = frame.cluster()?.send(request).await?.json()?;
+            let request = roster::TRANSFER.document().request((), &TransferTarget { to });
+            let answer = frame.cluster()?.fetch(request.waits(WAIT)).await?;
             print_master(&answer, &answer.master, &answer.master_label, answer.epoch, frame);
         }
     }
@@ -83,23 +84,21 @@ fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, f
 
 pub async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        NodeVerb::Promote(Whom { node }) => change("promote", &node, frame).await,
-        NodeVerb::Demote(Whom { node }) => change("demote", &node, frame).await,
-        NodeVerb::Remove(Whom { node }) => change("remove", &node, frame).await,
+        NodeVerb::Promote(Whom { node }) => change(roster::PROMOTE, &node, frame).await,
+        NodeVerb::Demote(Whom { node }) => change(roster::DEMOTE, &node, frame).await,
+        NodeVerb::Remove(Whom { node }) => change(roster::REMOVE, &node, frame).await,
         NodeVerb::Found { without } => found(without, frame).await,
     }
 }
 
-async fn change(verb: &str, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn change(endpoint: Endpoint<Name, (), RosterStatus>, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    // Asking for the same change twice has the same effect as asking once.
-    let request = Request::post(format!("/v1/nodes/{}/{verb}", escape(node))).repeatable();
-    let mut roster: Document<RosterStatus> = cluster.send(request).await?.json()?;
+    let mut roster = cluster.fetch(endpoint.document().at(node)).await?;
     let number = roster.node.clone().unwrap_or_default();
     if let Some(Some(note)) = &roster.note {
         frame.output.note(note);
     }
-    let wants_vote = verb == "promote";
+    let wants_vote = endpoint.route.path == roster::PROMOTE.route.path;
     let begin = Instant::now();
     let patience = frame.timeout.unwrap_or(PATIENCE);
     let mut told = String::new();
@@ -122,7 +121,7 @@ async fn change(verb: &str, node: &str, frame: &Frame) -> Result<Exit, Diagnosti
         }
         tokio::time::sleep(POLL).await;
         // During a leadership transfer, the cluster does not answer for a moment.
-        match cluster.get("/v1/roster").await {
+        match cluster.fetch(roster::GET.document().at(())).await {
             Ok(answer) => roster = answer,
             Err(error) if error.is_retryable() => {}
             Err(error) => return Err(error),
@@ -146,12 +145,12 @@ async fn change(verb: &str, node: &str, frame: &Frame) -> Result<Exit, Diagnosti
 
 async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    cluster.send(Request::post("/v1/found").json(&Without { without }).repeatable()).await?;
+    cluster.call(roster::FOUND, (), &Without { without }).await?;
     let begin = Instant::now();
     let patience = frame.timeout.unwrap_or(PATIENCE);
     let mut told = String::new();
     loop {
-        let status: Status = cluster.get("/v1/status").await?;
+        let status = cluster.fetch(status::STATUS.at(())).await?;
         if status.cluster_id.bytes().any(|digit| digit != b'0') {
             frame.output.line(status.cluster_id);
             return Ok(Exit::OK);

@@ -5,9 +5,9 @@ mod watch;
 
 use std::time::{Duration, Instant};
 
-use api::client::Request;
+use api::cluster::{monitoring, roster, status};
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, Members, Part, RosterStatus, Secret, Status};
+use api::types::{Document, Part, Secret, Status};
 use protocol::version::Version;
 
 use crate::shell::exit::Exit;
@@ -41,7 +41,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 async fn status(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
-    frame.cluster()?.get("/v1/status").await
+    frame.cluster()?.fetch(status::STATUS.document().at(())).await
 }
 
 /// Returns the reason why this node cannot serve any request, if there is one. The status is shown in any case.
@@ -54,7 +54,7 @@ fn unled(status: &Status) -> Option<Diagnostic> {
 /// Prints how to add voters. A cluster with one voter works, but does not survive the loss of that voter.
 async fn hint_at_growth(cluster: &str, voter: &str, frame: &Frame) {
     let Ok(nodes) = frame.cluster() else { return };
-    let Ok(answer) = nodes.get::<Members>("/v1/members").await else { return };
+    let Ok(answer) = nodes.fetch(status::MEMBERS.at(())).await else { return };
     let voter = answer.members.iter().find(|member| member.node == voter);
     let (Some(voter), Format::Table | Format::Wide) = (voter, frame.output.format()) else { return };
     let link = or_dash(voter.link.as_ref());
@@ -75,7 +75,7 @@ async fn hint_at_growth(cluster: &str, voter: &str, frame: &Frame) {
 
 /// Returns the number of voters that the cluster wants in addition to the only one, if it wants any.
 async fn missing(frame: &Frame) -> Option<u8> {
-    let roster: RosterStatus = frame.cluster().ok()?.get("/v1/roster").await.ok()?;
+    let roster = frame.cluster().ok()?.fetch(roster::GET.at(())).await.ok()?;
     roster.target.checked_sub(1).filter(|missing| *missing > 0)
 }
 
@@ -104,7 +104,7 @@ async fn is_about_to_rise(status: &Status, frame: &Frame) -> bool {
         return false;
     }
     let Ok(cluster) = frame.cluster() else { return false };
-    let Ok(answer) = cluster.get::<Members>("/v1/members").await else { return false };
+    let Ok(answer) = cluster.fetch(status::MEMBERS.at(())).await else { return false };
     // Nodes without a session have not announced their release yet.
     answer.members.iter().all(|member| member.build.as_deref().is_none_or(|build| build == env!("CARGO_PKG_VERSION")))
 }
@@ -113,7 +113,7 @@ async fn wait_until_ready(begin: Instant, patience: Duration, frame: &Frame) -> 
     let cluster = frame.cluster()?.timeout(Duration::from_secs(1));
     let mut told = String::new();
     loop {
-        let Err(error) = cluster.send(Request::get("/readyz")).await else { return Ok(()) };
+        let Err(error) = cluster.send(monitoring::READY.at(())).await else { return Ok(()) };
         if begin.elapsed() >= patience {
             // A node that is not ready answers with one reason per line. If no node was reached, there is one cause
             // per address.

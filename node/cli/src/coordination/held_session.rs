@@ -15,12 +15,13 @@ use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
+use api::client::Cluster;
+use api::coordination::{rights, sessions};
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Claim, ClaimState, NewSession, OpenedSession, Session, millis};
-use axum::http::Method;
+use api::types::{ClaimQuery, ClaimState, NewSession, OpenedSession, millis};
 use nix::sys::signal::Signal;
 use protocol::client::{GuardPolicy, Validity};
+use protocol::state::RightId;
 use protocol::{Nanos, NodeId, SessionId};
 use sdk::os::process_watch::{Watched, be_watched};
 use tokio::signal::unix::{SignalKind, signal};
@@ -52,7 +53,7 @@ impl HeldSession {
         let ttl_ms = ttl.map(millis);
         let new = NewSession { ttl_ms, label: label.to_owned() };
         // If an answer is lost, the session that this try has opened owns nothing, and expires.
-        let opened: OpenedSession = cluster.post("/v1/sessions", &new).await?;
+        let opened = cluster.call(sessions::OPEN, (), &new).await?;
         let ttl = Duration::from_millis(opened.ttl_ms);
         let (told, until) = watch::channel(sent + Duration::from_millis(opened.valid_for_ms));
         let renewals = tokio::spawn(renew(cluster.clone(), opened.session.clone(), ttl, told));
@@ -72,7 +73,7 @@ impl HeldSession {
 
     /// Renews the session. Returns false if the cluster says that it has ended.
     pub(crate) async fn lives(&self) -> Result<bool, Diagnostic> {
-        let renewed = self.cluster.send(renewal(&self.id)).await;
+        let renewed = self.cluster.send(sessions::RENEW.at(&self.id)).await;
         match renewed {
             Ok(_) => Ok(true),
             Err(error) if error.code == Code::NoSession => Ok(false),
@@ -110,12 +111,10 @@ impl HeldSession {
     }
 
     /// Waits until the cluster says that a claim of the session has ended.
-    async fn taken(&self, place: &str) {
-        let request = format!("{place}?wait={}s&held-by={}", TURN.as_secs(), self.id);
-        let cluster = self.cluster.waiting(TURN);
+    async fn taken(&self, claim: (&RightId, &str)) {
+        let query = ClaimQuery { wait: Some(TURN), held_by: Some(self.id.clone()) };
         loop {
-            let reply = cluster.send(Request::get(request.as_str()).waits(TURN)).await;
-            match reply.and_then(|reply| reply.json::<Claim>()) {
+            match self.cluster.poll(rights::GET_CLAIM.request(claim, &query), TURN).await {
                 Ok(claim) if matches!(claim.state, ClaimState::Gone | ClaimState::Settled) => return,
                 // This answer does not say that the claim has ended.
                 Ok(_) => {}
@@ -127,7 +126,7 @@ impl HeldSession {
     /// Ends the session, and with it everything that it owns.
     pub(crate) async fn close(self) {
         self.renewals.abort();
-        let request = Request::new(Method::DELETE, format!("/v1/sessions/{}", self.id)).repeatable();
+        let request = sessions::END.at(&self.id).repeatable();
         // If this request is lost, the session expires.
         let _ = self.cluster.clone().timeout(GOODBYE).send(request).await;
     }
@@ -153,8 +152,7 @@ async fn renew(cluster: Cluster, session: String, ttl: Duration, until: watch::S
     loop {
         tokio::time::sleep(pause).await;
         let sent = actors::now();
-        let renewed = cluster.send(renewal(&session)).await.and_then(|reply| reply.json::<Session>());
-        match renewed {
+        match cluster.fetch(sessions::RENEW.at(&session)).await {
             // A session that has expired here is not continued: another client may have acted on its end.
             Ok(renewed) if *until.borrow() > actors::now() => {
                 let valid = Duration::from_millis(renewed.valid_for_ms.unwrap_or_default());
@@ -173,20 +171,16 @@ async fn renew(cluster: Cluster, session: String, ttl: Duration, until: watch::S
     }
 }
 
-fn renewal(session: &str) -> Request {
-    Request::new(Method::PUT, format!("/v1/sessions/{session}")).repeatable()
-}
-
-/// Runs a command as long as the session lives. If `place` names a claim, the claim must stand, too. Returns the exit
-/// code of the command.
+/// Runs a command as long as the session lives. With a right and the id of a claim, that claim must stand, too.
+/// Returns the exit code of the command.
 pub(crate) async fn supervise(
     session: &mut HeldSession,
-    place: Option<&str>,
+    claim: Option<(&RightId, &str)>,
     command: &[OsString],
     environment: &[Variable],
     grace: Duration,
 ) -> Result<Exit, Diagnostic> {
-    let lost = |why| lost(if place.is_some() { "right" } else { "session" }, why);
+    let lost = |why| lost(if claim.is_some() { "right" } else { "session" }, why);
     let mut signals = signals()?;
     let mut watched = session.watched.take();
     let right = (*session.until.borrow_and_update(), grace);
@@ -199,8 +193,8 @@ pub(crate) async fn supervise(
     let session = &*session;
     let mut until = session.until.clone();
     let mut taken = pin!(async {
-        match place {
-            Some(place) => session.taken(place).await,
+        match claim {
+            Some(claim) => session.taken(claim).await,
             None => std::future::pending().await,
         }
     });

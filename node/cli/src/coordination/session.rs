@@ -1,9 +1,8 @@
 //! `tenure session`: the sessions of clients, which own keys and rights.
 
-use api::client::{Request, escape, pages};
+use api::coordination::sessions;
 use api::diagnostic::Diagnostic;
-use api::types::{Document, EndedSession, Session};
-use axum::http::Method;
+use api::types::{Session, SessionsQuery};
 use serde_json::json;
 
 use crate::coordination::held_session::supervise;
@@ -48,8 +47,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Ls { after, limit } => list(after, limit, frame).await,
         Verb::Open { label, under } => open(&label, &under, frame).await,
         Verb::Kill { session } => {
-            let request = Request::new(Method::DELETE, format!("/v1/sessions/{}", escape(&session)));
-            let ended: Document<EndedSession> = frame.cluster()?.send(request).await?.json()?;
+            let ended = frame.cluster()?.fetch(sessions::END.document().at(&session)).await?;
             match frame.output.format() {
                 Format::Json | Format::Jsonl => frame.output.json(ended),
                 Format::Name => frame.output.line(session),
@@ -71,8 +69,11 @@ async fn open(label: &str, under: &Under, frame: &Frame) -> Result<Exit, Diagnos
 async fn list(after: Option<String>, limit: u32, frame: &Frame) -> Result<Exit, Diagnostic> {
     let columns = &["SESSION", "KIND", "LABEL", "TTL", "LEFT", "KEYS", "CLAIMS", "HOST"];
     let mut list = frame.output.list("sessions", columns);
-    let show = |page: Vec<Document<Session>>| list.page(&page, |session| &session.session, |session| row(session));
-    pages::each_page(&frame.cluster()?, "/v1/sessions?", after, limit, show).await?;
+    let cluster = frame.cluster()?;
+    let mut pages = cluster.pages(sessions::LIST.rows(), SessionsQuery { after, limit: None }, limit);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.sessions, |session| &session.session, |session| row(session));
+    }
     list.end(json!({}));
     Ok(Exit::OK)
 }

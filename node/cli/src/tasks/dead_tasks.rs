@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::{DroppedTasks, ReplayedTask, ReplayedTasks, WantedDeadTasks, millis};
+use api::tasks::{dead_tasks, task};
+use api::types::{DroppedTasks, ReplayedTask, WantedDeadTasks, millis};
 use protocol::TaskId;
 use serde_json::json;
 
@@ -85,7 +86,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Ls(Listed { state, kind, since, before, after, limit }) => {
             list(Filter { state, kind, since, before, after, limit, is_dead: true }, frame).await?;
         }
-        Verb::Show { task } => show(&frame.cluster()?.get(format!("/v1/tasks/{task}")).await?, &frame.output),
+        Verb::Show { task } => show(&frame.cluster()?.fetch(task::GET.document().at(&task)).await?, &frame.output),
         Verb::Replay(chosen) => replay(chosen, frame).await?,
         Verb::Drop(chosen) => drop_tasks(chosen, frame).await?,
     }
@@ -97,8 +98,7 @@ async fn replay(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE"]);
     for mut request in chosen.requests() {
         loop {
-            // Safe to repeat: each task is replayed once.
-            let part: ReplayedTasks = cluster.post("/v1/tasks:replay", &request).await?;
+            let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
             replays.page(&part.tasks, |task| &task.replay, row);
             let Some(next) = part.next else { break };
             request.after = Some(next);
@@ -118,8 +118,7 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
     let mut dropped = DroppedTasks::default();
     for mut request in chosen.requests() {
         loop {
-            // Safe to repeat: a second request removes only the rest.
-            let part: DroppedTasks = cluster.post("/v1/tasks:drop", &request).await?;
+            let part = cluster.call(dead_tasks::DROP, (), &request).await?;
             dropped.dropped += part.dropped;
             let Some(next) = part.next else { break };
             request.after = Some(next);

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::{Request, escape};
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, DrainedNode};
+use api::tasks::kinds;
+use api::types::{Document, DrainQuery, DrainedNode};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -14,17 +14,14 @@ use crate::shell::retry::PAUSE;
 /// Drains the worker of a node, and waits until it runs no more tasks.
 pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, begin) = (frame.cluster()?, Instant::now());
-    let path = format!("/v1/nodes/{}/drain", escape(node));
     let mut known: Option<Document<DrainedNode>> = None;
     loop {
         let left = frame.timeout.map_or(STEP, |timeout| timeout.saturating_sub(begin.elapsed()).min(STEP));
         // The first request does not wait, so that the user learns how many tasks run.
         let wait = if known.is_some() { left } else { Duration::ZERO };
-        // Draining twice has the same effect as once.
-        let request = Request::post(format!("{path}?wait={}ms", wait.as_millis())).repeatable().waits(wait);
-        match cluster.waiting(wait).send(request).await {
-            Ok(reply) => {
-                let drained: Document<DrainedNode> = reply.json()?;
+        let request = kinds::DRAIN_NODE.document().request(node, &DrainQuery { wait: Some(wait) });
+        match cluster.poll(request, wait).await {
+            Ok(drained) => {
                 if drained.running == 0 {
                     return Ok(show(&drained, frame));
                 }
@@ -51,9 +48,7 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
 
 /// Gives the worker of a node tasks again.
 pub(crate) async fn undrain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let request = Request::post(format!("/v1/nodes/{}/undrain", escape(node))).repeatable();
-    let undrained: Document<DrainedNode> = frame.cluster()?.send(request).await?.json()?;
-    Ok(show(&undrained, frame))
+    Ok(show(&frame.cluster()?.fetch(kinds::UNDRAIN_NODE.document().at(node)).await?, frame))
 }
 
 fn show(node: &Document<DrainedNode>, frame: &Frame) -> Exit {

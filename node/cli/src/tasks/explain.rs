@@ -1,7 +1,8 @@
 //! `tenure explain`: says why a task waits, and why it ran more than once.
 
 use api::diagnostic::Diagnostic;
-use api::types::{Document, ExplainedTask, Explanation};
+use api::tasks::task;
+use api::types::Explanation;
 use protocol::TaskId;
 
 use crate::shell::exit::Exit;
@@ -10,7 +11,7 @@ use crate::shell::output::{Format, Output, Paint};
 use crate::tasks::task::budget_in_words;
 
 pub async fn run(task: TaskId, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let explained: Document<ExplainedTask> = frame.cluster()?.get(format!("/v1/tasks/{task}/explain")).await?;
+    let explained = frame.cluster()?.fetch(task::EXPLAIN.document().at(&task)).await?;
     let (output, explanation) = (&frame.output, &explained.explanation);
     match output.format() {
         Format::Json | Format::Jsonl => output.json(&explained),

@@ -1,8 +1,9 @@
 //! `tenure kind`: lists the kinds of task, pauses and drains them.
 
-use api::client::{Cluster, Request, escape};
+use api::client::Cluster;
 use api::diagnostic::Diagnostic;
-use api::types::{ChangedKind, Document, Kind, Kinds};
+use api::tasks::kinds;
+use api::types::{Kind, PageQuery};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
@@ -34,15 +35,13 @@ pub enum Verb {
 
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    let (verb, kind) = match verb {
+    let (change, kind) = match verb {
         Verb::Ls => return list(&cluster, frame).await,
-        Verb::Pause { kind } => ("pause", kind),
-        Verb::Drain { kind } => ("drain", kind),
-        Verb::Resume { kind } => ("resume", kind),
+        Verb::Pause { kind } => (kinds::PAUSE, kind),
+        Verb::Drain { kind } => (kinds::DRAIN, kind),
+        Verb::Resume { kind } => (kinds::RESUME, kind),
     };
-    // A second request has no further effect.
-    let request = Request::post(format!("/v1/kinds/{}/{verb}", escape(&kind))).repeatable();
-    let changed: Document<ChangedKind> = cluster.send(request).await?.json()?;
+    let changed = cluster.fetch(change.document().at(&kind)).await?;
     let output = &frame.output;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(changed),
@@ -54,12 +53,9 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 async fn list(cluster: &Cluster, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut list = frame.output.list("kinds", &["KIND", "STATE", "PENDING", "RUNNING", "NODES"]);
-    let mut after = String::new();
-    loop {
-        let page: Kinds<Document<Kind>> = cluster.get(format!("/v1/kinds?after={}", escape(&after))).await?;
+    let mut pages = cluster.pages(kinds::LIST.rows(), PageQuery::default(), u32::MAX);
+    while let Some(page) = pages.next().await? {
         list.page(&page.kinds, |kind| &kind.kind, |kind| cells(kind));
-        let Some(next) = page.next else { break };
-        after = next;
     }
     list.end(json!({}));
     Ok(Exit::OK)

@@ -1,9 +1,9 @@
 //! `tenure limit`: how many tasks that name a limit run at once, and how many start in a time.
 
-use api::client::{Cluster, Request, escape};
+use api::client::Cluster;
 use api::diagnostic::Diagnostic;
-use api::types::{Document, Limit, Limits, NewLimit};
-use axum::http::Method;
+use api::tasks::limits;
+use api::types::{Limit, NewLimit, PageQuery};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
@@ -51,8 +51,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     match verb {
         Verb::Set(set) => {
-            let request = Request::new(Method::PUT, path(&set.name)).json(&set.limit()).repeatable();
-            let limit: Document<Limit> = cluster.send(request).await?.json()?;
+            let limit = cluster.call(limits::SET.document(), &set.name, &set.limit()).await?;
             if output.is_json() {
                 output.json(limit);
             } else {
@@ -61,7 +60,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         }
         Verb::Ls => list(&cluster, frame).await?,
         Verb::Rm { name } => {
-            let removed: Document<Limit> = cluster.send(Request::new(Method::DELETE, path(&name))).await?.json()?;
+            let removed = cluster.fetch(limits::REMOVE.document().at(&name)).await?;
             if output.is_json() {
                 output.json(removed);
             } else {
@@ -86,12 +85,9 @@ impl Set {
 
 async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
     let mut list = frame.output.list("limits", &["LIMIT", "AT ONCE", "RATE", "RUNNING", "WAITING"]);
-    let mut after = String::new();
-    loop {
-        let page: Limits<Document<Limit>> = cluster.get(format!("/v1/limits?after={}", escape(&after))).await?;
+    let mut pages = cluster.pages(limits::LIST.rows(), PageQuery::default(), u32::MAX);
+    while let Some(page) = pages.next().await? {
         list.page(&page.limits, |limit| &limit.name, |limit| cells(limit));
-        let Some(next) = page.next else { break };
-        after = next;
     }
     list.end(json!({}));
     Ok(())
@@ -121,10 +117,6 @@ fn rate(limit: &Limit) -> Option<String> {
         HOUR_MS => format!("{starts} per hour"),
         _ => format!("{starts} per {per_ms} ms"),
     })
-}
-
-fn path(name: &str) -> String {
-    format!("/v1/limits/{}", escape(name))
 }
 
 const SECOND_MS: u64 = 1_000;

@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
+use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
+use api::tasks::task::{CANCEL, SUBMIT};
 use api::types::{CancelTask, Delivery, Document, Encoding, NewTask, Recorded, millis};
 use jiff::Timestamp;
 use protocol::state::When;
@@ -122,9 +123,8 @@ async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exi
     };
     if let Some(id) = open {
         let reason = CancelTask { reason: "`tenure submit --wait` stopped waiting for it".to_owned() };
-        let request = Request::post(format!("/v1/tasks/{id}/cancel")).json(&reason).repeatable();
         // If this request fails, the nodes cancel the task when the session has ended.
-        let is_cancelled = cluster.timeout(GOODBYE).send(request).await.is_ok();
+        let is_cancelled = cluster.timeout(GOODBYE).call(CANCEL, &id, &reason).await.is_ok();
         if is_cancelled && !matches!(result, Ok(Exit::UNREAD)) {
             frame.output.note(format!("{id} was cancelled, because this program stopped waiting for it"));
         }
@@ -169,7 +169,7 @@ async fn finish(
 /// Submits a task. The once key is in the body, because a header can hold little more than ASCII. With the key, a
 /// repeated request cannot create two tasks.
 async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document<Recorded>, Diagnostic> {
-    cluster.post("/v1/tasks", task).await
+    cluster.fetch(SUBMIT.document().request((), task).repeatable()).await
 }
 
 /// Returns a new once key. It begins with the kind, so a token that may use the kind may use the key.

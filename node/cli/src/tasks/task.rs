@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::escape;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Task, TaskState, Tasks, millis};
+use api::tasks::task;
+use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Task, TaskQuery, TaskState, TasksQuery, millis};
 use protocol::TaskId;
 use sdk::handler::exec;
 use serde_json::json;
@@ -109,8 +109,7 @@ pub(crate) async fn end_of(id: TaskId, patience: &mut Patience, frame: &Frame) -
         let left = frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(patience.begin.elapsed()).min(SLICE));
         let cluster = cluster.clone().timeout(Duration::from_secs(10));
         let cluster = if patience.has_answered { cluster.patient() } else { cluster };
-        let path = format!("/v1/tasks/{id}?wait={}ms", left.as_millis());
-        let task: Document<Task> = cluster.wait(path, left).await?;
+        let task = cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(left) }), left).await?;
         patience.has_answered = true;
         if task.is_final {
             return Ok(task);
@@ -143,28 +142,15 @@ pub(crate) fn print_end(task: &Document<Task>, is_followed: bool, output: &Outpu
 
 pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let (conditions, is_oldest_first) = (filter.query(), filter.after.is_some());
-    let mut cursor = match (filter.before, filter.after) {
-        (Some(before), _) => format!("before={before}"),
-        (None, Some(after)) => format!("after={after}"),
-        (None, None) => "newest".to_owned(),
-    };
     let mut list = output.list("tasks", &["TASK", "KIND", "STATE", "ATTEMPTS", "DETAIL"]);
-    let (mut left, mut next) = (filter.limit, None);
-    // A node returns one page, and limits the time that it searches.
-    while left > 0 {
-        let dead = if filter.is_dead { "&dead" } else { "" };
-        let path = format!("/v1/tasks?{cursor}{dead}&limit={}{conditions}", left.min(PAGE));
-        let page: Tasks<Document<Task>> = cluster.get(path).await?;
-        left -= u32::try_from(page.tasks.len()).unwrap_or(left).min(left);
+    let (mut pages, mut next) = (cluster.pages(task::LIST.rows(), filter.query(), filter.limit), None);
+    while let Some(page) = pages.next().await? {
         list.page(&page.tasks, |task| &task.id, |task| row(task, output));
         next = page.next;
-        let Some(next) = &next else { break };
-        cursor = format!("{}={next}", if is_oldest_first { "after" } else { "before" });
     }
     list.end(json!({ "next": next }));
     if let (Some(next), Format::Table | Format::Wide) = (next, output.format()) {
-        let cursor = if is_oldest_first { "after" } else { "before" };
+        let cursor = if filter.after.is_some() { "after" } else { "before" };
         let verb = if filter.is_dead { "dead ls" } else { "ls" };
         output.note(format!("more: tenure task {verb} --{cursor} {next}{}", filter.words()));
     }
@@ -185,8 +171,7 @@ pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic
     let mut removed = PurgedTasks::default();
     // A node limits the time of one request.
     loop {
-        // Safe to repeat: a second request removes only the rest.
-        let part: PurgedTasks = match cluster.post("/v1/tasks:purge", &request).await {
+        let part = match cluster.call(task::PURGE, (), &request).await {
             Ok(part) => part,
             Err(error) if removed.purged == 0 => return Err(error),
             Err(error) => return Err(error.cause(format!("{} waiting tasks were removed before", removed.purged))),
@@ -220,29 +205,26 @@ fn row(task: &Task, output: &Output) -> Vec<String> {
 }
 
 impl Filter {
-    /// Returns the conditions as a part of a query.
-    fn query(&self) -> String {
-        let conditions = self.conditions().into_iter().flatten();
-        conditions.map(|(name, value)| format!("&{name}={}", escape(&value))).collect()
+    fn query(&self) -> TasksQuery {
+        let Self { since, before, after, is_dead: dead, .. } = *self;
+        let (state, kind, newest) = (self.states(), self.kind.clone(), before.or(after).is_none());
+        TasksQuery { after, before, newest, state, kind, since, dead, ..TasksQuery::default() }
     }
 
     /// Returns the flags that the user has set, for the command that shows the next page.
     fn words(&self) -> String {
-        let conditions = self.conditions().into_iter().flatten();
-        let mut words: String = conditions.map(|(name, value)| format!(" --{name} {}", quoted(&value))).collect();
+        let since = self.since.map(|since| format!("{}ms", since.as_millis()));
+        let conditions = [("state", self.states()), ("kind", self.kind.clone()), ("since", since)];
+        let flags = conditions.into_iter().filter_map(|(name, value)| Some(format!(" --{name} {}", quoted(&value?))));
+        let mut words: String = flags.collect();
         if self.limit != LIMIT {
             words.push_str(&format!(" --limit {}", self.limit));
         }
         words
     }
 
-    fn conditions(&self) -> [Option<(&'static str, String)>; 3] {
-        let since = self.since.map(|since| format!("{}ms", since.as_millis()));
-        [
-            (!self.state.is_empty()).then(|| ("state", self.state.join(","))),
-            self.kind.clone().map(|kind| ("kind", kind)),
-            since.map(|since| ("since", since)),
-        ]
+    fn states(&self) -> Option<String> {
+        (!self.state.is_empty()).then(|| self.state.join(","))
     }
 }
 
@@ -337,9 +319,6 @@ const SLICE: Duration = Duration::from_secs(20);
 /// Default number of tasks in a list.
 const LIMIT: u32 = 100;
 
-/// Number of tasks that a node returns in one answer.
-const PAGE: u32 = 1_000;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -365,6 +344,7 @@ mod tests {
             is_dead: false,
         };
         assert_eq!(filter.words(), r" --state failed,lost --kind 'it'\''s' --since 60000ms --limit 7");
-        assert_eq!(filter.query(), "&state=failed%2Clost&kind=it%27s&since=60000ms");
+        let request = task::LIST.request((), &filter.query());
+        assert_eq!(request.target(), "/v1/tasks?newest&state=failed,lost&kind=it%27s&since=60000ms");
     }
 }

@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
+use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, Task, encoded};
+use api::tasks::task;
+use api::types::{LogsQuery, Task, encoded};
 use protocol::TaskId;
 use serde_json::json;
 
@@ -33,7 +34,7 @@ pub struct Args {
 pub(crate) async fn run(Args { task, follow, attempt }: Args, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?;
     let output = &frame.output;
-    let known: Document<Task> = cluster.get(format!("/v1/tasks/{task}")).await?;
+    let known = cluster.fetch(task::GET.at(&task)).await?;
     // The cluster was there, so it is expected to come back.
     let reader = Reader { cluster: cluster.patient(), output, task, is_following: follow };
     let first = attempt.unwrap_or(known.attempts);
@@ -63,8 +64,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    async fn task(&self) -> Result<Document<Task>, Diagnostic> {
-        self.cluster.get(format!("/v1/tasks/{}", self.task)).await
+    async fn task(&self) -> Result<Task, Diagnostic> {
+        self.cluster.fetch(task::GET.at(&self.task)).await
     }
 
     /// Waits until this attempt has begun. Returns false if the task has ended without it.
@@ -84,11 +85,11 @@ impl Reader<'_> {
         let wait = if is_following { TURN } else { Duration::ZERO };
         let (mut offset, mut is_noted) = (0, false);
         loop {
-            let attempt = if number == 0 { String::new() } else { format!("&attempt={number}") };
-            let path = format!("/v1/tasks/{task}/logs?offset={offset}&wait={}ms{attempt}", wait.as_millis());
+            let attempt = (number > 0).then_some(number);
+            let query = LogsQuery { attempt, offset: Some(offset), wait: Some(wait), follow: false };
             // An unreachable node is given up soon, because another attempt may run elsewhere.
             let asked = cluster.clone().timeout(cluster.patience().min(PATIENCE)).waiting(wait);
-            let reply = match asked.send(Request::get(path).waits(wait)).await {
+            let reply = match asked.send(task::LOGS.request(&task, &query).waits(wait)).await {
                 Ok(reply) => reply,
                 Err(error) if is_following && (error.code == Code::NotFound || error.is_retryable()) => {
                     if !is_noted {

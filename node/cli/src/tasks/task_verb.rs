@@ -2,6 +2,7 @@
 
 use api::diagnostic::Diagnostic;
 use api::parse;
+use api::tasks::task;
 use api::types::CancelTask;
 use protocol::TaskId;
 
@@ -60,7 +61,7 @@ pub enum Verb {
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     match verb {
-        Verb::Get { task } => show(&frame.cluster()?.get(format!("/v1/tasks/{task}")).await?, output),
+        Verb::Get { task } => show(&frame.cluster()?.fetch(task::GET.document().at(&task)).await?, output),
         Verb::Ls(filter) => list(filter, frame).await?,
         Verb::Logs(args) => {
             return tokio::select! {
@@ -75,9 +76,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             };
         }
         Verb::Cancel { task, reason } => {
-            // Safe to repeat: a second request changes nothing.
-            let path = format!("/v1/tasks/{task}/cancel");
-            show(&frame.cluster()?.post(path, &CancelTask { reason }).await?, output);
+            show(&frame.cluster()?.call(task::CANCEL.document(), &task, &CancelTask { reason }).await?, output);
         }
         Verb::Purge(conditions) => purge(conditions, frame).await?,
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,

@@ -21,16 +21,16 @@ use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
 use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Endpoint, Input, Name};
 use api::parse;
+use api::tasks::workers;
 use api::types::{
-    AttemptProgress, ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewWorker, PollTasks,
-    PolledTask, PolledTasks, RecordedAttempt, RegisteredWorker, TaskProgress, WorkerHeartbeat, WorkerOrders, decoded,
-    encoded,
+    AttemptProgress, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewWorker, PollTasks, PolledTask,
+    PolledTasks, RecordedAttempt, RegisteredWorker, TaskProgress, WorkerHeartbeat, decoded, encoded,
 };
 use futures_util::FutureExt as _;
 use futures_util::future::{Fuse, FusedFuture as _};
 use sdk::handler::exec::{Program, ProgramReports};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::NamedTempFile;
 use tokio::task::JoinSet;
@@ -121,7 +121,8 @@ async fn exec(ExecArgs { kind, slots, ttl, command }: ExecArgs, frame: &Frame) -
 struct Link {
     cluster: Cluster,
     node: String,
-    path: String,
+    /// The id of the registration.
+    worker: String,
     ttl: Duration,
     output: Output,
 }
@@ -129,33 +130,29 @@ struct Link {
 impl Link {
     async fn open(cluster: &Cluster, new: &NewWorker, output: &Output) -> Result<Self, Diagnostic> {
         // If the answer is lost, the node removes the silent worker after its time to live.
-        let reply = cluster.send(Request::post("/v1/workers").json(new).repeatable()).await?;
-        let RegisteredWorker { worker, ttl_ms, .. } = reply.json()?;
-        let (path, ttl) = (format!("/v1/workers/{worker}"), Duration::from_millis(ttl_ms));
-        Ok(Self { cluster: cluster.clone(), node: reply.node, path, ttl, output: output.clone() })
+        let reply = cluster.send(workers::REGISTER.request((), new)).await?;
+        let RegisteredWorker { worker, ttl_ms, .. } = reply.answer()?;
+        let ttl = Duration::from_millis(ttl_ms);
+        Ok(Self { cluster: cluster.clone(), node: reply.node, worker, ttl, output: output.clone() })
+    }
+
+    /// Calls an endpoint for this worker.
+    async fn ask<I: Input, A: DeserializeOwned>(
+        &self,
+        endpoint: Endpoint<Name, I, A>,
+        input: &I::Sent,
+    ) -> Result<A, Diagnostic> {
+        self.send(endpoint.request(&self.worker, input), Duration::ZERO).await
     }
 
     /// Sends a request whose good answer may take as long as `wait`.
-    async fn ask<T: DeserializeOwned>(
-        &self,
-        verb: &str,
-        body: &impl Serialize,
-        wait: Duration,
-    ) -> Result<T, Diagnostic> {
-        self.send(self.request(verb, body), wait).await
-    }
-
-    fn request(&self, verb: &str, body: &impl Serialize) -> Request {
-        Request::post(format!("{}/{verb}", self.path)).json(body).repeatable()
-    }
-
-    async fn send<T: DeserializeOwned>(&self, request: Request, wait: Duration) -> Result<T, Diagnostic> {
-        self.cluster.waiting(wait).send_to(&self.node, request.waits(wait)).await?.json()
+    async fn send<A: DeserializeOwned>(&self, request: Request<A>, wait: Duration) -> Result<A, Diagnostic> {
+        self.cluster.waiting(wait).send_to(&self.node, request.waits(wait)).await?.answer()
     }
 
     /// Sends a report again until it has an answer, at most for as long as this process may be silent.
-    async fn deliver(&self, verb: &str, report: &impl Serialize) -> Result<(), Diagnostic> {
-        let send = || retrying(self.ttl, || self.ask::<RecordedAttempt>(verb, report, Duration::ZERO));
+    async fn deliver(&self, report: Request<RecordedAttempt>) -> Result<(), Diagnostic> {
+        let send = || retrying(self.ttl, || self.send(report.clone(), Duration::ZERO));
         // An answer of a proxy has this code. It may pass, as 502 does.
         for doubled in 0..PROXY_RETRIES {
             match send().await {
@@ -169,8 +166,8 @@ impl Link {
     /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason.
     async fn report(&self, ended: Result<CompleteAttempt, FailAttempt>) -> Result<(), Diagnostic> {
         let sent = match &ended {
-            Ok(result) => self.deliver("complete", result).await,
-            Err(failure) => self.deliver("fail", failure).await,
+            Ok(result) => self.deliver(workers::COMPLETE.request(&self.worker, result)).await,
+            Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure)).await,
         };
         let error = match sent {
             Err(error) if error.code != Code::Fenced => error,
@@ -190,7 +187,7 @@ impl Link {
             Err(failure) => FailAttempt { output: String::new(), output_encoding: None, ..failure },
         };
         let message = failure.message.chars().take(MESSAGE_MAX).collect();
-        self.deliver("fail", &FailAttempt { message, ..failure }).await.and(Err(error))
+        self.deliver(workers::FAIL.request(&self.worker, &FailAttempt { message, ..failure })).await.and(Err(error))
     }
 }
 
@@ -337,7 +334,7 @@ impl Worker {
 
     /// Tells the node to send no more attempts. No heartbeat is sent meanwhile, so this must not take long.
     async fn drain(&self) {
-        let drain = self.link.ask::<ChangedWorker>("drain", &(), Duration::ZERO);
+        let drain = self.link.ask(workers::DRAIN, &());
         let _ = tokio::time::timeout(self.link.ttl / 4, drain).await;
     }
 
@@ -366,8 +363,7 @@ impl Worker {
 
     /// Tells the node that this worker is gone. Otherwise, the node notices it later.
     async fn leave(&self) {
-        let request = Request::new(axum::http::Method::DELETE, self.link.path.clone());
-        let _ = self.link.cluster.send_to(&self.link.node, request).await;
+        let _ = self.link.ask(workers::REMOVE, &()).await;
     }
 }
 
@@ -375,7 +371,7 @@ impl Worker {
 async fn poll(link: Arc<Link>, held: Vec<u64>, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
     let (wait, max) = (link.ttl / 2, u32::try_from(slots - held.len().min(slots)).ok());
     let wait_ms = u64::try_from(wait.as_millis()).ok();
-    let request = link.request("poll", &PollTasks { max, wait_ms, held: Some(held) });
+    let request = workers::POLL.request(&link.worker, &PollTasks { max, wait_ms, held: Some(held) });
     link.send(request.header("idempotency-key", &key.to_string()), wait).await
 }
 
@@ -389,7 +385,7 @@ async fn keep(link: Arc<Link>, running: Running) {
         let body = WorkerHeartbeat { held, wait_ms, progress: running.progress() };
         // A node that does not answer is given up in time, because it then gives the attempts to others.
         let left = link.ttl.saturating_sub(heard.elapsed());
-        match tokio::time::timeout(left, link.ask::<WorkerOrders>("heartbeat", &body, wait)).await {
+        match tokio::time::timeout(left, link.send(workers::HEARTBEAT.request(&link.worker, &body), wait)).await {
             Ok(Ok(orders)) => {
                 heard = asked;
                 let running = running.lock();
@@ -462,7 +458,7 @@ async fn send_output(link: &Link, fence: u64, reports: &ProgramReports) {
         if !bytes.is_empty() {
             let (output, output_encoding) = encoded(&bytes);
             let new = NewOutput { fence, offset: Some(offset), output: output.unwrap_or_default(), output_encoding };
-            match link.ask::<ChangedWorker>("log", &new, Duration::ZERO).await {
+            match link.ask(workers::LOG, &new).await {
                 Ok(_) => position = offset + bytes.len() as u64,
                 Err(error) if error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
                 // The node does not know the attempt any more, or is of an older release.
@@ -506,7 +502,7 @@ async fn save(link: &Link, fence: u64, path: &Path, known: &mut Vec<u8>) {
     }
     let (checkpoint, checkpoint_encoding) = encoded(&written);
     let new = NewCheckpoint { fence, checkpoint: checkpoint.unwrap_or_default(), checkpoint_encoding };
-    if link.ask::<ChangedWorker>("checkpoint", &new, Duration::ZERO).await.is_ok() {
+    if link.ask(workers::CHECKPOINT, &new).await.is_ok() {
         *known = written;
     }
 }

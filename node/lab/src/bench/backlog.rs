@@ -20,8 +20,10 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::Status;
+use api::tasks::task;
+use api::types::{Status, TasksQuery};
 use cli::shell::output::{Output, ms};
 use protocol::state::TaskSpec;
 use protocol::version::Version;
@@ -127,7 +129,7 @@ async fn until(rig: &Rig, place: usize, is_met: impl Fn(&Status) -> bool, otherw
     let processes = rig.own()?;
     let begin = Instant::now();
     while begin.elapsed() < PATIENCE {
-        if processes.get::<Status>(place, "/v1/status").await.is_some_and(|status| is_met(&status)) {
+        if processes.status(place).await.is_some_and(|status| is_met(&status)) {
             return Ok(());
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -173,22 +175,28 @@ async fn submit(client: &Client, count: u32) -> Result<f64, Error> {
 /// Measures requests, and tasks that run, one after the other.
 async fn answers(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let cluster = Cluster::new(rig.own()?.https());
-    let mut figures = Vec::from(request(&cluster, "backlog.status", "/v1/status", length).await?);
-    figures.extend(request(&cluster, "backlog.list", "/v1/tasks?newest&limit=100", length).await?);
+    let mut figures = Vec::from(request(&cluster, "backlog.status", status::STATUS.at(()), length).await?);
+    let newest = TasksQuery { newest: true, limit: Some(100), ..TasksQuery::default() };
+    figures.extend(request(&cluster, "backlog.list", task::LIST.request((), &newest), length).await?);
     let load = Load { name: "backlog.run_one", width: 1, length };
     figures.extend(load.run(rig, |_| run_one(&rig.client)).await?);
     Ok(figures)
 }
 
 /// Reads a path again and again, until the time is over.
-async fn request(cluster: &Cluster, name: &str, path: &str, length: Duration) -> Result<[Figure; 2], Diagnostic> {
+async fn request<A: Clone>(
+    cluster: &Cluster,
+    name: &str,
+    request: Request<A>,
+    length: Duration,
+) -> Result<[Figure; 2], Diagnostic> {
     // The first request opens the connection, so it is not counted.
-    cluster.send(Request::get(path)).await?;
+    cluster.send(request.clone()).await?;
     let mut latencies = Latencies::new();
     let begin = Instant::now();
     while begin.elapsed() < length {
         let at = Instant::now();
-        cluster.send(Request::get(path)).await?;
+        cluster.send(request.clone()).await?;
         latencies.add(at.elapsed());
     }
     Ok(latencies.figures(name))

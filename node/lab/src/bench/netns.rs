@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Role, Status};
+use api::types::Role;
 use cli::shell::exit::Exit;
 use cli::shell::output::{Output, ms};
 use cli::shell::signals::interrupted;
@@ -349,7 +349,7 @@ impl Stage {
         while begin.elapsed() < PATIENCE {
             let mut found = None;
             for place in 0..processes.len() {
-                let Some(status) = processes.get::<Status>(place, "/v1/status").await else { continue };
+                let Some(status) = processes.status(place).await else { continue };
                 if status.role == Role::Leader && found.is_none_or(|(_, highest)| status.epoch > highest) {
                     found = Some((place, status.epoch));
                 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::client::Cluster;
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Members, Role, Status};
+use api::types::Role;
 use protocol::Profile;
 use sdk::client::Client;
 use sdk::remote::ClientSettings;
@@ -74,8 +75,8 @@ impl Rig {
 
     /// Connects to the cluster with these HTTP addresses.
     pub(super) async fn find(cluster: &Cluster) -> Result<Self, Diagnostic> {
-        let status: Status = cluster.get("/v1/status").await?;
-        let answer: Members = cluster.get("/v1/members").await?;
+        let status = cluster.fetch(status::STATUS.at(())).await?;
+        let answer = cluster.fetch(status::MEMBERS.at(())).await?;
         let links: Vec<SocketAddr> =
             answer.members.iter().filter_map(|member| member.link.as_ref()?.parse().ok()).collect();
         Ok(Self { client: connect(&status.cluster, links, false).await?, processes: None })
@@ -87,7 +88,7 @@ impl Rig {
         let begin = Instant::now();
         while begin.elapsed() < PATIENCE {
             for place in 0..processes.len() {
-                if let Some(status) = processes.get::<Status>(place, "/v1/status").await
+                if let Some(status) = processes.status(place).await
                     && status.role == Role::Leader
                     && status.master_is_fresh
                 {
@@ -102,7 +103,7 @@ impl Rig {
     /// Returns the id of a node.
     pub(super) async fn node(&self, place: usize) -> Result<String, Diagnostic> {
         let processes = self.own()?;
-        let status: Option<Status> = processes.get(place, "/v1/status").await;
+        let status = processes.status(place).await;
         let silent = || Diagnostic::new(Code::Unreachable, format!("{} does not answer", processes.label(place)));
         status.map(|status| status.node).ok_or_else(silent)
     }

@@ -24,7 +24,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
-use api::types::Status;
 use cli::shell::output::Output;
 use futures_util::future::join_all;
 use security::{Files, Keyring, Seal};
@@ -154,7 +153,7 @@ async fn rejoin(rig: &mut Rig, nodes: &[SocketAddr]) -> Result<Duration, Diagnos
 }
 
 async fn epoch(rig: &Rig) -> Result<u64, Diagnostic> {
-    let status: Option<Status> = rig.own()?.get(rig.master().await?, "/v1/status").await;
+    let status = rig.own()?.status(rig.master().await?).await;
     status.map(|status| status.epoch).ok_or_else(|| failed("the master does not answer"))
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use api::client::Cluster;
+use api::cluster::status;
 use api::diagnostic::Diagnostic;
 use api::types::{Status, TaskEventKind};
 use render::{FRAMES, golden};
@@ -68,7 +69,7 @@ pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, Drawn>) -
 async fn counted(cluster: &Cluster) -> Result<Option<u64>, Diagnostic> {
     let begin = Instant::now();
     loop {
-        let status: Status = cluster.get("/v1/status").await?;
+        let status = cluster.fetch(status::STATUS.at(())).await?;
         let counted = status.tasks.map(|tasks| tasks.results_recorded);
         if counted >= Some(FRAMES.into()) || begin.elapsed() > PATIENCE {
             return Ok(counted);
@@ -101,7 +102,7 @@ pub(super) async fn states(processes: &Processes) -> Check {
     let begin = Instant::now();
     let mut text = "the nodes were never seen at the same log index, so their states could not be compared".to_owned();
     while begin.elapsed() < PATIENCE {
-        let asked = (0..processes.len()).map(|place| processes.get::<Status>(place, "/v1/status"));
+        let asked = (0..processes.len()).map(|place| processes.status(place));
         let statuses = futures_util::future::join_all(asked).await;
         let Some(statuses) = statuses.into_iter().collect::<Option<Vec<Status>>>() else {
             text = "not every node answers".into();

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{NewTask, NewTasks, RecordedTasks, Task, TaskEvent, TaskState};
+use api::tasks::task;
+use api::types::{NewTask, NewTasks, Task, TaskEvent, TaskState};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use render::{FRAMES, Frame, KIND, picture};
 use tokio::sync::{mpsc, watch};
@@ -57,7 +58,7 @@ impl Job {
             ..NewTask::new(KIND, frame)
         };
         let tasks = NewTasks { tasks: frames.iter().map(task).collect() };
-        let recorded: RecordedTasks = self.cluster.post("/v1/tasks:batch", &tasks).await?;
+        let recorded = self.cluster.fetch(task::SUBMIT_BATCH.request((), &tasks).repeatable()).await?;
         if recorded.tasks.len() != frames.len() {
             let message = format!("{} tasks were recorded for {} frames", recorded.tasks.len(), frames.len());
             return Err(Diagnostic::new(Code::Internal, message));
@@ -116,8 +117,7 @@ async fn wait(cluster: &Cluster, frame: u32, task: String) -> std::result::Resul
 
 /// Returns the history of a task, oldest event first.
 pub(super) async fn history(cluster: &Cluster, task: &str) -> std::result::Result<Vec<TaskEvent>, Diagnostic> {
-    let view: Task = cluster.get(format!("/v1/tasks/{task}")).await?;
-    Ok(view.history)
+    Ok(cluster.fetch(task::GET.at(task)).await?.history)
 }
 
 /// Returns the tasks of this set that a node runs at the moment.
@@ -126,7 +126,7 @@ pub(super) async fn held(
     tasks: &BTreeSet<String>,
     node: &str,
 ) -> std::result::Result<Vec<String>, Diagnostic> {
-    let views = tasks.iter().map(|task| cluster.get::<Task>(format!("/v1/tasks/{task}")));
+    let views = tasks.iter().map(|task| cluster.fetch(task::GET.at(task)));
     let views = futures_util::future::try_join_all(views).await?;
     let is_held = |view: &Task| view.state == TaskState::Assigned && view.node.as_deref() == Some(node);
     Ok(tasks.iter().zip(views).filter(|(_, view)| is_held(view)).map(|(task, _)| task.clone()).collect())

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use api::cluster::status;
 use api::types::{Role, Status};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -54,7 +55,7 @@ impl Watch {
             let (seen, sender) = (seen.clone(), sender.clone());
             askers.spawn(async move {
                 loop {
-                    if let Some(status) = ask::<Status>(http, "/v1/status").await {
+                    if let Some(status) = ask::<Status>(http, &status::STATUS.path(())).await {
                         note(place, &status, &seen, &sender);
                     }
                     tokio::time::sleep(EVERY).await;

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::Status;
 use child::Child;
@@ -245,7 +246,7 @@ impl Processes {
         let begin = Instant::now();
         for place in 0..self.nodes.len() {
             let is_older = |status: Status| status.version.is_some_and(|version| version < Version::NEWEST.0);
-            while self.get(place, "/v1/status").await.is_some_and(is_older) {
+            while self.status(place).await.is_some_and(is_older) {
                 if begin.elapsed() >= patience {
                     return false;
                 }
@@ -280,6 +281,11 @@ impl Processes {
     /// Returns the answer of exactly this node to `GET path`, if the status is 200 and the body is the JSON of a `T`.
     pub async fn get<T: DeserializeOwned>(&self, place: usize, path: &str) -> Option<T> {
         ask(self.nodes[place].http, path).await
+    }
+
+    /// Returns the status of exactly this node, if it answers.
+    pub async fn status(&self, place: usize) -> Option<Status> {
+        self.get(place, &status::STATUS.path(())).await
     }
 
     /// Starts a node, or restarts it with the data that it has left.

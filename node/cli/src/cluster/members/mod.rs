@@ -2,8 +2,9 @@
 
 mod watch;
 
+use api::cluster::status;
 use api::diagnostic::Diagnostic;
-use api::types::{Document, Failing, Member, Members, Part, Presence};
+use api::types::{Document, Failing, Member, Part, Presence};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -21,7 +22,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.watch {
         return watch::run(frame).await;
     }
-    let answer: Document<Members<Document<Member>>> = frame.cluster()?.get("/v1/members").await?;
+    let answer = frame.cluster()?.fetch(status::MEMBERS.rows().document().at(())).await?;
     match frame.output.format() {
         Format::Json => frame.output.json(answer),
         _ => show(&answer.members, &frame.output),

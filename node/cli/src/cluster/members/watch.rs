@@ -14,8 +14,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use api::client::Cluster;
+use api::cluster::status;
 use api::diagnostic::Diagnostic;
-use api::types::{Document, Member, Members, Part, Presence};
+use api::types::{Document, Member, Part, Presence};
 use serde::Serialize;
 use serde_json::json;
 
@@ -56,8 +57,7 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
 }
 
 async fn list(cluster: &Cluster) -> Result<Vec<Document<Member>>, Diagnostic> {
-    let answer: Members<Document<Member>> = cluster.get("/v1/members").await?;
-    Ok(answer.members)
+    Ok(cluster.fetch(status::MEMBERS.rows().at(())).await?.members)
 }
 
 /// A change of one member, named like the library's `MemberEvent`.

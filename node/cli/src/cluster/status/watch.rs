@@ -8,8 +8,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, Status};
+use api::types::Status;
 
 use super::lines;
 use crate::shell::exit::Exit;
@@ -33,7 +34,7 @@ async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
     let is_in_place = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
     let (mut shown, mut last) = (0, None);
     loop {
-        let document: Document<Status> = cluster.get("/v1/status").await?;
+        let document = cluster.fetch(status::STATUS.document().at(())).await?;
         // Nodes that have answered once may come back.
         cluster = cluster.patient();
         let status: &Status = &document;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::ExplainedTask;
+use api::tasks::task;
 use protocol::TaskId;
 use snapshot::{Answers, Snapshot, epoch_age};
 use tokio::signal::unix::{SignalKind, signal};
@@ -129,7 +129,7 @@ async fn follow(mut cluster: Cluster, news: mpsc::Sender<News>) -> Infallible {
 }
 
 async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc::Sender<News>) {
-    let lines = match cluster.get::<ExplainedTask>(format!("/v1/tasks/{task}/explain")).await {
+    let lines = match cluster.fetch(task::EXPLAIN.at(&task)).await {
         Ok(explained) => explain::lines(&explained.explanation, &output),
         Err(error) => vec![error.message],
     };

@@ -8,8 +8,10 @@
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
+use api::cluster::{monitoring, status};
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Kind, Kinds, Limit, Limits, Member, Members, Presence, Status, Task, Tasks};
+use api::tasks::{kinds, limits, task};
+use api::types::{Kind, Kinds, Limit, Limits, Member, Members, PageQuery, Presence, Status, Task, Tasks, TasksQuery};
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -48,13 +50,14 @@ impl Answers {
     /// Asks the cluster.
     pub(super) async fn read(cluster: &Cluster) -> Result<Self, Diagnostic> {
         let reader = &cluster.clone().stale(true).timeout(PART_PATIENCE);
-        let running = format!("/v1/tasks?state=assigned&limit={RUNNING_MAX}");
+        let page = PageQuery { after: None, limit: Some(1_000) };
+        let running = TasksQuery { state: Some("assigned".into()), limit: Some(RUNNING_MAX), ..TasksQuery::default() };
         let (status, members, kinds, limits, running) = tokio::join!(
-            cluster.send(Request::get("/v1/status")),
-            part(reader, "/v1/members"),
-            part(reader, "/v1/kinds?limit=1000"),
-            part(reader, "/v1/limits?limit=1000"),
-            part(reader, &running),
+            cluster.send(status::STATUS.at(())),
+            part(reader, status::MEMBERS.at(())),
+            part(reader, kinds::LIST.request((), &page)),
+            part(reader, limits::LIST.request((), &page)),
+            part(reader, task::LIST.request((), &running)),
         );
         let status = status?;
         Ok(Self { status: status.json()?, node: status.node, members, kinds, limits, running })
@@ -106,15 +109,15 @@ fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
 pub(super) async fn epoch_age(cluster: &Cluster, epoch: u64) -> Option<Duration> {
     let reader = &cluster.clone().timeout(PART_PATIENCE);
     let nodes = reader.nodes().iter().take(ASKED_MAX);
-    let answers = join_all(nodes.map(|node| reader.send_to(node, Request::get("/metrics")))).await;
+    let answers = join_all(nodes.map(|node| reader.send_to(node, monitoring::METRICS.at(())))).await;
     let own = format!("tenure_epoch {epoch}");
     let is_current = |text: &str| text.lines().any(|line| line == own);
     let current = answers.iter().flatten().filter(|reply| is_current(&String::from_utf8_lossy(&reply.body)));
     current.filter_map(epoch_age_s).max().map(|age_s| Duration::from_secs(u64::try_from(age_s).unwrap_or_default()))
 }
 
-async fn part(cluster: &Cluster, path: &str) -> Value {
-    cluster.get(path).await.unwrap_or_default()
+async fn part<A>(cluster: &Cluster, request: Request<A>) -> Value {
+    cluster.send(request).await.and_then(|reply| reply.json()).unwrap_or_default()
 }
 
 /// An answer that is missing looks like one without rows.

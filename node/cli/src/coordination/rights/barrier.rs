@@ -3,9 +3,10 @@
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::NewClaim;
+use protocol::state::{RightId, RightKind};
 use tokio::time::Instant;
 
-use super::claim::{FOREVER, granted, myself, path};
+use super::claim::{FOREVER, granted, myself};
 use crate::coordination::held_session::HeldSession;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -26,8 +27,14 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let session = HeldSession::open(&cluster, None, "barrier").await?;
     let claim = NewClaim { parties: Some(args.parties), value: myself(), ..NewClaim::default() };
     let patience = frame.timeout.unwrap_or(FOREVER);
-    let passed =
-        granted(&cluster, &session, &path("barriers", &args.name), claim, Instant::now() + patience.min(FOREVER)).await;
+    let passed = granted(
+        &cluster,
+        &session,
+        &RightId::new(RightKind::Barrier, args.name.as_str()),
+        claim,
+        Instant::now() + patience.min(FOREVER),
+    )
+    .await;
     session.close().await;
     let passed = passed.map_err(|error| match (error.code, frame.timeout) {
         (Code::Held, Some(timeout)) => {

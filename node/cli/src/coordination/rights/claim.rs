@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use api::client::{Cluster, Request, escape};
+use api::client::Cluster;
+use api::coordination::rights;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Claim, ClaimState, Document, NewClaim};
+use api::types::{Claim, ClaimQuery, ClaimState, Document, NewClaim};
+use protocol::state::RightId;
 use tokio::time::Instant;
 
 use crate::coordination::held_session::HeldSession;
@@ -13,13 +15,12 @@ use crate::coordination::held_session::HeldSession;
 pub(super) async fn granted(
     cluster: &Cluster,
     session: &HeldSession,
-    path: &str,
+    right: &RightId,
     claim: NewClaim,
     end: Instant,
 ) -> Result<Document<Claim>, Diagnostic> {
     let claim = NewClaim { session: session.id().to_owned(), stay: Instant::now() < end, ..claim };
-    let mut claim: Document<Claim> = cluster.send(Request::post(path).json(&claim)).await?.json()?;
-    let place = format!("{path}/claims/{}", claim.claim);
+    let mut claim = cluster.call(rights::CLAIM.document(), right, &claim).await?;
     let mut unanswered = None;
     while claim.state == ClaimState::Waiting {
         let left = end.saturating_duration_since(Instant::now());
@@ -27,14 +28,14 @@ pub(super) async fn granted(
             return Err(unanswered.unwrap_or_else(|| Diagnostic::new(Code::Held, "another client holds the right")));
         }
         let turn = left.min(TURN);
-        let request = Request::get(format!("{place}?wait={}ms", turn.as_millis())).waits(turn);
-        let cluster = cluster.waiting(turn);
+        let query = ClaimQuery { wait: Some(turn), held_by: None };
+        let request = rights::GET_CLAIM.document().request((right, &claim.claim), &query);
         let reply = tokio::select! {
-            reply = cluster.send(request) => reply,
+            reply = cluster.poll(request, turn) => reply,
             () = session.lost() => return Err(out_of_line(session, unanswered)),
         };
         match reply {
-            Ok(reply) => (claim, unanswered) = (reply.json()?, None),
+            Ok(current) => (claim, unanswered) = (current, None),
             // The claim keeps its place in line as long as its session lives.
             Err(error) if error.code.is_retryable() => {
                 unanswered = Some(error);
@@ -61,14 +62,9 @@ fn out_of_line(session: &HeldSession, unanswered: Option<Diagnostic>) -> Diagnos
     })
 }
 
-pub(super) fn path(kind: &str, name: &str) -> String {
-    format!("/v1/{kind}/{}", escape(name))
-}
-
 /// Returns the value that is shown beside a claim: the host name and the id of this process.
 pub(super) fn myself() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    format!("{}:{}", host.trim(), std::process::id())
+    format!("{}:{}", platform::host_name().unwrap_or_default(), std::process::id())
 }
 
 /// A wait without a practical limit.

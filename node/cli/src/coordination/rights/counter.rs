@@ -1,12 +1,10 @@
 //! `tenure counter`: changes, prints and removes counters.
 
-use api::client::Request;
+use api::coordination::rights;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::{Addition, Changed, Counter, Document};
-use axum::http::Method;
+use api::types::Addition;
 
-use super::claim::path;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
@@ -45,20 +43,19 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let request = match verb {
         Verb::Add { name, by, once } => {
             let addition = Addition { by, once };
-            let request = Request::post(path("counters", &name)).json(&addition);
+            let request = rights::ADD.document().request(&name, &addition);
             if addition.once.is_some() { request.repeatable() } else { request }
         }
-        Verb::Get { name } => Request::get(path("counters", &name)),
+        Verb::Get { name } => rights::GET_COUNTER.document().at(&name),
         Verb::Rm { name } => {
-            let request = Request::new(Method::DELETE, path("counters", &name));
-            let removed: Document<Changed> = frame.cluster()?.send(request).await?.json()?;
+            let removed = frame.cluster()?.fetch(rights::REMOVE_COUNTER.document().at(&name)).await?;
             if frame.output.is_json() {
                 frame.output.json(removed);
             }
             return Ok(Exit::OK);
         }
     };
-    let counter: Document<Counter> = frame.cluster()?.send(request).await?.json()?;
+    let counter = frame.cluster()?.fetch(request).await?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(counter),
         Format::Name | Format::Table | Format::Wide => frame.output.line(counter.value.to_string()),

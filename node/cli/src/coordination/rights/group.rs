@@ -1,11 +1,11 @@
 //! `tenure group`: joins a group, and lists its members.
 
-use api::client::pages;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::types::NewClaim;
+use protocol::state::{RightId, RightKind};
 
-use super::claim::{FOREVER, path};
+use super::claim::FOREVER;
 use super::right::show_holders;
 use super::under::{Ending, Under, run_under};
 use crate::shell::exit::Exit;
@@ -38,10 +38,10 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Join { name, value, under } => {
             let claim = NewClaim { value, ..NewClaim::default() };
-            run_under(frame, path("groups", &name), claim, FOREVER, under, &Ending::Release).await
+            run_under(frame, RightId::new(RightKind::Group, name), claim, FOREVER, under, &Ending::Release).await
         }
         Verb::Ls { name } => {
-            show_holders(frame, pages::holders(&frame.cluster()?, &path("groups", &name)).await?);
+            show_holders(frame, frame.cluster()?.holders(&RightId::new(RightKind::Group, name)).await?);
             Ok(Exit::OK)
         }
     }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::NewClaim;
+use protocol::state::{RightId, RightKind};
 
-use super::claim::{myself, path};
+use super::claim::myself;
 use super::under::{Ending, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -31,7 +32,8 @@ pub struct Args {
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let wait = args.wait.unwrap_or_default();
     let claim = NewClaim { shared: args.shared, value: myself(), ..NewClaim::default() };
-    let result = run_under(frame, path("locks", &args.name), claim, wait, args.under, &Ending::Release).await;
+    let result =
+        run_under(frame, RightId::new(RightKind::Lock, args.name), claim, wait, args.under, &Ending::Release).await;
     result.map_err(|error| match error.code {
         Code::Held => error.hint("`tenure right ls lock` shows the holder; --wait waits until the lock is free"),
         _ => error,

@@ -3,8 +3,9 @@
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::types::NewClaim;
+use protocol::state::{RightId, RightKind};
 
-use super::claim::{FOREVER, myself, path};
+use super::claim::{FOREVER, myself};
 use super::under::{Ending, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -23,5 +24,5 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // The library records the same outcome for work that returns nothing.
     let done = Ending::Settle("null");
     let claim = NewClaim { value: myself(), ..NewClaim::default() };
-    run_under(frame, path("once", &args.key), claim, FOREVER, args.under, &done).await
+    run_under(frame, RightId::new(RightKind::Once, args.key), claim, FOREVER, args.under, &done).await
 }

@@ -3,12 +3,13 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use api::client::Request;
+use api::coordination::rights;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::{Changed, Document, Encoding, NewClaim, NewItem};
+use api::types::{Encoding, NewClaim, NewItem};
+use protocol::state::{RightId, RightKind};
 
-use super::claim::{FOREVER, path};
+use super::claim::FOREVER;
 use super::under::{Ending, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -52,8 +53,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Push { name, value, file, priority } => {
             let item =
                 Source::of(value.as_deref(), file.as_deref(), Short::None).map_or(Ok(Vec::new()), Source::read)?;
-            let request = Request::post(format!("{}/items", path("queues", &name))).json(&new_item(&item, priority));
-            let pushed: Document<Changed> = frame.cluster()?.send(request).await?.json()?;
+            let pushed = frame.cluster()?.call(rights::PUSH.document(), &name, &new_item(&item, priority)).await?;
             match frame.output.format() {
                 Format::Json | Format::Jsonl => frame.output.json(pushed),
                 Format::Name => frame.output.line(pushed.revision.to_string()),
@@ -62,7 +62,15 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             Ok(Exit::OK)
         }
         Verb::Pop { name, under } => {
-            run_under(frame, path("queues", &name), NewClaim::default(), FOREVER, under, &Ending::Settle("")).await
+            run_under(
+                frame,
+                RightId::new(RightKind::Queue, name),
+                NewClaim::default(),
+                FOREVER,
+                under,
+                &Ending::Settle(""),
+            )
+            .await
         }
     }
 }

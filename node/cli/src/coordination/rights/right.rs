@@ -1,13 +1,12 @@
 //! `tenure right`: lists the rights in use, and shows their holders.
 
-use api::client::pages;
+use api::coordination::rights;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{Document, Holder, Right, RightRow};
+use api::types::{Document, Holder, Right, RightRow, RightsQuery};
 use protocol::state::{RightId, RightKind};
 use serde_json::json;
 
-use super::claim::path;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, or_dash};
@@ -43,7 +42,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls { kind, after, limit } => list(frame, kind, after, limit).await,
         Verb::Show { kind, name } => {
-            let right = pages::holders(&frame.cluster()?, &path(api::types::word_of(kind), &name)).await?;
+            let right = frame.cluster()?.holders(&RightId::new(kind, name.as_str())).await?;
             if right.revision == 0 {
                 let why = format!("no client holds or waits for the {kind} `{}`", name.escape_debug());
                 return Err(Diagnostic::new(Code::NotFound, why).hint("`tenure right ls` lists the rights in use"));
@@ -55,12 +54,14 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 async fn list(frame: &Frame, kind: Option<RightKind>, after: Option<RightId>, limit: u32) -> Result<Exit, Diagnostic> {
-    let path = kind.map_or("/v1/rights?".to_owned(), |kind| format!("/v1/rights?kind={kind}"));
-    let after = after.map(|right| right.to_string());
+    let (kind, after) = (kind.map(|kind| kind.to_string()), after.map(|right| right.to_string()));
     let columns = &["KIND", "NAME", "HOLDERS", "SESSION", "FENCE", "WAITING", "ITEMS", "SETTLED"];
     let mut list = frame.output.list("rights", columns);
-    let show = |page: Vec<Document<RightRow>>| list.page(&page, |right| &right.right, |right| row(right));
-    pages::each_page(&frame.cluster()?, &path, after, limit, show).await?;
+    let cluster = frame.cluster()?;
+    let mut pages = cluster.pages(rights::LIST.rows(), RightsQuery { kind, after, limit: None }, limit);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.rights, |right| &right.right, |right| row(right));
+    }
     list.end(json!({}));
     Ok(Exit::OK)
 }

@@ -3,8 +3,9 @@
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::types::NewClaim;
+use protocol::state::{RightId, RightKind};
 
-use super::claim::{FOREVER, myself, path};
+use super::claim::{FOREVER, myself};
 use super::under::{Ending, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -27,5 +28,5 @@ pub struct Args {
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (count, limit) = (Some(args.count), Some(args.limit));
     let claim = NewClaim { count, limit, value: myself(), ..NewClaim::default() };
-    run_under(frame, path("semaphores", &args.name), claim, FOREVER, args.under, &Ending::Release).await
+    run_under(frame, RightId::new(RightKind::Semaphore, args.name), claim, FOREVER, args.under, &Ending::Release).await
 }

@@ -3,11 +3,13 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
+use api::client::Cluster;
+use api::coordination::rights;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{Claim, ClaimState, NewClaim};
+use api::types::{Claim, ClaimState, NewClaim, OwnerQuery};
 use protocol::client::GuardPolicy;
+use protocol::state::RightId;
 use tokio::time::Instant;
 
 use super::claim::{self, FOREVER, PAUSE};
@@ -77,16 +79,17 @@ pub(super) enum Ending {
 
 pub(super) async fn run_under(
     frame: &Frame,
-    path: String,
+    right: RightId,
     claim: NewClaim,
     wait: Duration,
     under: Under,
     ending: &Ending,
 ) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    let (mut session, grace) = under.open(&cluster, &path).await?;
+    let label = rights::GET.path(&right);
+    let (mut session, grace) = under.open(&cluster, &label).await?;
     let end = Instant::now() + wait.min(FOREVER);
-    let mut granted = claim::granted(&cluster, &session, &path, claim.clone(), end).await;
+    let mut granted = claim::granted(&cluster, &session, &right, claim.clone(), end).await;
     // An unanswered claim may be in the line. It ends with its session, so after the session is closed it is safe to
     // claim again or to give up.
     while let Some(error) = granted.as_ref().err().filter(|error| error.maybe_applied).cloned() {
@@ -94,8 +97,8 @@ pub(super) async fn run_under(
         if Instant::now() >= end + cluster.patience() {
             return Err(error.maybe_applied(false));
         }
-        session = under.open(&cluster, &path).await?.0;
-        granted = claim::granted(&cluster, &session, &path, claim.clone(), end).await;
+        session = under.open(&cluster, &label).await?.0;
+        granted = claim::granted(&cluster, &session, &right, claim.clone(), end).await;
     }
     let result = match granted {
         Ok(grant) if grant.state == ClaimState::Settled => {
@@ -104,7 +107,7 @@ pub(super) async fn run_under(
         }
         Ok(grant) => {
             let command = (under.command.as_slice(), grace);
-            run_granted(frame, &cluster, &mut session, &path, &grant, command, ending).await
+            run_granted(frame, &cluster, &mut session, &right, &grant, command, ending).await
         }
         Err(error) if error.code == Code::Settled => {
             frame.output.note("already done: the command was not run");
@@ -120,7 +123,7 @@ async fn run_granted(
     frame: &Frame,
     cluster: &Cluster,
     session: &mut HeldSession,
-    path: &str,
+    right: &RightId,
     grant: &Claim,
     (command, grace): (&[OsString], Duration),
     ending: &Ending,
@@ -132,12 +135,12 @@ async fn run_granted(
     let fence = grant.fence.map(|fence| fence.to_string().into());
     let mut environment: Vec<Variable> = vec![("TENURE_FENCE", fence), ("TENURE_SESSION", Some(session.id().into()))];
     environment.extend(item.iter().flat_map(Item::environment));
-    let place = format!("{path}/claims/{}", grant.claim);
-    let exit = supervise(session, Some(&place), command, &environment, grace).await?;
+    let claim = (right, grant.claim.as_str());
+    let exit = supervise(session, Some(claim), command, &environment, grace).await?;
     if exit == Exit::OK
         && let Ending::Settle(outcome) = ending
     {
-        settle(cluster, session, &place, outcome).await?;
+        settle(cluster, session, claim, outcome).await?;
     }
     Ok(exit)
 }
@@ -146,12 +149,13 @@ async fn run_granted(
 async fn settle(
     cluster: &Cluster,
     session: &HeldSession,
-    place: &str,
+    claim: (&RightId, &str),
     outcome: &'static str,
 ) -> Result<(), Diagnostic> {
     // Each try is a request of its own, so that it is known whether one of them got no answer.
     let cluster = cluster.clone().timeout(SETTLE);
-    let request = Request::post(format!("{place}/settle?session={}", session.id())).bytes(outcome);
+    let owner = OwnerQuery { session: Some(session.id().to_owned()) };
+    let request = rights::SETTLE.request(claim, &(owner, outcome.into()));
     let mut is_open = false;
     loop {
         let settled = tokio::select! {

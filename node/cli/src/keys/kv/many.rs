@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use api::client::{Cluster, Request, escape};
+use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, Key, KeyChange, KeyChanges, Keys, TransactionAnswer};
+use api::keys::kv;
+use api::types::{Document, Key, KeyChange, KeysQuery, TransactionAnswer};
 use api::{escaping, parse};
 use serde_json::{Value, json};
 
@@ -63,17 +64,12 @@ async fn pages(
     cluster: &Cluster,
     mut show: impl FnMut(&[Document<Key>]),
 ) -> Result<Option<u64>, Diagnostic> {
-    let (mut after, mut left, mut revision) = (args.after, args.limit, None);
-    while left > 0 {
-        let mut path = format!("/v1/kv?prefix={}&after={}", escape(&args.prefix), escape(&after));
-        path.push_str(&format!("&limit={}", left.min(PAGE)));
-        path.push_str(if has_values { "" } else { "&keys_only" });
-        let page: Keys<Document<Key>> = cluster.get(path).await?;
+    let (prefix, after) = (Some(args.prefix), Some(args.after));
+    let query = KeysQuery { prefix, after, keys_only: !has_values, ..KeysQuery::default() };
+    let (mut pages, mut revision) = (cluster.pages(kv::LIST.rows(), query, args.limit), None);
+    while let Some(page) = pages.next().await? {
         revision = revision.or(Some(page.revision));
-        left -= u32::try_from(page.keys.len()).unwrap_or(left).min(left);
         show(&page.keys);
-        let Some(last) = page.keys.last().filter(|_| page.more) else { break };
-        after = last.key.clone();
     }
     Ok(revision)
 }
@@ -91,15 +87,14 @@ pub(super) async fn watch(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic
 /// on.
 async fn follow(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (output, cluster) = (&frame.output, frame.cluster()?);
-    let path = format!("/v1/kv?watch&prefix={}", escape(&args.prefix));
+    let watch = KeysQuery { watch: true, prefix: Some(args.prefix.clone()), ..KeysQuery::default() };
     let (mut from, mut left) = (args.from, args.count.unwrap_or(usize::MAX));
     let mut is_said = false;
     while left > 0 {
         let wait = if from.is_none() { Duration::ZERO } else { WAIT };
-        let from_here = from.map_or(String::new(), |from| format!("&from={from}"));
-        let request = Request::get(format!("{path}&wait={}s{from_here}", wait.as_secs())).waits(wait);
-        let answer: KeyChanges<Document<KeyChange>> = match cluster.send(request).await {
-            Ok(reply) => reply.json()?,
+        let request = kv::CHANGES.rows().request((), &KeysQuery { from, wait: Some(wait), ..watch.clone() });
+        let answer = match cluster.fetch(request.waits(wait)).await {
+            Ok(answer) => answer,
             // A repeated request misses nothing, because it names the same revision. The note is printed once,
             // however long it takes.
             Err(failure) if failure.code.is_retryable() && from.is_some() => {
@@ -135,9 +130,8 @@ async fn follow(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic> {
 pub(super) async fn transact(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let source = Source::of(None, Some(file), Short::None).expect("a file was named");
     let body = source.read_within(api::types::BODY_MAX)?;
-    let request = Request::post("/v1/txn")
-        .bytes(parse::text_of_file(&body).into_owned())
-        .header("content-type", "application/json");
+    let request =
+        kv::TRANSACT.at(()).bytes(parse::text_of_file(&body).into_owned()).header("content-type", "application/json");
     let answer: Document<TransactionAnswer<Value>> = frame.cluster()?.send(request).await?.json()?;
     let has_held = answer.held;
     match frame.output.format() {
@@ -171,9 +165,6 @@ fn row(key: &Key) -> Vec<String> {
     let value = cell(key.value.as_deref(), key.value_encoding.as_ref());
     vec![key.key.clone(), key.revision.to_string(), or_dash(key.session.as_ref()), value]
 }
-
-/// Number of keys that one request asks for.
-const PAGE: u32 = 1_000;
 
 /// Time that one request waits for changes at the node.
 const WAIT: Duration = Duration::from_secs(20);

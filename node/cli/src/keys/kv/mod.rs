@@ -5,10 +5,11 @@ mod many;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use api::client::{Request, escape};
+use api::client::Request;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Document, WrittenKey, encoded};
-use axum::http::Method;
+use api::keys::kv;
+use api::parse;
+use api::types::{Document, PutQuery, WrittenKey, encoded};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
@@ -90,22 +91,21 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Get { key } => get(&key, frame).await,
         Verb::Put { key, value, file, if_version, if_absent, session, ttl, seq } => {
             let expect = if if_absent { Expect::Revision(0) } else { if_version.map_or(Expect::Any, Expect::Revision) };
-            let words =
-                [session.map(|it| format!("session={}", escape(&it))), ttl.map(|it| format!("ttl={}", escape(&it)))];
-            let words: Vec<String> = words.into_iter().flatten().chain(seq.then(|| "seq".into())).collect();
-            let request = Request::new(Method::PUT, format!("{}?{}", path(&key), words.join("&")));
-            write(&key, expect, request.bytes(given(value, file, frame)?), frame).await
+            let ttl =
+                ttl.as_deref().map(parse::duration).transpose().map_err(|why| Diagnostic::new(Code::Usage, why))?;
+            let request = kv::PUT.request(&key, &(PutQuery { session, ttl, seq }, given(value, file, frame)?.into()));
+            write(&key, expect, request, frame).await
         }
         Verb::Ls(args) => many::list(args, frame).await,
         Verb::Watch(args) => many::watch(args, frame).await,
         Verb::Txn { file } => many::transact(&file, frame).await,
         Verb::Cas { key, revision, value, file } => {
-            let request = Request::new(Method::PUT, path(&key)).bytes(given(value, file, frame)?);
+            let request = kv::PUT.at(&key).bytes(given(value, file, frame)?);
             write(&key, Expect::Revision(revision), request, frame).await
         }
         Verb::Del { key, if_version } => {
             let expect = if_version.map_or(Expect::Any, Expect::Revision);
-            write(&key, expect, Request::new(Method::DELETE, path(&key)), frame).await
+            write(&key, expect, kv::DELETE.at(&key), frame).await
         }
     }
 }
@@ -118,7 +118,7 @@ enum Expect {
 }
 
 async fn get(key: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let reply = frame.cluster()?.send(Request::get(path(key))).await?;
+    let reply = frame.cluster()?.send(kv::GET.at(key)).await?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
             let revision: Option<u64> = reply.header("x-revision").and_then(|text| text.parse().ok());
@@ -138,7 +138,7 @@ async fn get(key: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn write(key: &str, expect: Expect, request: Request, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn write(key: &str, expect: Expect, request: Request<WrittenKey>, frame: &Frame) -> Result<Exit, Diagnostic> {
     if key.is_empty() {
         return Err(Diagnostic::new(Code::Usage, "a key has at least one character"));
     }
@@ -161,8 +161,4 @@ async fn write(key: &str, expect: Expect, request: Request, frame: &Frame) -> Re
 fn given(word: Option<OsString>, file: Option<PathBuf>, frame: &Frame) -> Result<Vec<u8>, Diagnostic> {
     let short = if frame.is_last_literal { Short::None } else { Short::Stdin };
     Source::of(word.as_deref(), file.as_deref(), short).map_or(Ok(Vec::new()), Source::read)
-}
-
-fn path(key: &str) -> String {
-    format!("/v1/kv/{}", escape(key))
 }

@@ -4,9 +4,10 @@
 //! cannot set versions, dates or sequence numbers. Only the last can be reached in another way: by children that are
 //! created and removed.
 
-use api::client::{Cluster, escape};
+use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{TreeKey, TreePath, decoded};
+use api::keys::tree;
+use api::types::{TreeKey, TreePath, TreeQuery, decoded};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::state::is_own;
@@ -49,10 +50,10 @@ pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) ->
 
 /// Reads a path with all its children.
 async fn read(cluster: &Cluster, key: &str) -> Result<TreePath, Diagnostic> {
-    let route = format!("/v1/tree?admin&key={}", escape(key));
-    let mut path: TreePath = cluster.get(&route).await?;
+    let query = |after| TreeQuery { key: Some(key.to_owned()), after, admin: true };
+    let mut path = cluster.call(tree::READ, (), &query(None)).await?;
     while let Some(after) = path.next.take() {
-        let mut page: TreePath = cluster.get(format!("{route}&after={}", escape(&after))).await?;
+        let mut page = cluster.call(tree::READ, (), &query(Some(after))).await?;
         path.children.append(&mut page.children);
         path.next = page.next;
     }

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use api::client;
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
+use api::keys::tree;
 use api::types::{ImportedTreeKey, TreeImport, coded};
 use protocol::state::Caller;
 use protocol::state::limits::{MAX_ACCESS_BYTES, MAX_PATH};
@@ -139,7 +139,7 @@ fn document(znode: &Listed, data: Option<&[u8]>, stat: &Stat, kind: Option<Kind>
 async fn store(cluster: Option<&Cluster>, keys: Vec<ImportedTreeKey>, zxid: i64) -> Result<(), Diagnostic> {
     let Some(cluster) = cluster else { return Ok(()) };
     let import = TreeImport { keys, above: zxid.max(0).cast_unsigned() };
-    cluster.send(client::Request::post("/v1/tree:import").json(&import).repeatable()).await.map(drop)
+    cluster.call(tree::IMPORT, (), &import).await.map(drop)
 }
 
 /// The size up to which further keys join a request, in bytes. A request is one entry of the log.

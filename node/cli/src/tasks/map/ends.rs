@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{EndedTasks, Task};
+use api::tasks::task;
+use api::types::{EndedTasks, Task, TaskQuery, TasksQuery};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -88,8 +89,8 @@ async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, Waiter)
 
 /// Asks which of these tasks have ended. The node answers as soon as one has.
 async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
-    let path = format!("/v1/tasks?ended={}&wait={}ms", tasks.join(","), WAIT.as_millis());
-    let answer = match cluster.wait(path, WAIT).await {
+    let query = TasksQuery { ended: Some(tasks.join(",")), wait: Some(WAIT), ..TasksQuery::default() };
+    let answer = match cluster.poll(task::ENDED.request((), &query), WAIT).await {
         // A node of an older release does not know this request.
         Err(error) if error.code == Code::Usage => one_by_one(&cluster, &tasks).await,
         answer => answer,
@@ -98,8 +99,8 @@ async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<End
 }
 
 async fn one_by_one(cluster: &Cluster, tasks: &[String]) -> Result<EndedTasks, Diagnostic> {
-    let paths = tasks.iter().map(|task| format!("/v1/tasks/{task}?wait={}ms", SHORT_WAIT.as_millis()));
-    let mut looks: FuturesUnordered<_> = paths.map(|path| cluster.wait::<Task>(path, SHORT_WAIT)).collect();
+    let requests = tasks.iter().map(|task| task::GET.request(task, &TaskQuery { wait: Some(SHORT_WAIT) }));
+    let mut looks: FuturesUnordered<_> = requests.map(|request| cluster.poll(request, SHORT_WAIT)).collect();
     let mut ended = EndedTasks::default();
     while let Some(task) = looks.next().await {
         ended.tasks.extend(Some(task?).filter(|task| task.is_final));

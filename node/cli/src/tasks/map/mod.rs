@@ -36,7 +36,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::client::Request;
+use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Encoding, encoded};
 use backlog::Backlog;
@@ -114,7 +114,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut counts = Counts::new(settings.retries.unwrap_or_default());
     let asked = frame.cluster()?;
     // Only here is an unreachable cluster an error. Later, the run waits for it.
-    if let Err(error) = asked.send(Request::get("/v1/status")).await
+    if let Err(error) = asked.send(status::STATUS.at(())).await
         && error.code == Code::Unreachable
     {
         return Err(error);

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use api::client::Cluster;
-use api::types::{ExplainedTask, ReasonCode, Task, TaskState};
+use api::tasks::task;
+use api::types::{ReasonCode, Task, TaskState};
 
 use super::work::Open;
 use crate::shell::output::Output;
@@ -28,13 +29,13 @@ pub(super) async fn follow(cluster: Cluster, open: &Open, shown: &RefCell<Option
 }
 
 async fn first(cluster: &Cluster, open: &Open) -> Option<Task> {
-    cluster.get(format!("/v1/tasks/{}", open.oldest()?)).await.ok()
+    cluster.fetch(task::GET.at(&open.oldest()?)).await.ok()
 }
 
 /// Returns the reason why a task cannot start until an operator acts. The run goes on waiting, because the only node
 /// with a label may be restarting. A node of the first release gives no reasons.
 async fn obstacle(cluster: &Cluster, task: &str) -> Option<String> {
-    let explained: ExplainedTask = cluster.get(format!("/v1/tasks/{task}/explain")).await.ok()?;
+    let explained = cluster.fetch(task::EXPLAIN.at(task)).await.ok()?;
     let lasting = [ReasonCode::NoLabel, ReasonCode::NoHandler, ReasonCode::Paused, ReasonCode::Drained];
     explained.explanation.reasons.into_iter().find(|reason| lasting.contains(&reason.code)).map(|reason| reason.text)
 }

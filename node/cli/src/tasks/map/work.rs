@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
+use api::tasks::task;
 use api::types;
-use api::types::{CancelTask, NewTask, NewTasks, RecordedTasks, TaskState};
+use api::types::{CancelTask, NewTask, NewTasks, TaskState};
 use futures_util::stream::{self, StreamExt as _};
 use sdk::handler::word::Word;
 use serde_json::json;
@@ -147,7 +148,8 @@ impl Submitter {
         if batch.tasks.is_empty() {
             return Ok(Vec::new());
         }
-        let recorded: RecordedTasks = self.cluster.post("/v1/tasks:batch", batch).await?;
+        // The once keys make it safe to repeat.
+        let recorded = self.cluster.fetch(task::SUBMIT_BATCH.request((), batch).repeatable()).await?;
         let ids: Vec<String> = recorded.tasks.into_iter().map(|task| task.id).collect();
         if ids.len() != batch.tasks.len() {
             let message = format!("{} tasks were recorded for {} lines", ids.len(), batch.tasks.len());
@@ -204,17 +206,10 @@ impl Waiter<'_> {
         let mut cancelled = 0;
         let all = async {
             let mut answers = stream::iter(open)
-                .map(|task| {
-                    let path = format!("/v1/tasks/{task}/cancel");
-                    let reason = &reason;
-                    async move {
-                        let answer = self.submitter.cluster.post::<types::Task>(path, reason).await;
-                        answer.map_or_else(|error| error.code == Code::Ended, |_| true)
-                    }
-                })
+                .map(|task| self.submitter.cluster.fetch(task::CANCEL.request(&task, &reason)))
                 .buffer_unordered(CANCELS_AT_ONCE);
-            while let Some(is_done) = answers.next().await {
-                cancelled += usize::from(is_done);
+            while let Some(answer) = answers.next().await {
+                cancelled += usize::from(answer.err().is_none_or(|error| error.code == Code::Ended));
             }
         };
         // A user who interrupts the run does not want to wait.

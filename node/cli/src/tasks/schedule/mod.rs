@@ -5,11 +5,11 @@ mod crontab;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::client::{Cluster, Request, escape};
+use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{Document, Missed, NewSchedule, NewTask, Overlap, Schedule, Schedules, StartedTask, millis};
-use axum::http::Method;
+use api::tasks::schedules;
+use api::types::{Document, Missed, NewSchedule, NewTask, Overlap, PageQuery, Schedule, ScheduleQuery, millis};
 use jiff::tz::TimeZone;
 use sdk::handler::exec::Exec;
 use serde_json::json;
@@ -123,12 +123,12 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Add(add) => {
             let (name, schedule) = add.schedule()?;
-            let added = set(&cluster, &name, &schedule).await?;
+            let added = cluster.call(schedules::SET.document(), &name, &schedule).await?;
             show(&added, frame);
         }
         Verb::Ls => list(&cluster, frame).await?,
         Verb::Next { name, count } => {
-            let schedule: Document<Schedule> = cluster.get(format!("{}?next={count}", path(&name))).await?;
+            let schedule = cluster.call(schedules::GET.document(), &name, &ScheduleQuery { next: Some(count) }).await?;
             if output.is_json() {
                 output.json(schedule);
             } else {
@@ -139,25 +139,17 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
         }
         Verb::Run { name } => {
-            // Without an answer, the command may run. A second one could run beside it, so this is not repeated.
-            let request = Request::post(format!("{}/run", path(&name)));
-            let started: Document<StartedTask> = cluster.send(request).await?.json()?;
+            let started = cluster.fetch(schedules::RUN.document().at(&name)).await?;
             if output.is_json() {
                 output.json(started);
             } else {
                 output.line(&started.id);
             }
         }
-        Verb::Pause { name } => {
-            let request = Request::post(format!("{}/pause", path(&name))).repeatable();
-            show(&cluster.send(request).await?.json()?, frame);
-        }
-        Verb::Resume { name } => {
-            let request = Request::post(format!("{}/resume", path(&name))).repeatable();
-            show(&cluster.send(request).await?.json()?, frame);
-        }
+        Verb::Pause { name } => show(&cluster.fetch(schedules::PAUSE.document().at(&name)).await?, frame),
+        Verb::Resume { name } => show(&cluster.fetch(schedules::RESUME.document().at(&name)).await?, frame),
         Verb::Rm { name } => {
-            let removed: Document<Schedule> = cluster.send(Request::new(Method::DELETE, path(&name))).await?.json()?;
+            let removed = cluster.fetch(schedules::REMOVE.document().at(&name)).await?;
             if output.is_json() {
                 output.json(removed);
             } else {
@@ -179,7 +171,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
                 let zone = Some(of_job.unwrap_or_else(|| zone.clone()));
                 let task = command_task(&exec, &settings);
                 let schedule = NewSchedule { cron: Some(cron), zone, ..choices.schedule(task) };
-                let added = set(&cluster, &name, &schedule).await;
+                let added = cluster.call(schedules::SET.document(), &name, &schedule).await;
                 show(&added.map_err(|error| error.cause(format!("line {line} of the crontab")))?, frame);
             }
         }
@@ -208,20 +200,11 @@ impl Choices {
     }
 }
 
-async fn set(cluster: &Cluster, name: &str, schedule: &NewSchedule) -> Result<Document<Schedule>, Diagnostic> {
-    // A second request sets the same schedule again.
-    cluster.send(Request::new(Method::PUT, path(name)).json(schedule).repeatable()).await?.json()
-}
-
 async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
     let mut list = frame.output.list("schedules", &["SCHEDULE", "DATES", "KIND", "NEXT", "LAST TASK", "SKIPPED"]);
-    let mut after = String::new();
-    loop {
-        let page: Schedules<Document<Schedule>> =
-            cluster.get(format!("/v1/schedules?after={}", escape(&after))).await?;
+    let mut pages = cluster.pages(schedules::LIST.rows(), PageQuery::default(), u32::MAX);
+    while let Some(page) = pages.next().await? {
         list.page(&page.schedules, |schedule| &schedule.name, |schedule| cells(schedule));
-        let Some(next) = page.next else { break };
-        after = next;
     }
     list.end(json!({}));
     Ok(())
@@ -251,10 +234,6 @@ fn cells(schedule: &Schedule) -> Vec<String> {
         or_dash(schedule.last_task.as_ref()),
         schedule.skipped.to_string(),
     ]
-}
-
-fn path(name: &str) -> String {
-    format!("/v1/schedules/{}", escape(name))
 }
 
 /// Returns the name of this machine's time zone.

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
+use api::client::Cluster;
+use api::cluster::{roster, status};
+use api::coordination::rights;
 use api::diagnostic::Diagnostic;
-use api::types::{
-    Counter, Document, Member, Members, NewTask, Recorded, Role, Status, Task, TaskEventKind, TaskState, TransferTarget,
-};
+use api::tasks::task;
+use api::types::{Member, NewTask, Role, TaskEventKind, TaskState, TransferTarget};
 use cli::shell::output::{Output, Paint};
 use sdk::handler::exec;
 use sdk::handler::exec::Exec;
@@ -109,8 +110,7 @@ impl<'a> Stage<'a> {
         let once_key = Some(format!("{}-{name}", way.name));
         // No retries, because a failed attempt must not look like one that was replaced.
         let task = NewTask { retries: Some(0), once_key, ..NewTask::new(exec::KIND, &exec) };
-        let recorded: Recorded = self.cluster.post("/v1/tasks", &task).await?;
-        Ok(recorded.id)
+        Ok(self.cluster.fetch(task::SUBMIT.request((), &task).repeatable()).await?.id)
     }
 
     /// Waits until this attempt of a task is granted, and returns the index of its worker.
@@ -142,7 +142,7 @@ impl<'a> Stage<'a> {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        let view: Document<Task> = self.cluster.get(format!("/v1/tasks/{task}")).await?;
+        let view = self.cluster.fetch(task::GET.document().at(task)).await?;
         let seconds = PATIENCE.as_secs();
         Err(failed(format!("{attempt} did not reach the step `{what}` within {seconds} s: {}", view.json)))
     }
@@ -159,13 +159,13 @@ impl<'a> Stage<'a> {
 
     /// Makes another node the master, if this one is.
     async fn spare_master(&self, place: usize) -> Result<(), Diagnostic> {
-        let status: Option<Status> = self.processes.get(place, "/v1/status").await;
+        let status = self.processes.status(place).await;
         if status.is_none_or(|status| status.role != Role::Leader) {
             return Ok(());
         }
         let heir = self.processes.label((place + 1) % self.processes.len());
         let target = TransferTarget { to: Some(heir.to_owned()) };
-        let request = Request::post("/v1/master/transfer").json(&target).waits(PATIENCE);
+        let request = roster::TRANSFER.request((), &target).waits(PATIENCE);
         Cluster::new(self.processes.https()).send(request).await?;
         self.screen.event(Paint::Dim, "★", &format!("{heir} becomes master first, so that only a worker is frozen"));
         Ok(())
@@ -184,7 +184,7 @@ impl<'a> Stage<'a> {
     async fn taken_for_dead(&self, place: usize) -> Result<(), Diagnostic> {
         let begin = Instant::now();
         while begin.elapsed() < PATIENCE {
-            let answer: Members = self.cluster.get("/v1/members").await?;
+            let answer = self.cluster.fetch(status::MEMBERS.at(())).await?;
             let works = |member: &Member| member.label == self.processes.label(place) && member.session.is_some();
             if !answer.members.iter().any(works) {
                 return Ok(());
@@ -232,7 +232,7 @@ impl<'a> Stage<'a> {
     /// Returns the number of effects: the lines of a file outside the cluster, or the value of a counter.
     async fn effects(&self, way: &Way) -> Result<usize, Diagnostic> {
         if way.effect.contains("TENURE_EFFECTS") {
-            let counter: Counter = self.cluster.get("/v1/counters/lock-is-not-enough").await?;
+            let counter = self.cluster.fetch(rights::GET_COUNTER.at("lock-is-not-enough")).await?;
             return Ok(usize::try_from(counter.value).unwrap_or_default());
         }
         Ok(std::fs::read_to_string(self.file("sink", way)).unwrap_or_default().lines().count())
