@@ -308,9 +308,5 @@ pub enum SendError {
     },
 }
 
-/// Log targets without useful information that print every payload at `debug`. Code that sets up logging must turn them
-/// off.
-pub const NOISY_TARGETS: [&str; 2] = ["ractor", "ractor_cluster"];
-
 #[cfg(test)]
 mod tests;

@@ -130,10 +130,4 @@ impl Consensus {
         let is_willing = |node: NodeId| self.unwilling != Some((self.hard.epoch, node));
         voters.max_by_key(|peer| (is_willing(peer.node), peer.matched, peer.acked)).map(|peer| peer.node)
     }
-
-    /// Returns true if a leadership transfer is in progress.
-    #[must_use]
-    pub fn is_handing_over(&self) -> bool {
-        self.transfer.is_some()
-    }
 }

@@ -311,12 +311,6 @@ impl State {
         self.next_expiry.unwrap_or(ClusterTime::NEVER)
     }
 
-    /// Returns the time at which a client session expires unless it is renewed.
-    #[must_use]
-    pub fn session_deadline(&self, session: SessionId) -> Option<ClusterTime> {
-        self.clients.sessions().get(session).map(|session| session.deadline)
-    }
-
     /// Returns true if a grant of a right is live.
     #[must_use]
     pub fn is_held(&self, right: &RightId, fence: Fence) -> bool {
