@@ -7,6 +7,8 @@
 pub mod access;
 pub mod client;
 pub mod consensus;
+#[cfg(test)]
+mod dice;
 pub mod durable;
 pub mod effects;
 pub mod events;

@@ -82,6 +82,7 @@ mod oracle_tests;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dice::Dice;
 
     fn conf(voters: &[u64], outgoing: &[u64]) -> ConfState {
         let list = |ids: &[u64]| ids.iter().map(|id| NodeId(*id)).collect();
@@ -100,11 +101,8 @@ mod tests {
 
     #[test]
     fn the_quorum_value_is_that_of_the_definition() {
-        let mut seed = 7_u64;
-        let mut draw = |bound: u64| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (seed >> 33) % bound
-        };
+        let mut random = Dice(7);
+        let mut draw = |bound: u64| random.below(bound);
         for _ in 0..20_000 {
             let mut pick = |least: u64| {
                 let mut ids: Vec<u64> = (0..least + draw(6)).map(|_| draw(12)).collect();

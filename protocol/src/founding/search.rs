@@ -28,6 +28,7 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::tests::{RETRY, config, sent};
 use super::*;
+use crate::dice::Dice;
 use crate::types::Incarnation;
 
 /// The limits of a search.
@@ -407,11 +408,8 @@ fn two_replaced_nodes_may_make_two_clusters_as_documented() {
 #[test]
 fn what_the_search_forgets_does_nothing_now_or_later() {
     let bounds = Bounds { rounds: 3, ..Bounds::new(1) };
-    let mut random = 1_u64;
-    let mut pick = |count: usize| {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (random >> 33) as usize % count
-    };
+    let mut random = Dice(1);
+    let mut pick = |count: usize| random.below(count as u64) as usize;
     let mut compared = 0;
     for _ in 0..WALKS {
         let (mut world, mut spent) = (World::new(&bounds), BTreeSet::new());

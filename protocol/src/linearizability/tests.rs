@@ -1,4 +1,5 @@
 use super::*;
+use crate::dice::Dice;
 use crate::state::{Delivery, Expect};
 use crate::types::{ClaimId, Fence, Revision};
 
@@ -131,11 +132,8 @@ fn many_writes_of_unknown_outcome_cost_little() {
 
 #[test]
 fn a_search_agrees_with_trying_every_order() {
-    let mut random = 7_u64;
-    let mut dice = |below: u64| {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (random >> 33) % below
-    };
+    let mut random = Dice(7);
+    let mut dice = |below: u64| random.below(below);
     let mut counts = [0; 2];
     for _ in 0..20_000 {
         let acts: Vec<_> = (0..5)
@@ -329,11 +327,8 @@ fn who_holds_a_lock_is_what_is_seen_and_why_others_are_refused() {
 
 #[test]
 fn a_search_for_an_order_of_a_lock_agrees_with_trying_every_order() {
-    let mut random = 11_u64;
-    let mut dice = |below: u64| {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (random >> 33) % below
-    };
+    let mut random = Dice(11);
+    let mut dice = |below: u64| random.below(below);
     let mut counts = [0; 2];
     for _ in 0..20_000 {
         let acts: Vec<_> = (0..6)

@@ -336,7 +336,7 @@ impl Run {
             set(&mut world, name, Limit { at_once: Some(count as u32), rate });
         }
         let (tasks, running) = (BTreeMap::new(), BTreeMap::new());
-        Self { world, chance: Chance(seed), tasks, running, window: (ClusterTime(0), 0) }
+        Self { world, chance: Chance::new(seed), tasks, running, window: (ClusterTime(0), 0) }
     }
 
     fn step(&mut self) {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::naive::{Fate, Naive};
 use super::naive_rights::NaiveClaim;
 use super::*;
+use crate::dice::Dice;
 use crate::types::{Attempt, ClaimId, Fence};
 use crate::version::Build;
 use crate::wire;
@@ -87,7 +88,7 @@ impl Run {
             heard,
             fresh: BTreeSet::new(),
             now: ClusterTime(seed * 1_000),
-            chance: Chance(seed),
+            chance: Chance::new(seed),
             fences: Vec::new(),
             seqs: BTreeMap::new(),
             right_fence: Fence(0),
@@ -726,20 +727,16 @@ fn apply(state: &mut State, time: ClusterTime, command: &Option<Command>) -> (An
     (answer, changes)
 }
 
-/// A small random number generator (splitmix64). The same seed gives the same numbers.
-pub(super) struct Chance(pub(super) u64);
+/// Random choices among the elements of lists.
+pub(super) struct Chance(Dice);
 
 impl Chance {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ z >> 31
+    pub(super) fn new(seed: u64) -> Self {
+        Self(Dice(seed))
     }
 
     pub(super) fn below(&mut self, end: usize) -> usize {
-        (self.next() % end as u64) as usize
+        self.0.below(end as u64) as usize
     }
 
     pub(super) fn one_in(&mut self, n: usize) -> bool {

@@ -49,7 +49,7 @@ impl Run {
     fn new(seed: u64) -> Self {
         let world = World::new();
         let (naive, replica) = (NaiveTree::below(""), world.state.clone());
-        Self { world, naive, replica, chance: Chance(seed), seq: Seq(0), connections: Vec::new() }
+        Self { world, naive, replica, chance: Chance::new(seed), seq: Seq(0), connections: Vec::new() }
     }
 
     fn apply(&mut self, command: &Command) -> Result<Answer, String> {

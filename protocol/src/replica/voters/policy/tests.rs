@@ -1,6 +1,7 @@
 //! Tests of the policy. The name of each test states one rule. Node 1 leads unless a test says otherwise.
 
 use super::*;
+use crate::dice::Dice;
 use crate::durable::ConfState;
 use crate::state::{Command, MAX_VOTERS, Operation, RosterChange, State};
 use crate::types::{ClusterTime, Seq};
@@ -335,11 +336,8 @@ fn a_seat_promised_while_another_node_takes_it_keeps_no_successor_out() {
 
 #[test]
 fn whatever_happens_the_policy_comes_to_an_end_at_which_those_vote_who_shall() {
-    let mut dice = 7u64;
-    let mut roll = |bound: u64| {
-        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (dice >> 33) % bound
-    };
+    let mut random = Dice(7);
+    let mut roll = |bound: u64| random.below(bound);
     for _ in 0..3_000 {
         let count = [1, 3, 5][roll(3) as usize];
         let mut bench = Bench::new(&Vec::from_iter(1..=count), &Vec::from_iter(count + 1..=count + roll(4)));

@@ -4,21 +4,12 @@
 use bytes::Bytes;
 
 use super::bench::{Bench, chunk, image, meta};
+use crate::dice::Dice;
 use crate::image::{Message, WANTED_MAX};
 use crate::state::State;
 use crate::types::{Epoch, Index, LogId};
 
-/// Pseudo-random numbers (splitmix64).
-struct Dice(u64);
-
 impl Dice {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % limit
-    }
-
     fn number(&mut self) -> u32 {
         [0, 1, 2, 3, 4, 7, 1 << 20, u32::MAX][self.below(8) as usize]
     }
