@@ -138,7 +138,7 @@ pub use macros::task;
 pub use protocol::access::{Access, ClientRole};
 pub use protocol::events::{ClusterEvent, EventId, EventPage};
 pub use protocol::profile::Profile;
-pub use protocol::state::limits::Quota;
+pub use protocol::state::bounds::Quota;
 pub use protocol::state::{
     Delivery, Expect, KindPause, KindView, Limit, LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate,
     ReleaseCause, RightId, RightKind, RightLine, Room, Schedule, ScheduleView, SessionView, Submitted, TaskLimits,

@@ -30,9 +30,6 @@ impl Version {
     /// turns. Ended tasks and the once keys of counters leave room for other data.
     pub const V3: Self = Self(3);
 
-    /// Another name of [`Self::V3`].
-    pub const LARGE_BACKLOG: Self = Self::V3;
-
     /// The first version in which keys form a tree.
     pub const TREE: Self = Self(3);
 

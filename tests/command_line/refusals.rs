@@ -188,6 +188,6 @@ const EVERY: u64 = 20;
 
 const MAX_VALUE: usize = protocol::wire::MAX_VALUE;
 
-const OWNED_BYTES: usize = protocol::state::limits::MAX_OWNED_BYTES;
+const OWNED_BYTES: usize = protocol::state::bounds::MAX_OWNED_BYTES;
 
-const STEPS: usize = protocol::state::limits::MAX_STEPS;
+const STEPS: usize = protocol::state::bounds::MAX_STEPS;

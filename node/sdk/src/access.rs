@@ -46,7 +46,7 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         self.tokens_with(None).await
     }
 

@@ -20,7 +20,7 @@ use actors::KeptSession;
 use api::diagnostic::Diagnostic;
 use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
-use protocol::state::limits::Quota;
+use protocol::state::bounds::Quota;
 use protocol::state::{
     Answer, ClientEnd, LimitWait, NodeView, OpenSession, Operation, Query, RightId, RightLine, Room, SessionView,
     Summary, TaskView, UnexpectedAnswer,
@@ -162,7 +162,7 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn quota(&self) -> Result<Room, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.read(Query::Room).await?.try_into()?)
     }
 
@@ -174,7 +174,7 @@ impl Client {
     /// [`Error::Invalid`] if the quota is too small or too large, or while a node of an earlier release is in the
     /// cluster; see [`Error`].
     pub async fn set_quota(&self, bytes: u64) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.write(Operation::SetQuota(Quota(bytes))).await?.try_into()?)
     }
 
@@ -202,7 +202,7 @@ impl Client {
     /// cannot know the figures.
     async fn full(&self) -> Option<Diagnostic> {
         let client = self.clone().timeout(FIGURES_PATIENCE);
-        if !client.has_reached(Version::LARGE_BACKLOG).await {
+        if !client.has_reached(Version::V3).await {
             return None;
         }
         let Ok(Answer::Room(room)) = client.read(Query::Room).await else { return None };

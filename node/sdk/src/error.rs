@@ -10,7 +10,7 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic, RETRY_AFTER};
 use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
 use protocol::replica::WAITING_MAX;
-use protocol::state::limits::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
+use protocol::state::bounds::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
 use protocol::state::{Refused, Room, Submitted, UnexpectedAnswer};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
@@ -373,7 +373,7 @@ const METHODS: [(&str, &str); 10] = [
 
 #[cfg(test)]
 mod tests {
-    use protocol::state::limits::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
+    use protocol::state::bounds::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
 
     use super::*;
 

@@ -31,7 +31,7 @@ use futures_util::future::{BoxFuture, select_all};
 use overlap::Overlap;
 use protocol::Fence;
 use protocol::master::Grant;
-use protocol::state::limits::MAX_LABELS;
+use protocol::state::bounds::MAX_LABELS;
 use protocol::state::{Delivery, Offer, TokenHash};
 use protocol::worker::{Input, Share};
 use sdk::handler::task::RawHandler;

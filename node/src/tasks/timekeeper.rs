@@ -46,7 +46,7 @@ struct Timekeeper {
 impl Timekeeper {
     /// Does everything that is due. Returns the time until the next look.
     async fn work(&mut self) -> Result<Duration, Error> {
-        if !self.client.has_reached(Version::LARGE_BACKLOG).await {
+        if !self.client.has_reached(Version::V3).await {
             return Ok(LOOK);
         }
         let Agenda { has_dates, ticks } = self.client.read(Query::Agenda).await?.try_into()?;

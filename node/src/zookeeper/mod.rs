@@ -14,7 +14,7 @@ use actors::{Fatal, NodeRuntime};
 use api::diagnostic::{Code, Diagnostic};
 use protocol::Profile;
 use protocol::state::Network;
-use protocol::state::limits::MAX_TTL;
+use protocol::state::bounds::MAX_TTL;
 use sdk::os::open_files;
 use sdk::os::service_thread::ServiceThread;
 use zookeeper::Config;

@@ -45,7 +45,6 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 pub use answer::*;
-pub use bounds as limits;
 pub use change::*;
 pub use command::*;
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};

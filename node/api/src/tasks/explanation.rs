@@ -1,7 +1,7 @@
 //! Explanations of tasks: `/v1/tasks/{id}/explain`.
 
 use protocol::state::Description;
-use protocol::state::limits::MAX_DEATHS;
+use protocol::state::bounds::MAX_DEATHS;
 use serde::{Deserialize, Serialize};
 
 use crate::types::{Schema, TaskState, millis};

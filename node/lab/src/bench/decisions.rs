@@ -17,7 +17,7 @@ use cli::shell::output::Output;
 use protocol::effects::{Effects, Local, Outgoing};
 use protocol::master::{Input, Mastership, ToWorker};
 use protocol::message::Body;
-use protocol::state::limits::Quota;
+use protocol::state::bounds::Quota;
 use protocol::state::{
     Answer, Command, Limit, LimitOperation, Offer, Operation, Outcome, State, TaskLimits, TaskPlan, TaskSpec,
 };

@@ -201,7 +201,7 @@ impl ClientInternals for Client {
         access: Access,
         ttl: Option<Duration>,
     ) -> Result<Token, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         let token = Token::generate();
         let (role, prefix) = (access.role.to_string(), access.prefix.clone());
         let new = NewToken { name: name.clone(), hash: TokenHash(Token::hash(token.as_str())), access, ttl };
@@ -211,7 +211,7 @@ impl ClientInternals for Client {
     }
 
     async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         let () = self.write(Operation::Token(TokenOperation::Revoke(name.clone()))).await?.try_into()?;
         audit::record(&audit::Event::ClientTokenRevoked { name, by });
         Ok(())
@@ -222,7 +222,7 @@ impl ClientInternals for Client {
     }
 
     async fn events_of(&self, prefix: &str, mut after: EventId, wait: Duration) -> Result<EventPage, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         let began = Instant::now();
         loop {
             let left = wait.saturating_sub(began.elapsed());
@@ -244,7 +244,7 @@ impl ClientInternals for Client {
     }
 
     async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskSpec) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.write(Operation::Undo { task, fence, by: Box::new(by) }).await?.try_into()?)
     }
 
@@ -262,7 +262,7 @@ impl ClientInternals for Client {
         plans: BTreeMap<u32, TaskPlan>,
     ) -> Result<Vec<Submitted>, Error> {
         if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
-            self.require(Version::LARGE_BACKLOG).await?;
+            self.require(Version::V3).await?;
         }
         let span = SubmitSpan::begin(self, &mut tasks).await;
         let operation =

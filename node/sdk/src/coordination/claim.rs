@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::limits::MAX_FORGOTTEN;
+use protocol::state::bounds::MAX_FORGOTTEN;
 use protocol::state::{
     Answer, Claim, ClaimState, Claimed, Grant, Mode, Operation, Query, RightId, RightKind, RightOperation,
 };

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::state::limits::MAX_OWNED;
+use protocol::state::bounds::MAX_OWNED;
 use protocol::state::{Answer, Query};
 use protocol::{ClaimId, SessionId};
 use tokio::sync::watch;

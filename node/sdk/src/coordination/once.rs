@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use bytes::Bytes;
-use protocol::state::limits::MAX_OUTCOME;
+use protocol::state::bounds::MAX_OUTCOME;
 use protocol::state::{Mode, RightId, RightKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use protocol::state::TaskEffect;
-use protocol::state::limits::{MAX_EFFECTS, MAX_KEY};
+use protocol::state::bounds::{MAX_EFFECTS, MAX_KEY};
 use protocol::wire::MAX_VALUE;
 
 use crate::handler::task_error::TaskError;

@@ -72,7 +72,7 @@ impl Client {
     /// [`Error::Invalid`] if one of the tasks is not dead or has no record; then none is replayed. The same while a
     /// node of an earlier release is in the cluster; see [`Error`].
     pub async fn replay_tasks(&self, tasks: &[TaskId]) -> Result<Vec<Submitted>, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         for (&task, known) in tasks.iter().zip(self.describe(tasks).await?) {
             dead(task, known)?;
         }
@@ -93,7 +93,7 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn drop_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         let (mut all, mut followed) = (tasks.to_vec(), 0);
         while followed < all.len() {
             let known = self.describe(&all[followed..]).await?;
@@ -123,7 +123,7 @@ impl Client {
 
 /// Returns the first dead tasks that meet the conditions, at most `limit`. Stops early when `patience` has expired.
 pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, patience: Duration) -> Result<Found, Error> {
-    client.require(Version::LARGE_BACKLOG).await?;
+    client.require(Version::V3).await?;
     let begin = Instant::now();
     let stages = if wanted.lost { vec![TaskStage::Failed, TaskStage::Lost] } else { vec![TaskStage::Failed] };
     let since = search::begin_of(client, wanted.since).await?;

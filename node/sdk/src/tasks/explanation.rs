@@ -66,7 +66,7 @@ impl Facts {
     async fn read_from(client: &Client, task: TaskId) -> Result<Self, Error> {
         let view = client.wait(task, Duration::ZERO).await?;
         let nodes = client.nodes().await?;
-        let (description, plan, limits, pauses) = match client.require(Version::LARGE_BACKLOG).await {
+        let (description, plan, limits, pauses) = match client.require(Version::V3).await {
             Ok(()) => {
                 let description = client.describe(&[task]).await?.pop().flatten();
                 let (plan, limits) = (client.plan_of(task).await?, client.limit_wait(task).await?);

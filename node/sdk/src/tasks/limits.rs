@@ -37,7 +37,7 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn limits(&self, after: Option<String>, count: u32) -> Result<Vec<LimitView>, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.read(Query::Limits { after, limit: count }).await?.try_into()?)
     }
 
@@ -47,7 +47,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such limit, and no task names it; see [`Error`].
     pub async fn limit(&self, name: impl Into<String>) -> Result<LimitView, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Vec::try_from(self.read(Query::Limit(name.into())).await?)?.pop().ok_or(Error::NotFound)
     }
 
@@ -61,7 +61,7 @@ impl Client {
     }
 
     async fn change_limit(&self, operation: LimitOperation) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         self.write(Operation::Limit(operation)).await.map(drop)
     }
 }

@@ -18,7 +18,7 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn kinds(&self, after: Option<String>, limit: u32) -> Result<Vec<KindView>, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.read(Query::Kinds { after, limit }).await?.try_into()?)
     }
 
@@ -98,12 +98,12 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn pauses(&self) -> Result<PauseView, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.read(Query::Pauses).await?.try_into()?)
     }
 
     async fn pause(&self, operation: PauseOperation) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.write(Operation::Pause(operation)).await?.try_into()?)
     }
 }

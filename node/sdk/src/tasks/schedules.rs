@@ -34,7 +34,7 @@ impl Client {
     /// [`Error::Invalid`] if the expression, the time zone or the interval is invalid, or while a node of an earlier
     /// release is in the cluster; see [`Error`].
     pub async fn set_schedule(&self, name: impl Into<String>, schedule: Schedule) -> Result<(), Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         let next = first_tick(&schedule.timing)?;
         self.order(ScheduleOperation::Set { name: name.into(), schedule: Box::new(schedule), next }).await.map(drop)
     }
@@ -45,7 +45,7 @@ impl Client {
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
     pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleView>, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Ok(self.read(Query::Schedules { after, limit }).await?.try_into()?)
     }
 
@@ -55,7 +55,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn schedule(&self, name: impl Into<String>) -> Result<ScheduleView, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         Vec::try_from(self.read(Query::Schedule(name.into())).await?)?.pop().ok_or(Error::NotFound)
     }
 
@@ -101,7 +101,7 @@ impl Client {
     }
 
     async fn order(&self, operation: ScheduleOperation) -> Result<Answer, Error> {
-        self.require(Version::LARGE_BACKLOG).await?;
+        self.require(Version::V3).await?;
         self.write(Operation::Schedule(operation)).await
     }
 }

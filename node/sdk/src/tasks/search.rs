@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use protocol::state::limits::MAX_KIND;
+use protocol::state::bounds::MAX_KIND;
 use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskStage, TaskView};
 use protocol::version::Version;
 use protocol::{ClusterTime, TaskId};
@@ -131,7 +131,7 @@ pub async fn find(
         return Ok(Found::default());
     }
     // A cluster with tokens has this version, even if this process cannot see that.
-    if has_prefix(client) || client.has_reached(Version::LARGE_BACKLOG).await {
+    if has_prefix(client) || client.has_reached(Version::V3).await {
         return find_in_replica(client, filter, range, limit, patience).await;
     }
     // Without a condition, every task matches, so pages of the requested size are enough.
@@ -214,7 +214,7 @@ pub(crate) async fn search(
 
 /// Removes waiting tasks. Stops early when `patience` has expired. Tasks that are submitted after the call may stay.
 pub async fn purge(client: &Client, purge: &Purge, patience: Duration) -> Result<Purged, Error> {
-    client.require(Version::LARGE_BACKLOG).await?;
+    client.require(Version::V3).await?;
     let begin = Instant::now();
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use protocol::TaskId;
-use protocol::state::limits::{check_tasks, fitting};
+use protocol::state::bounds::{check_tasks, fitting};
 use protocol::state::{Delivery, Operation, Submitted, TaskPlan, TaskSpec, TaskState, TaskView, When};
 use protocol::version::Version;
 use serde::Serialize;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use protocol::access::Access;
-use protocol::state::limits::MAX_TOKENS;
+use protocol::state::bounds::MAX_TOKENS;
 use protocol::state::{TokenHash, TokenView};
 use protocol::version::Version;
 use sdk::client::ClientInternals as _;
@@ -154,7 +154,7 @@ impl KnownTokens {
     async fn ask(&self, hash: TokenHash) -> Result<Option<(ValidToken, Duration)>, Error> {
         let client = self.node.client().timeout(PATIENCE);
         if !self.is_supported.load(Ordering::Relaxed) {
-            client.require(Version::LARGE_BACKLOG).await?;
+            client.require(Version::V3).await?;
             self.is_supported.store(true, Ordering::Relaxed);
         }
         // A read-only node has the newest tokens, but the time of its cluster stands still.

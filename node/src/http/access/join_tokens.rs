@@ -49,7 +49,7 @@ async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJ
             .hint("ask a member that was started with --secret and without --tls-cert")
     })?;
     let client = state.client(&headers);
-    state.answer(client.require(Version::LARGE_BACKLOG)).await?;
+    state.answer(client.require(Version::V3)).await?;
     let hash = TokenHash(security::token_hash(&token.secret()));
     let wanted = NewJoinToken { hash, ttl };
     <()>::try_from(state.answer(client.write(Operation::CreateJoinToken(wanted))).await?).map_err(Error::from)?;

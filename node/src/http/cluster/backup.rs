@@ -62,7 +62,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
 
 /// Freezes the state of a replica.
 async fn freeze(client: &Client) -> Result<FrozenState, Error> {
-    client.require(Version::LARGE_BACKLOG).await?;
+    client.require(Version::V3).await?;
     Ok(client.read(Query::Freeze { number: rand::random() }).await?.try_into()?)
 }
 

@@ -133,7 +133,7 @@ impl HttpState {
     /// Returns the workers that have joined with a token, with their names. They may be away.
     async fn workers(&self, headers: &HeaderMap) -> Result<Vec<(NodeId, String)>, Diagnostic> {
         let client = self.client(headers);
-        if !client.has_reached(Version::LARGE_BACKLOG).await {
+        if !client.has_reached(Version::V3).await {
             return Ok(Vec::new());
         }
         let workers: Vec<JoinedWorker> =

@@ -119,7 +119,7 @@ async fn show(state: HttpState, headers: HeaderMap, right: RightId, query: Right
         _ => state.answer(first).await?,
     };
     let mut answer = right_answer(&right, view);
-    if query.waiters && answer.waiting > 0 && client.require(Version::LARGE_BACKLOG).await.is_ok() {
+    if query.waiters && answer.waiting > 0 && client.require(Version::V3).await.is_ok() {
         answer.waiters = waiters(&state, &client, right.clone()).await?;
     }
     Ok(Reply::new(answer))

@@ -116,7 +116,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
     let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
     if is_dead {
-        state.answer(client.require(Version::LARGE_BACKLOG)).await?;
+        state.answer(client.require(Version::V3)).await?;
     }
     let Found { mut tasks, mut tenants, next } =
         state.answer(search::find(&client, filter, range, limit, SEARCH_MAX)).await?;
@@ -147,7 +147,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     }
     .map_err(|error| about(id, error))?;
     let mut task = with_output(&state, &client, &task, begin).await;
-    if (wait.is_zero() || !task.is_final) && client.has_reached(Version::LARGE_BACKLOG).await {
+    if (wait.is_zero() || !task.is_final) && client.has_reached(Version::V3).await {
         // The rest of the answer is useful without this.
         if wait.is_zero() {
             let known = client.describe(&[id]).await.ok().and_then(|mut known| known.pop()?);

@@ -73,7 +73,7 @@ async fn register(
     }
     let client = state.client(&headers);
     // An older master would not know which slots belong to the worker.
-    state.answer(client.require(Version::LARGE_BACKLOG)).await?;
+    state.answer(client.require(Version::V3)).await?;
     let workers = state.node.http_workers();
     let ttl = ttl_ms.map_or(TTL, Duration::from_millis);
     let (kinds, token) = (kinds.into_iter().collect(), admission::token());

@@ -11,7 +11,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse::NAME_MAX;
 use api::{parse, paths, secret_files};
 use protocol::state::Offer;
-use protocol::state::limits::{MAX_KIND, MAX_KINDS, MAX_LABELS};
+use protocol::state::bounds::{MAX_KIND, MAX_KINDS, MAX_LABELS};
 use sdk::handler::exec;
 use sdk::handler::exec::ExecHandler;
 use sdk::start;

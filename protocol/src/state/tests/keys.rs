@@ -187,7 +187,7 @@ fn a_write_without_an_owner_makes_a_key_stay() {
 fn a_session_owns_a_bounded_number_of_keys() {
     let mut world = World::new();
     let session = world.register(LONG);
-    for key in 0..limits::MAX_OWNED {
+    for key in 0..bounds::MAX_OWNED {
         world.state.apply(
             world.now,
             &Command::Client {

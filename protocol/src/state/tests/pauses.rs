@@ -121,7 +121,7 @@ fn kinds_are_listed_with_their_unfinished_tasks_and_pauses() {
 #[test]
 fn the_number_of_pauses_is_limited() {
     let mut world = World::new();
-    for number in 0..limits::MAX_PAUSED {
+    for number in 0..bounds::MAX_PAUSED {
         order(&mut world, pause(&number.to_string()));
     }
     assert!(matches!(world.client(Operation::Pause(pause("more"))), Answer::Refused(Refused::Quota(_))));

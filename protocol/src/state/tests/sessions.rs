@@ -207,7 +207,7 @@ fn a_session_needs_a_sensible_time_to_live() {
 fn sessions_over_the_limit_are_refused_and_replace_none() {
     let mut state = State::default();
     let mut register = || state.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_secs(1) }, &mut vec![]);
-    for _ in 0..limits::MAX_SESSIONS {
+    for _ in 0..bounds::MAX_SESSIONS {
         assert!(matches!(register(), Answer::Registered(_)));
     }
     assert!(matches!(register(), Answer::Refused(Refused::Quota(_))));

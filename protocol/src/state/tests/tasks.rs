@@ -488,7 +488,7 @@ fn what_somebody_wants_kept_leaves_the_backlog_when_it_has_ended() {
     let mut world = World::with_worker();
     let spec = TaskSpec { keep: bounds::MIN_KEEP + Duration::from_millis(1), ..TaskSpec::new("a", vec![0; MAX_VALUE]) };
     let more = Operation::Submit(vec![TaskSpec::new("a", vec![0; MAX_VALUE])]);
-    for _ in 0..limits::MAX_BACKLOG / MAX_VALUE as u64 {
+    for _ in 0..bounds::MAX_BACKLOG / MAX_VALUE as u64 {
         let task = world.submit(spec.clone());
         let fence = world.assign(task, 1);
         world.finish(task, fence, Outcome::done(vec![0; MAX_VALUE]));

@@ -181,7 +181,7 @@ fn undo_records_are_checked_limited_and_added_once() {
     let task = world.submit(TaskSpec::new("a", ""));
     let fence = world.assign(task, 1);
     let numbered = |number: u32| TaskSpec::new("undo", number.to_string());
-    for number in (0..limits::MAX_UNDO).chain([7]) {
+    for number in (0..bounds::MAX_UNDO).chain([7]) {
         assert_eq!(add(&mut world, task, fence, numbered(number)), Answer::Ok);
     }
     let with_key = TaskSpec { once_key: Some("key".into()), ..TaskSpec::new("undo", "") };

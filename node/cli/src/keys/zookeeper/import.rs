@@ -11,7 +11,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::keys::tree;
 use api::types::{ImportedTreeKey, TreeImport, coded};
 use protocol::state::Caller;
-use protocol::state::limits::{MAX_ACCESS_BYTES, MAX_PATH};
+use protocol::state::bounds::{MAX_ACCESS_BYTES, MAX_PATH};
 use protocol::wire::MAX_VALUE;
 use zookeeper::acl;
 use zookeeper::wire::{self, Acl, Reply, Request, Stat};

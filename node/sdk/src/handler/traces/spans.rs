@@ -9,8 +9,8 @@ use opentelemetry::trace::{FutureExt as _, SpanKind, Status, TraceContextExt as 
 use opentelemetry::{Context, KeyValue, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use protocol::TaskId;
+use protocol::state::bounds::{MAX_LABELS, fitting};
 use protocol::state::encodings::{set_trace, take_trace};
-use protocol::state::limits::{MAX_LABELS, fitting};
 use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
 use protocol::version::Version;
 use protocol::worker::Run;
@@ -33,7 +33,7 @@ impl SubmitSpan {
         let attributes = kind.into_iter().chain([number("tenure.tasks", tasks.len() as u64)]);
         let context = start("submit", SpanKind::Producer, attributes, &Context::current());
         if let Some(label) = format(&context)
-            && client.require(Version::LARGE_BACKLOG).await.is_ok()
+            && client.require(Version::V3).await.is_ok()
         {
             for task in tasks.iter_mut().filter(|task| task.needs.len() < MAX_LABELS) {
                 set_trace(task, &label);
@@ -64,7 +64,7 @@ impl AttemptSpan {
     pub async fn begin(client: &Client, run: &Run) -> Self {
         let (grant, client) = (&run.grant, client.clone().timeout(LABEL_PATIENCE));
         let id = grant.attempt.task;
-        let described = match client.require(Version::LARGE_BACKLOG).await {
+        let described = match client.require(Version::V3).await {
             Ok(()) => client.describe(&[id]).await.ok().and_then(|mut found| found.pop()?),
             Err(_) => None,
         };

@@ -86,7 +86,7 @@ const GREETING: usize = 16;
 const CONNECTIONS_MAX: usize = 1_024;
 
 /// Maximum number of watched sessions of one process: the same as the limit for the whole cluster.
-const NAMED_MAX: usize = protocol::state::limits::MAX_SESSIONS;
+const NAMED_MAX: usize = protocol::state::bounds::MAX_SESSIONS;
 
 /// Maximum number of other processes that one process may name.
 const OTHERS_MAX: usize = 16;

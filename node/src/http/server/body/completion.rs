@@ -3,7 +3,7 @@
 use std::fmt;
 
 use api::types::Encoding;
-use protocol::state::limits::MAX_EFFECTS;
+use protocol::state::bounds::MAX_EFFECTS;
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, SeqAccess, Visitor};
 use serde_json::value::RawValue;

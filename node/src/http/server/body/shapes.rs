@@ -1,7 +1,7 @@
 //! The limits on the lists and maps of each request. A test finds a list in the OpenAPI description that has none.
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
-use protocol::state::limits::{
+use protocol::state::bounds::{
     MAX_ACCESS_RULES, MAX_AFTER, MAX_BATCH, MAX_KINDS, MAX_LABELS, MAX_STEPS, MAX_TASK_LIMITS, MAX_TREE_STEPS,
 };
 
