@@ -85,7 +85,7 @@ async fn admit(
     let CredentialsRequest { from, key, name, token, .. } = request;
     let node = NodeId(worker_id(key));
     let join = Join { node, key: WorkerKey(*key), name: name.clone(), token: token.map(TokenHash), at: unix_time() };
-    let since = match client.call(Work::Write(Operation::Join(join)), PATIENCE).await {
+    let since = match client.call(Work::Write(Operation::Join(join)), TIMEOUT).await {
         Ok(Answer::Joined { since }) => since,
         Ok(Answer::Refused(why @ (Refused::Invalid(_) | Refused::Quota(_) | Refused::TooLarge { .. }))) => {
             return Err(CredentialsError::Refused(why.to_string()));
@@ -104,7 +104,7 @@ async fn admit(
 }
 
 /// Limit for the answer of the cluster. It is shorter than the time that the worker has for its whole request.
-const PATIENCE: Duration = Duration::from_millis(2500);
+const TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Pause after the request of a stranger. It limits them to ten entries of the log per second.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -247,7 +247,7 @@ impl State {
         // more.
         self.last_call += 1;
         let work = Work::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
-        self.step(Input::Call { call: self.last_call, work, timeout: END_PATIENCE });
+        self.step(Input::Call { call: self.last_call, work, timeout: END_TIMEOUT });
     }
 }
 
@@ -285,4 +285,4 @@ impl Sessions {
 }
 
 /// Time for which the client tries to end a session.
-const END_PATIENCE: Duration = Duration::from_secs(10);
+const END_TIMEOUT: Duration = Duration::from_secs(10);

@@ -36,7 +36,7 @@ pub enum MemberUpdate {
         /// Its role in the log, as it reports it.
         part: Part,
         /// True if it reports that it loses its data when it restarts.
-        is_forgetful: bool,
+        is_ephemeral: bool,
         /// A hash of its display name.
         name: u64,
     },
@@ -119,7 +119,7 @@ pub(crate) struct State {
 struct Acquaintance {
     link: SocketAddr,
     part: Part,
-    is_forgetful: bool,
+    is_ephemeral: bool,
     name: u64,
 }
 
@@ -184,14 +184,14 @@ impl Actor for Connector {
 impl State {
     fn on_update(&mut self, update: MemberUpdate) {
         match update {
-            MemberUpdate::Here { node, link, part, is_forgetful, name } => {
-                self.on_here(node, Acquaintance { link, part, is_forgetful, name })
+            MemberUpdate::Here { node, link, part, is_ephemeral, name } => {
+                self.on_here(node, Acquaintance { link, part, is_ephemeral, name })
             }
             MemberUpdate::Was { node, link } => {
                 if !self.members.contains_key(&node) {
                     // Its name is not known. The node id takes the place of its hash, which no other name is likely to
                     // have.
-                    let member = Acquaintance { link, part: Part::Outside, is_forgetful: false, name: node.0 };
+                    let member = Acquaintance { link, part: Part::Outside, is_ephemeral: false, name: node.0 };
                     self.tell_member(node, member, false);
                 }
             }
@@ -249,8 +249,8 @@ impl State {
     }
 
     fn tell_member(&self, node: NodeId, member: Acquaintance, is_alive: bool) {
-        let Acquaintance { link: address, is_forgetful, name, .. } = member;
-        self.outbound.deliver(Local::Replica(replica::Input::Member { node, address, name, is_alive, is_forgetful }));
+        let Acquaintance { link: address, is_ephemeral, name, .. } = member;
+        self.outbound.deliver(Local::Replica(replica::Input::Member { node, address, name, is_alive, is_ephemeral }));
     }
 
     /// Closes the link of a member that is still declared dead, if the link is silent. Dialling again is faster than

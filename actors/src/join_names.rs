@@ -92,7 +92,7 @@ impl JoinNames {
     pub(crate) fn is_late(&mut self, place: usize, now: Instant) {
         let entry = &mut self.entries[place];
         entry.is_settled = true;
-        entry.fail(&format!("the name server has not answered within {PATIENCE:?}"), now);
+        entry.fail(&format!("the name server has not answered within {TIMEOUT:?}"), now);
         self.publish();
     }
 
@@ -180,11 +180,11 @@ impl Entry {
     }
 }
 
-/// Looks up a name. Calls `is_late` if there is no answer within [`PATIENCE`], and waits for the answer all the same:
+/// Looks up a name. Calls `is_late` if there is no answer within [`TIMEOUT`], and waits for the answer all the same:
 /// the system cannot stop a lookup, and a second one would only load the name server.
 pub(crate) async fn look_up(name: String, is_late: impl FnOnce()) -> Result<Vec<SocketAddr>, String> {
     let mut lookup = pin!(tokio::net::lookup_host(name));
-    let answer = match tokio::time::timeout(PATIENCE, lookup.as_mut()).await {
+    let answer = match tokio::time::timeout(TIMEOUT, lookup.as_mut()).await {
         Ok(answer) => answer,
         Err(_) => {
             is_late();
@@ -219,7 +219,7 @@ impl LookupFailure {
 }
 
 /// Time after which a lookup counts as late. A node that starts waits no longer for it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// First pause between two equal warnings about a name. Each pause is twice as long as the one before.
 const SAY_AGAIN: Duration = Duration::from_secs(10);

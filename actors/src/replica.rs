@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::effects::{Authority, Event, Part, Role};
-use protocol::replica::{Figures, Input, Replica, Status};
+use protocol::replica::{Input, Replica, Stats, Status};
 use protocol::state::WorkerList;
 use protocol::{ClusterId, Epoch, NodeId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -28,7 +28,7 @@ pub(crate) enum Message {
     /// Reads the status in one step.
     Status(oneshot::Sender<Status>),
     /// Reads the numbers for the metrics in one step. `None` if this node does not hold the log.
-    Figures(oneshot::Sender<Option<Figures>>),
+    Stats(oneshot::Sender<Option<Stats>>),
     /// Sends the news of the tree to this feed from now on.
     FollowTree(TreeFeed),
 }
@@ -113,7 +113,7 @@ impl Actor for ReplicaActor {
             Message::Status(reply) => {
                 drop(reply.send(state.driver.machine.status(state.driver.outbound.clock().now())))
             }
-            Message::Figures(reply) => drop(reply.send(state.driver.machine.figures())),
+            Message::Stats(reply) => drop(reply.send(state.driver.machine.stats())),
             Message::FollowTree(feed) => {
                 state.driver.machine.follow_tree(false);
                 state.tree_feed = Some(feed);

@@ -89,12 +89,12 @@ async fn cluster_of<E: Executor + Clone>(count: usize, executor: E) -> (Hub, Vec
 
 async fn put(node: &NodeRuntime, key: &str, value: &str) -> Answer {
     let operation = Operation::Put(Put::new(key, value.to_owned()));
-    node.client().call(Work::Write(operation), PATIENCE).await.expect("a quorum is here")
+    node.client().call(Work::Write(operation), TIMEOUT).await.expect("a quorum is here")
 }
 
 async fn get(node: &NodeRuntime, key: &str) -> Option<String> {
     let query = Work::Read(Query::Get(key.into()), Consistency::Linearizable);
-    match node.client().call(query, PATIENCE).await.expect("a quorum is here") {
+    match node.client().call(query, TIMEOUT).await.expect("a quorum is here") {
         Answer::Value { found, .. } => found.map(|value| String::from_utf8(value.value.to_vec()).expect("text")),
         other => panic!("{other:?}"),
     }
@@ -102,10 +102,10 @@ async fn get(node: &NodeRuntime, key: &str) -> Option<String> {
 
 async fn run_task(node: &NodeRuntime, payload: &str) -> TaskState {
     let task = TaskSpec::new("echo", payload.to_owned());
-    let submitted = node.client().call(Work::Write(Operation::Submit(vec![task])), PATIENCE).await;
+    let submitted = node.client().call(Work::Write(Operation::Submit(vec![task])), TIMEOUT).await;
     let Ok(Answer::Submitted(tasks)) = submitted else { panic!("{submitted:?}") };
     let query = Work::Read(Query::Await(tasks[0].task), Consistency::Linearizable);
-    match node.client().call(query, PATIENCE).await {
+    match node.client().call(query, TIMEOUT).await {
         Ok(Answer::Task(view)) => view.state,
         other => panic!("{other:?}"),
     }
@@ -116,7 +116,7 @@ async fn one_node_alone_runs_a_task() {
     let (_hub, nodes) = cluster(1).await;
     assert!(matches!(run_task(&nodes[0], "hello").await, TaskState::Done { output, .. } if output == "hello"));
     for node in nodes {
-        node.shutdown(PATIENCE, std::future::pending(), async {}).await;
+        node.shutdown(TIMEOUT, std::future::pending(), async {}).await;
     }
 }
 
@@ -125,7 +125,7 @@ async fn a_node_that_has_no_time_to_drain_gives_back_what_runs_and_nobody_takes_
     let endless = Endless::default();
     let (_hub, mut nodes) = cluster_of(3, endless.clone()).await;
     let submit = Work::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
-    let Ok(Answer::Submitted(tasks)) = nodes[0].client().call(submit, PATIENCE).await else { panic!("not submitted") };
+    let Ok(Answer::Submitted(tasks)) = nodes[0].client().call(submit, TIMEOUT).await else { panic!("not submitted") };
     let first = granted(&nodes[0], tasks[0].task, 1).await;
     while endless.running.lock().expect("nobody panics here").is_empty() {
         tokio::time::sleep(POLL).await; // it is granted, but the worker may not have it yet
@@ -153,7 +153,7 @@ async fn granted(node: &NodeRuntime, task: TaskId, attempt: u32) -> NodeId {
 
 async fn view(node: &NodeRuntime, task: TaskId) -> TaskView {
     let query = Work::Read(Query::Task(task), Consistency::Linearizable);
-    match node.client().call(query, PATIENCE).await {
+    match node.client().call(query, TIMEOUT).await {
         Ok(Answer::Task(view)) => *view,
         other => panic!("{other:?}"),
     }
@@ -200,7 +200,7 @@ async fn a_node_that_was_cut_off_for_long_is_sent_the_state() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let all = tokio::time::timeout(PATIENCE, all_equal).await.expect("they come to the same");
+    let all = tokio::time::timeout(TIMEOUT, all_equal).await.expect("they come to the same");
     assert!(all.iter().all(|one| one.state_hash == all[0].state_hash), "{all:#?}");
     assert!(all[away].snapshot > held, "{all:#?}");
     assert_eq!(get(&nodes[away], &format!("k{}", number - 1)).await.as_deref(), Some("meanwhile"));
@@ -228,5 +228,5 @@ const CALM: Profile =
     Profile { election_timeout: Duration::from_secs(3), session: Duration::from_secs(120), ..Profile::DEV };
 
 /// Far longer than any of these tests takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);

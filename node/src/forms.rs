@@ -58,7 +58,7 @@ fn identity() -> Identity {
         link: address(),
         http: Some(address()),
         kinds: BTreeSet::new(),
-        is_forgetful: true,
+        is_ephemeral: true,
     }
 }
 

@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 
 use crate::access::secrets::{secret, write};
 use crate::command_line::{err, out};
-use crate::support::{BINARY, PATIENCE, TestCluster, command_of, shell, skipped, tenure};
+use crate::support::{BINARY, TIMEOUT, TestCluster, command_of, shell, skipped, tenure};
 
 /// One node with HTTPS, and a folder for its secret and for the files of clients.
 struct Protected {
@@ -31,7 +31,7 @@ impl Protected {
         });
         let node = Self { cluster, folder };
         let credentials = Credentials::default().secret_file("test", &file).expect("it is a secret");
-        let client = node.client(credentials).timeout(PATIENCE).patient();
+        let client = node.client(credentials).timeout(TIMEOUT).patient();
         node.cluster.until("the node is ready", || node.cluster.wait(client.send(Request::get("/readyz"))).is_ok());
         node
     }
@@ -124,7 +124,7 @@ fn a_command_without_flags_finds_the_node_of_its_machine_at_any_address() {
 fn a_task_needs_no_token_but_a_client_at_the_port_does() {
     let node = Protected::start(&secret(), &["--require-token"]);
     let credentials = Credentials::default().secret_file("test", &node.file("node.secret"));
-    let client = node.client(credentials.expect("it is a secret")).timeout(PATIENCE);
+    let client = node.client(credentials.expect("it is a secret")).timeout(TIMEOUT);
     let task = node.cluster.wait(async {
         let script = shell(&format!("'{BINARY}' kv put from/task yes"));
         let request = Request::post("/v1/tasks").json(&script);

@@ -13,7 +13,7 @@ use security::Secret;
 
 use crate::access::secrets;
 use crate::command_line::{ask, err, out};
-use crate::support::{Clients, PATIENCE, Running, TestCluster, command, shell, tenure};
+use crate::support::{Clients, Running, TIMEOUT, TestCluster, command, shell, tenure};
 
 /// A machine that does not have the secret.
 struct Machine {
@@ -119,7 +119,7 @@ fn a_worker_renews_its_certificate_under_load_when_the_secret_is_replaced() {
     let worker = machine.start(&[&format!("--join-token={}", token.display())]);
     run_there(&cluster);
 
-    let (before, clients) = (cluster.master_after(0), Clients::with_timeout(&cluster, PATIENCE));
+    let (before, clients) = (cluster.master_after(0), Clients::with_timeout(&cluster, TIMEOUT));
     let renewals = || text(&machine.log()).matches("this worker was renewed").count();
     for step in [&[&*old, &*new][..], &[&new, &old], &[&new]] {
         let earlier = renewals();

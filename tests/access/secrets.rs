@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use security::Secret;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{Clients, PATIENCE, Running, TestCluster, comes_true, command, skipped, tenure};
+use crate::support::{Clients, Running, TIMEOUT, TestCluster, comes_true, command, skipped, tenure};
 
 pub fn secret() -> String {
     Secret::generate().to_text().to_string()
@@ -26,13 +26,13 @@ pub fn write(path: &Path, secrets: &[&str]) {
 /// Gives the three nodes other secrets, and waits until they know that of each other.
 pub fn replace(cluster: &TestCluster, file: &Path, secrets: &[&str]) {
     write(file, secrets);
-    for place in 0..3 {
-        let pid = cluster.processes.pid(place).expect("it runs");
+    for index in 0..3 {
+        let pid = cluster.processes.pid(index).expect("it runs");
         kill(Pid::from_raw(pid.try_into().expect("process numbers are small")), Signal::SIGHUP).expect("it runs");
     }
     cluster.until("all nodes know all secrets", || {
-        (0..3).all(|place| {
-            let known = cluster.status(place).map_or_else(Vec::new, |status| status.secrets);
+        (0..3).all(|index| {
+            let known = cluster.status(index).map_or_else(Vec::new, |status| status.secrets);
             known.len() == secrets.len() && known.iter().all(|secret| secret.known_by >= 3)
         })
     });
@@ -56,7 +56,7 @@ fn three_nodes_elect_work_and_replace_their_secret_under_load() {
     let task = cluster.submit_script("true");
     assert_eq!(cluster.ended(&task).state, TaskState::Done);
 
-    let clients = Clients::with_timeout(&cluster, PATIENCE);
+    let clients = Clients::with_timeout(&cluster, TIMEOUT);
     clients.go_on(&cluster, 60);
     for secrets in [&[old, new][..], &[new, old], &[new]] {
         replace(&cluster, &file, secrets);

@@ -74,8 +74,8 @@ fn repeated_and_garbled_gossip_changes_nothing() {
         cluster.until("each node has received gossip", || {
             for packet in capture.get().expect("it has begun").packets(network) {
                 let receiver = address(&packet[16..20]);
-                let place = (0..3).find(|place| network.address(*place) == receiver).expect("it is a node");
-                gossip[place].extend(datagram(&packet));
+                let index = (0..3).find(|index| network.address(*index) == receiver).expect("it is a node");
+                gossip[index].extend(datagram(&packet));
             }
             gossip.iter().all(|received| received.len() >= REPEATED)
         });
@@ -84,12 +84,12 @@ fn repeated_and_garbled_gossip_changes_nothing() {
 
         let socket = UdpSocket::bind("0.0.0.0:0").expect("a free port");
         for damaged in 0..security::OVERHEAD {
-            for (place, received) in gossip.iter().enumerate() {
+            for (index, received) in gossip.iter().enumerate() {
                 for datagram in received {
                     let mut garbled = datagram.clone();
                     garbled[damaged] ^= 1;
                     for bytes in [datagram, &garbled] {
-                        socket.send_to(bytes, cluster.processes.link(place)).expect("the network works");
+                        socket.send_to(bytes, cluster.processes.link(index)).expect("the network works");
                     }
                 }
             }
@@ -182,10 +182,10 @@ async fn connect_silently(from: [u8; 4], node: SocketAddr) -> Vec<TcpStream> {
 /// Waits until each node has logged these causes for refusals, each at least this many times. Checks that no node has
 /// logged a cause twice for one address.
 fn check_refusals(cluster: &TestCluster, causes: &[(&str, usize)]) {
-    for place in 0..cluster.processes.len() {
+    for index in 0..cluster.processes.len() {
         let mut logged = Vec::new();
         cluster.until("the node logs all causes", || {
-            logged = refusals(cluster, place);
+            logged = refusals(cluster, index);
             let count = |cause: &str| logged.iter().filter(|(_, why)| why.starts_with(cause)).count();
             causes.iter().all(|(cause, least)| count(cause) >= *least)
         });
@@ -195,8 +195,8 @@ fn check_refusals(cluster: &TestCluster, causes: &[(&str, usize)]) {
 }
 
 /// Returns the refusals in the log of a node: the address of the other process, and the cause.
-fn refusals(cluster: &TestCluster, place: usize) -> Vec<(IpAddr, String)> {
-    let log = std::fs::read_to_string(cluster.processes.log(place)).expect("it has a log");
+fn refusals(cluster: &TestCluster, index: usize) -> Vec<(IpAddr, String)> {
+    let log = std::fs::read_to_string(cluster.processes.log(index)).expect("it has a log");
     let refusal = |line: &str| {
         let line: Value = serde_json::from_str(line).ok()?;
         let from: SocketAddr = line["from"].as_str()?.parse().ok()?;
@@ -208,8 +208,8 @@ fn refusals(cluster: &TestCluster, place: usize) -> Vec<(IpAddr, String)> {
 /// Waits until each node sees exactly these members, all of them alive.
 fn until_members(cluster: &TestCluster, names: &[&str]) {
     cluster.until(&format!("all nodes see {names:?}"), || {
-        (0..cluster.processes.len()).all(|place| {
-            let seen: Members = cluster.wait(cluster.processes.get(place, "/v1/members")).unwrap_or_default();
+        (0..cluster.processes.len()).all(|index| {
+            let seen: Members = cluster.wait(cluster.processes.get(index, "/v1/members")).unwrap_or_default();
             let is_alive = seen.members.iter().all(|member| member.state == Some(Presence::Alive));
             is_alive && seen.members.iter().map(|member| member.label.as_str()).eq(names.iter().copied())
         })
@@ -230,7 +230,7 @@ impl Capture {
 
     /// Returns the packets from one node to another that have arrived since the last call, from the IP header on.
     fn packets(&self, network: &Network) -> Vec<Vec<u8>> {
-        let nodes: Vec<IpAddr> = (0..3).map(|place| network.address(place)).collect();
+        let nodes: Vec<IpAddr> = (0..3).map(|index| network.address(index)).collect();
         let mut packets = Vec::new();
         let mut buffer = vec![0; PACKET_MAX];
         loop {

@@ -19,7 +19,7 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
         settings.nodes = 4;
         settings.flags = vec!["--voters=3".into()];
     });
-    let folder = |place| cluster.processes.folder().join(cluster.processes.label(place));
+    let folder = |index| cluster.processes.folder().join(cluster.processes.label(index));
     let folders: [PathBuf; 4] = [0, 1, 2, 3].map(folder);
     let file = cluster.processes.folder().join("test.backup");
 
@@ -32,7 +32,7 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
         let done = ask(&cluster, args);
         assert!(done.status.success(), "{args:?}: {}", err(&done));
     }
-    let outside = (0..4).find(|&place| cluster.answer(place).part == Part::Member).expect("three vote");
+    let outside = (0..4).find(|&index| cluster.answer(index).part == Part::Member).expect("three vote");
     let saved = save(&cluster, outside, &file);
     assert_eq!(["keys", "tasks", "counters"].map(|kind| &saved[kind]), [1, 2, 1], "{saved}");
     let of_a_voter = save(&cluster, (outside + 1) % 4, &file.with_extension("other"));
@@ -61,10 +61,10 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
     let refused = ask(&cluster, &["backup", "restore", text(&file), "--data", text(&folders[0])]);
     assert!(!refused.status.success() && err(&refused).contains("is not empty"), "{}", err(&refused));
     // One disk with a log seems to be lost, too, and turns up later.
-    let late = (1..4).find(|&place| place != outside).expect("three vote");
-    let fresh = (1..4).find(|&place| place != late).expect("there are four");
-    for place in (0..4).filter(|&place| place != late) {
-        fs::remove_dir_all(&folders[place]).expect("its data is there");
+    let late = (1..4).find(|&index| index != outside).expect("three vote");
+    let fresh = (1..4).find(|&index| index != late).expect("there are four");
+    for index in (0..4).filter(|&index| index != late) {
+        fs::remove_dir_all(&folders[index]).expect("its data is there");
     }
     let restored = document(&cluster, &["backup", "restore", text(&file), "--data", text(&folders[0]), "-o", "json"]);
     assert_eq!(restored["digest"], saved["digest"]);
@@ -130,8 +130,8 @@ fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
 }
 
 /// Saves a backup through exactly this node. Returns the report.
-fn save(cluster: &TestCluster, place: usize, file: &Path) -> Value {
-    let node = cluster.processes.https()[place].clone();
+fn save(cluster: &TestCluster, index: usize, file: &Path) -> Value {
+    let node = cluster.processes.https()[index].clone();
     let context = cluster.processes.folder().join("context");
     json(&tenure(&["--node", &node, "backup", "save", text(file), "-o", "json"], &context))
 }

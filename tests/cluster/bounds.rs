@@ -159,7 +159,7 @@ struct Memory(Vec<u64>);
 
 impl Memory {
     fn of_others(cluster: &TestCluster, but: usize) -> Self {
-        let pids = (0..3).filter(|place| *place != but).filter_map(|place| cluster.processes.pid(place));
+        let pids = (0..3).filter(|index| *index != but).filter_map(|index| cluster.processes.pid(index));
         Self(pids.map(resident).collect())
     }
 

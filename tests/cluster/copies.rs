@@ -10,19 +10,19 @@ fn a_copy_of_a_node_that_runs_ends_and_names_its_original() {
     let mut cluster = TestCluster::start();
     cluster.put("before", "1").expect("a whole cluster acknowledges");
     let folder = cluster.processes.folder().to_owned();
-    for place in 0..3 {
+    for index in 0..3 {
         // The files must not change while they are copied, as in a snapshot of the disk.
-        cluster.processes.pause(place);
-        copy(&folder.join(cluster.processes.label(place)), &folder.join("copy"));
-        cluster.processes.resume(place);
+        cluster.processes.pause(index);
+        copy(&folder.join(cluster.processes.label(index)), &folder.join("copy"));
+        cluster.processes.resume(index);
         let data = folder.join("copy").to_str().expect("a path of this test").to_owned();
         let start = ["node", "--cluster", "test", "--data", &data, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"];
         let output = command(&start, &folder.join("context")).output().expect("the binary is there");
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains(&cluster.processes.link(place).to_string()) && said.contains("copy"), "{said}");
-        assert!(cluster.processes.is_alive(place), "the original goes on");
-        cluster.put("after", &place.to_string()).expect("nothing has changed for the cluster");
+        assert!(said.contains(&cluster.processes.link(index).to_string()) && said.contains("copy"), "{said}");
+        assert!(cluster.processes.is_alive(index), "the original goes on");
+        cluster.put("after", &index.to_string()).expect("nothing has changed for the cluster");
     }
 }
 

@@ -7,8 +7,8 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, tenure};
 
 /// Returns the events that follow from the log, as this node has them. Elections in which it took no part have no name.
-fn story(cluster: &TestCluster, place: usize) -> Vec<ClusterEvent> {
-    let page: Option<ClusterEvents> = cluster.wait(cluster.processes.get(place, "/v1/events"));
+fn story(cluster: &TestCluster, index: usize) -> Vec<ClusterEvent> {
+    let page: Option<ClusterEvents> = cluster.wait(cluster.processes.get(index, "/v1/events"));
     let events = page.map(|page| page.events).unwrap_or_default();
     events.into_iter().filter(|event| !event.id.contains("-0-")).collect()
 }
@@ -21,11 +21,11 @@ fn the_story_of_a_lost_master_is_the_same_at_the_other_nodes() {
     let last = story(&cluster, master).last().expect("there are events").id.clone();
     cluster.processes.kill(master);
     let (successor, _) = cluster.master_after(epoch);
-    let other = (0..3).find(|place| ![master, successor].contains(place)).expect("there are three");
+    let other = (0..3).find(|index| ![master, successor].contains(index)).expect("there are three");
 
     let is_lost = |event: &ClusterEvent| event.name == "node.lost" && event.node.as_ref() == Some(&lost);
     cluster.until("both know that the node is lost", || {
-        [successor, other].iter().all(|place| story(&cluster, *place).iter().any(is_lost))
+        [successor, other].iter().all(|index| story(&cluster, *index).iter().any(is_lost))
     });
     let (told, same) = (story(&cluster, successor), story(&cluster, other));
     let until_lost = |events: &[ClusterEvent]| -> Vec<(String, String)> {
@@ -45,8 +45,8 @@ fn the_story_of_a_lost_master_is_the_same_at_the_other_nodes() {
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).expect("one document per line")["name"].clone())
         .collect();
-    let place = |name: &str| names.iter().position(|found| found == name);
-    assert!(place("master.elected").is_some() && place("master.elected") < place("node.lost"), "{lines}");
+    let index = |name: &str| names.iter().position(|found| found == name);
+    assert!(index("master.elected").is_some() && index("master.elected") < index("node.lost"), "{lines}");
     let table = out(&ask(&cluster, &["events"]));
     assert!(table.contains("was elected master in epoch"), "{table}");
 }

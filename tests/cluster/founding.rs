@@ -68,10 +68,10 @@ fn an_operator_founds_without_those_who_are_lost_and_what_is_left_of_the_old_clu
 
     // With empty disks they are new nodes and join. One alone would wait for the other, because two voters are worse
     // than one.
-    for place in [1, 2] {
-        cluster.processes.kill(place);
-        std::fs::remove_dir_all(cluster.processes.folder().join(format!("n{}", place + 1))).expect("its data is there");
-        cluster.processes.restart(place).expect("it starts again");
+    for index in [1, 2] {
+        cluster.processes.kill(index);
+        std::fs::remove_dir_all(cluster.processes.folder().join(format!("n{}", index + 1))).expect("its data is there");
+        cluster.processes.restart(index).expect("it starts again");
     }
     cluster.until("they have joined", || cluster.is_ready(1) && cluster.is_ready(2));
     assert_eq!(cluster.answer(1).cluster_id, new);

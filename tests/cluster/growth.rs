@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::support::sockets::links;
-use crate::support::{PATIENCE, TestCluster, Writer, sized};
+use crate::support::{TIMEOUT, TestCluster, Writer, sized};
 
 /// Starts a cluster in which the first `voters` nodes vote.
 fn cluster(nodes: usize, voters: u8, flags: &[&str]) -> TestCluster {
@@ -70,8 +70,8 @@ fn a_cluster_grows_from_one_to_three_to_five_and_back_and_loses_nothing() {
     writer.goes_on(&cluster);
     cluster.ready();
     // The demoted nodes are still members, and every node answers.
-    for place in 0..5 {
-        cluster.put_at(place, &format!("through-{place}"), "yes").expect("any node takes a write");
+    for index in 0..5 {
+        cluster.put_at(index, &format!("through-{index}"), "yes").expect("any node takes a write");
     }
     writer.finish(&cluster);
 }
@@ -98,8 +98,8 @@ fn plain_members_are_linked_to_voters_only() {
     change(&cluster, "n1", "demote");
     until_voters(&cluster, &["n2", "n3", "n4"]);
     until_linked(&[1, 2, 3]);
-    for place in 0..6 {
-        cluster.put_at(place, &format!("through-{place}"), "yes").expect("any node takes a write");
+    for index in 0..6 {
+        cluster.put_at(index, &format!("through-{index}"), "yes").expect("any node takes a write");
     }
 }
 
@@ -109,9 +109,9 @@ fn a_voter_that_is_killed_for_good_is_replaced() {
     let writer = Writer::start(&cluster);
     writer.goes_on(&cluster);
     let (master, _) = cluster.master_after(0);
-    let victim = (0..3).find(|place| *place != master).expect("there are three");
+    let victim = (0..3).find(|index| *index != master).expect("there are three");
     cluster.processes.kill(victim);
-    let wanted: Vec<String> = (0..4).filter(|place| *place != victim).map(|place| format!("n{}", place + 1)).collect();
+    let wanted: Vec<String> = (0..4).filter(|index| *index != victim).map(|index| format!("n{}", index + 1)).collect();
     until_voters(&cluster, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
     writer.goes_on(&cluster);
     // It comes back with its data, finds its seat taken, and becomes a normal member.
@@ -154,13 +154,13 @@ fn three_machines_are_replaced_one_after_the_other_and_nothing_is_lost() {
     for number in (0..sized(3, 10)).rev() {
         cluster.put(&format!("page{number}"), &page).expect("a whole cluster acknowledges");
     }
-    for place in 0..3 {
-        cluster.processes.kill(place);
-        let folder = cluster.processes.folder().join(format!("n{}", place + 1));
+    for index in 0..3 {
+        cluster.processes.kill(index);
+        let folder = cluster.processes.folder().join(format!("n{}", index + 1));
         std::fs::remove_dir_all(folder).expect("its data is there");
-        cluster.processes.restart(place).expect("it starts again");
-        cluster.until("the new node is in its seat", || cluster.is_ready(place));
-        assert_eq!(cluster.answer(place).part, Part::Voter);
+        cluster.processes.restart(index).expect("it starts again");
+        cluster.until("the new node is in its seat", || cluster.is_ready(index));
+        assert_eq!(cluster.answer(index).part, Part::Voter);
     }
     assert_eq!(cluster.get("first").as_deref(), Some("1"));
     assert_eq!(cluster.get("page0").map(|value| value.len()), Some(page.len()));
@@ -190,8 +190,8 @@ fn mastership_is_handed_to_the_heir_that_was_named() {
     let writer = Writer::start(&cluster);
     for _ in 0..3 {
         let (master, epoch) = cluster.master_after(0);
-        let heir = (master + 1) % 3;
-        let name = format!("n{}", heir + 1);
+        let transfer_target = (master + 1) % 3;
+        let name = format!("n{}", transfer_target + 1);
         let target = TransferTarget { to: Some(name.clone()) };
         let answer: Transferred = post(&cluster, "/v1/master/transfer", &target);
         assert_eq!(answer.master_label, name);
@@ -219,19 +219,19 @@ fn a_master_that_is_told_to_stop_hands_over_first() {
     writer.finish(&cluster);
 }
 
-fn cluster_ended(cluster: &TestCluster, place: usize) -> bool {
-    cluster.status(place).is_none()
+fn cluster_ended(cluster: &TestCluster, index: usize) -> bool {
+    cluster.status(index).is_none()
 }
 
 #[test]
 fn members_beyond_the_voters_run_tasks_and_serve_whoever_asks_them() {
     let cluster = cluster(5, 3, &[]);
-    let members: Vec<usize> = (0..5).filter(|place| cluster.answer(*place).part == Part::Member).collect();
+    let members: Vec<usize> = (0..5).filter(|index| cluster.answer(*index).part == Part::Member).collect();
     assert_eq!(members.len(), 2, "three of five vote");
     // Each node has one slot, so all of them get a task.
     let ledger = cluster.ledger("ledger");
     let tasks: Vec<String> = (0..5).map(|_| cluster.submit_script(&ledger.until_open())).collect();
-    let nodes: Vec<String> = members.iter().map(|place| cluster.answer(*place).node).collect();
+    let nodes: Vec<String> = members.iter().map(|index| cluster.answer(*index).node).collect();
     cluster.until("the members run some of them", || {
         let views: Vec<Task> = tasks.iter().map(|task| cluster.task(task)).collect();
         let runs_one = |node: &String| {
@@ -243,10 +243,10 @@ fn members_beyond_the_voters_run_tasks_and_serve_whoever_asks_them() {
     for task in &tasks {
         assert_eq!(cluster.ended(task).state, TaskState::Done);
     }
-    for place in members {
-        let key = format!("through-{place}");
-        cluster.put_at(place, &key, "yes").expect("any node takes a write");
-        let alone = Cluster::new([cluster.processes.http(place).to_string()]).timeout(PATIENCE);
+    for index in members {
+        let key = format!("through-{index}");
+        cluster.put_at(index, &key, "yes").expect("any node takes a write");
+        let alone = Cluster::new([cluster.processes.http(index).to_string()]).timeout(TIMEOUT);
         let roster: RosterStatus = cluster.wait(alone.patient().get("/v1/roster")).expect("any node answers");
         assert_eq!(roster.voters.len(), 3);
     }
@@ -256,9 +256,9 @@ fn members_beyond_the_voters_run_tasks_and_serve_whoever_asks_them() {
 fn a_whole_cluster_starts_again_with_nothing_but_its_data_folders() {
     let mut cluster = cluster(3, 3, &[]);
     cluster.put("before", "1").expect("a whole cluster acknowledges");
-    let member_file = |place: usize| cluster.processes.folder().join(format!("n{}", place + 1)).join("members");
+    let member_file = |index: usize| cluster.processes.folder().join(format!("n{}", index + 1)).join("members");
     cluster.until("every node has written down where the others are", || {
-        (0..3).all(|place| std::fs::read_to_string(member_file(place)).is_ok_and(|text| text.lines().count() == 2))
+        (0..3).all(|index| std::fs::read_to_string(member_file(index)).is_ok_and(|text| text.lines().count() == 2))
     });
     cluster.processes.kill_all();
     // A node that finds no others at their old addresses tells what helps if they have moved.
@@ -267,8 +267,8 @@ fn a_whole_cluster_starts_again_with_nothing_but_its_data_folders() {
     cluster.until("the log names `--join`", || log(&cluster).contains("start this node again with `--join`"));
     let waits_for = cluster.answer(0).waits_for.unwrap_or_default();
     assert!(waits_for.hint.as_ref().is_some_and(|hint| hint.contains("`--join`")), "{waits_for:?}");
-    for place in 1..3 {
-        cluster.processes.restart_alone(place).expect("it starts again");
+    for index in 1..3 {
+        cluster.processes.restart_alone(index).expect("it starts again");
     }
     cluster.ready();
     assert_eq!(cluster.get("before").as_deref(), Some("1"));

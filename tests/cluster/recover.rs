@@ -22,7 +22,7 @@ use crate::support::{TestCluster, command, lan, sized};
 fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
     let mut cluster = TestCluster::with(lan);
     let fence = fill(&cluster);
-    let folder = |place: usize| cluster.processes.folder().join(format!("n{}", place + 1));
+    let folder = |index: usize| cluster.processes.folder().join(format!("n{}", index + 1));
     let folders = [folder(0), folder(1), folder(2)];
     let old = cluster.answer(2).cluster_id;
     cluster.processes.kill(0);
@@ -86,7 +86,7 @@ fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
 #[test]
 fn three_nodes_with_damaged_journals_lose_only_what_came_after_the_damage() {
     let mut cluster = TestCluster::start();
-    let folders = [0, 1, 2].map(|place| cluster.processes.folder().join(cluster.processes.label(place)));
+    let folders = [0, 1, 2].map(|index| cluster.processes.folder().join(cluster.processes.label(index)));
     let are_written = |value| folders.iter().all(|folder| place_in_journal(folder, value).is_some());
     // A node empties its journal when it stores a new cluster version, together with the writes of that moment.
     cluster.until("the journals are in use again", || cluster.put("before", "kept").is_ok() && are_written("kept"));
@@ -103,14 +103,14 @@ fn three_nodes_with_damaged_journals_lose_only_what_came_after_the_damage() {
     }
     let before = document(&recover(&folders[0], &["--dry-run"]));
     assert!(before["damaged"]["log"].as_str().is_some_and(|log| log.ends_with("tenure.redb")), "{before}");
-    (0..3).for_each(|place| cluster.processes.restart(place).expect("it starts again"));
+    (0..3).for_each(|index| cluster.processes.restart(index).expect("it starts again"));
     let is_aside = |folder: &Path| folder.join("tenure.redb.damaged-0").exists() && folder.join("tenure.redb").exists();
     cluster.until("all logs are set aside", || folders.iter().all(|folder| is_aside(folder)));
     cluster.processes.kill_all();
 
     let seen = folders.each_ref().map(|folder| document(&recover(folder, &["--dry-run"])));
     assert_eq!((&seen[0]["node"], &seen[0]["last_entry"]), (&before["node"], &before["last_entry"]));
-    let last = |place: &usize| [&seen[*place]["last_entry_epoch"], &seen[*place]["last_entry"]].map(Value::as_u64);
+    let last = |index: &usize| [&seen[*index]["last_entry_epoch"], &seen[*index]["last_entry"]].map(Value::as_u64);
     let newest = (0..3).max_by_key(last).expect("there are three");
     let done = document(&recover(&folders[newest], &["--yes"]));
     let missing = done["last_entry"].as_u64().map(|last| last + 1);
@@ -188,7 +188,7 @@ fn fill(cluster: &TestCluster) -> u64 {
     }
     let fence = lock(cluster, "stock");
     let (master, _) = cluster.master_after(0);
-    let revision = |place| cluster.answer(place).revision;
+    let revision = |index| cluster.answer(index).revision;
     let written = revision(master);
     cluster.until("the last node holds it", || revision(2) >= written);
     fence

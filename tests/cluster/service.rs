@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 
-use crate::support::{PATIENCE, Running, Turn, command};
+use crate::support::{Running, TIMEOUT, Turn, command};
 
 #[test]
 fn a_reload_does_not_stop_a_node_that_has_nothing_to_read_again() {
@@ -13,7 +13,7 @@ fn a_reload_does_not_stop_a_node_that_has_nothing_to_read_again() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("notify");
     let manager = UnixDatagram::bind(&path).expect("the folder is new");
-    manager.set_read_timeout(Some(PATIENCE)).expect("it is open");
+    manager.set_read_timeout(Some(TIMEOUT)).expect("it is open");
     let mut node = command(&["node", "--ephemeral", "--listen=127.0.0.1:0", "--http=127.0.0.1:0"], folder.path());
     node.env_remove("TENURE_SECRET_FILE").env_remove("WATCHDOG_PID");
     node.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "20000");

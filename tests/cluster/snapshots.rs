@@ -14,25 +14,25 @@ fn log_and_file_stay_bounded_under_endless_writes() {
     // The file grows in large steps, so it gets its size before the measurement.
     let early = fill(&cluster, 0..100);
     until_compacted(&cluster, &[0, 1, 2], GENESIS);
-    let before: Vec<u64> = (0..3).map(|place| file_bytes(&cluster, place)).collect();
+    let before: Vec<u64> = (0..3).map(|index| file_bytes(&cluster, index)).collect();
     let late = fill(&cluster, 100..500);
     cluster.until("every log is short", || {
-        (0..3).map(|place| cluster.answer(place)).all(|status| status.applied - status.log_base < SHORT)
+        (0..3).map(|index| cluster.answer(index)).all(|status| status.applied - status.log_base < SHORT)
     });
     let written = late - early;
-    for (place, before) in before.iter().enumerate() {
-        let grown = file_bytes(&cluster, place).saturating_sub(*before);
-        assert!(grown < written / 2, "n{} grew by {grown} bytes while {written} were written", place + 1);
+    for (index, before) in before.iter().enumerate() {
+        let grown = file_bytes(&cluster, index).saturating_sub(*before);
+        assert!(grown < written / 2, "n{} grew by {grown} bytes while {written} were written", index + 1);
     }
     // All nodes start again from their saved data, and nothing is missing.
     cluster.processes.kill_all();
-    for place in 0..3 {
-        cluster.processes.restart(place).expect("it starts again");
+    for index in 0..3 {
+        cluster.processes.restart(index).expect("it starts again");
     }
     cluster.ready();
-    assert!((0..3).all(|place| cluster.answer(place).log_base > GENESIS), "they begin after what is forgotten");
-    for place in 0..KEYS {
-        assert_eq!(cluster.get(&format!("fill-{place}")).map(|value| value.len()), Some(value_bytes()));
+    assert!((0..3).all(|index| cluster.answer(index).log_base > GENESIS), "they begin after what is forgotten");
+    for index in 0..KEYS {
+        assert_eq!(cluster.get(&format!("fill-{index}")).map(|value| value.len()), Some(value_bytes()));
     }
     until_equal(&cluster);
 }
@@ -85,7 +85,7 @@ fn another_master_goes_on_when_the_one_that_sends_the_state_is_killed() {
         sender_of_half(&cluster, victim, before).map(|sender| (sender, before))
     });
     let (sender, before) = sender.expect("the state is on its way, and far from all of it there");
-    let killed = (0..3).find(|place| *place != victim && cluster.answer(*place).node == sender);
+    let killed = (0..3).find(|index| *index != victim && cluster.answer(*index).node == sender);
     let killed = killed.expect("it is one of ours");
     cluster.processes.kill(killed);
     // The other two nodes are a majority only together with the one that lacks so much.
@@ -132,7 +132,7 @@ fn cluster_with_much_state(rounds: usize) -> TestCluster {
     let cluster = cluster_with_snapshots_every(5 * EVERY);
     let value = "s".repeat(200_000);
     for round in 0..rounds {
-        write_all(&cluster, (0..KEYS).map(|place| (format!("large-{round}-{place}"), value.as_str())));
+        write_all(&cluster, (0..KEYS).map(|index| (format!("large-{round}-{index}"), value.as_str())));
     }
     cluster
 }
@@ -154,15 +154,15 @@ fn sender_of_half(cluster: &TestCluster, victim: usize, before: usize) -> Option
 fn away_for_too_long(cluster: &mut TestCluster, victim: usize) {
     let held = cluster.answer(victim).commit;
     cluster.processes.kill(victim);
-    let others: Vec<usize> = (0..3).filter(|place| *place != victim).collect();
+    let others: Vec<usize> = (0..3).filter(|index| *index != victim).collect();
     // It may have received some more entries before it was killed.
     until_compacted(cluster, &others, held + 2 * EVERY);
 }
 
 /// Waits until these nodes have deleted their log entries up to one after `index`.
-fn until_compacted(cluster: &TestCluster, places: &[usize], index: u64) {
+fn until_compacted(cluster: &TestCluster, indexes: &[usize], log_index: u64) {
     cluster.until("the logs are compacted", || {
-        places.iter().all(|place| cluster.status(*place).is_some_and(|status| status.log_base > index))
+        indexes.iter().all(|index| cluster.status(*index).is_some_and(|status| status.log_base > log_index))
     });
 }
 
@@ -170,7 +170,7 @@ fn until_compacted(cluster: &TestCluster, places: &[usize], index: u64) {
 fn until_equal(cluster: &TestCluster) {
     let mut all: Vec<Status> = Vec::new();
     cluster.until("all have applied the same", || {
-        all = (0..3).filter_map(|place| cluster.status(place)).collect();
+        all = (0..3).filter_map(|index| cluster.status(index)).collect();
         all.len() == 3 && all.iter().all(|status| status.applied == all[0].applied)
     });
     let state = |status: &Status| (status.state_hash.clone(), status.revision);
@@ -182,7 +182,7 @@ fn fill(cluster: &TestCluster, rounds: std::ops::Range<usize>) -> u64 {
     let end = rounds.end;
     let value = "v".repeat(value_bytes());
     for _ in rounds {
-        write_all(cluster, (0..KEYS).map(|place| (format!("fill-{place}"), value.as_str())));
+        write_all(cluster, (0..KEYS).map(|index| (format!("fill-{index}"), value.as_str())));
     }
     (end * KEYS * value_bytes()) as u64
 }
@@ -199,14 +199,14 @@ fn write_all<'a>(cluster: &TestCluster, writes: impl Iterator<Item = (String, &'
     }
 }
 
-fn file_bytes(cluster: &TestCluster, place: usize) -> u64 {
-    let file = cluster.processes.folder().join(cluster.processes.label(place)).join("tenure.redb");
+fn file_bytes(cluster: &TestCluster, index: usize) -> u64 {
+    let file = cluster.processes.folder().join(cluster.processes.label(index)).join("tenure.redb");
     file.metadata().expect("its log is there").len()
 }
 
 /// Returns how often a node has loaded a snapshot of another node, over all its restarts.
-fn images_taken(cluster: &TestCluster, place: usize) -> usize {
-    let log = std::fs::read_to_string(cluster.processes.log(place)).expect("it wrote a log");
+fn images_taken(cluster: &TestCluster, index: usize) -> usize {
+    let log = std::fs::read_to_string(cluster.processes.log(index)).expect("it wrote a log");
     log.matches("installed a snapshot").count()
 }
 

@@ -255,8 +255,8 @@ fn a_node_ends_well_when_its_terminal_is_closed() {
 #[test]
 fn without_a_quorum_it_is_said_what_is_known_and_no_command_waits_beyond_its_time() {
     let mut cluster = TestCluster::start();
-    for place in [1, 2] {
-        cluster.processes.kill(place);
+    for index in [1, 2] {
+        cluster.processes.kill(index);
     }
     cluster.until("the quorum is missed", || {
         let waits_for = cluster.status(0).and_then(|status| status.waits_for);
@@ -366,11 +366,11 @@ fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answer
     program.until(&cluster, &[r#""event":"snapshot""#, r#""label":"n3""#, r#""schema":"tenure/v1""#]);
 
     // The first node is the one that answers the watch.
-    for (place, label) in [(2, "n3"), (0, "n1")] {
-        cluster.processes.kill(place);
+    for (index, label) in [(2, "n3"), (0, "n1")] {
+        cluster.processes.kill(index);
         people.until(&cluster, &[&format!("{label} does not answer")]);
         program.until(&cluster, &[r#""event":"down""#, &format!(r#""label":"{label}""#)]);
-        cluster.processes.restart(place).expect("it starts again");
+        cluster.processes.restart(index).expect("it starts again");
         people.until(&cluster, &[&format!("{label} has restarted")]);
         program.until(&cluster, &[r#""event":"up""#, &format!(r#""label":"{label}""#)]);
     }

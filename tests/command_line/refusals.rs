@@ -15,23 +15,23 @@ use crate::support::{TestCluster, command};
 /// A cluster of three nodes. One of them has forgotten the changes before its last snapshot.
 struct Refusing {
     cluster: TestCluster,
-    forgetful: String,
+    ephemeral: String,
 }
 
 impl Refusing {
     fn start() -> Self {
         let mut cluster = TestCluster::with(|settings| settings.flags = vec![format!("--snapshot-every={EVERY}")]);
         let (master, _) = cluster.master_after(0);
-        let place = (master + 1) % 3;
+        let index = (master + 1) % 3;
         for _ in 0..3 * EVERY {
             cluster.put("again", "and again").expect("a quorum is here");
         }
-        cluster.until("it has a snapshot", || cluster.status(place).is_some_and(|status| status.log_base > 1));
-        cluster.processes.kill(place);
-        cluster.processes.restart(place).expect("it starts again");
+        cluster.until("it has a snapshot", || cluster.status(index).is_some_and(|status| status.log_base > 1));
+        cluster.processes.kill(index);
+        cluster.processes.restart(index).expect("it starts again");
         cluster.ready();
-        let forgetful = cluster.processes.https()[place].clone();
-        Self { cluster, forgetful }
+        let ephemeral = cluster.processes.https()[index].clone();
+        Self { cluster, ephemeral }
     }
 
     fn send(&self, request: Request) -> Result<Reply, Diagnostic> {
@@ -90,9 +90,9 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
 
     // The fence is of a holder who was replaced. This is a valid transaction whose condition does not hold, not an
     // invalid document.
-    let place = format!("/v1/locks/a/claims/{}?session={session}", grant.claim);
-    refusing.send(Request::new(Method::DELETE, place.clone())).expect("it is given back");
-    assert_eq!(refusing.send(put(&place)).expect_err("it was given back").code, Code::Fenced);
+    let claim_path = format!("/v1/locks/a/claims/{}?session={session}", grant.claim);
+    refusing.send(Request::new(Method::DELETE, claim_path.clone())).expect("it is given back");
+    assert_eq!(refusing.send(put(&claim_path)).expect_err("it was given back").code, Code::Fenced);
     let late = json!({ "when": [{ "held": "lock a", "fence": grant.fence }], "then": [{ "put": "a", "value": "1" }] });
     let done = refusing.send(Request::post("/v1/txn").json(&late)).and_then(|reply| reply.json());
     let done: TransactionAnswer = done.expect("a condition that does not hold is an answer");
@@ -124,7 +124,7 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
     let request = put("/v1/kv/again").header("if-none-match", "*");
     refusing.refuses(Code::Conflict, request, &["kv", "put", "again", "v", "--if-absent"]);
     let request = Request::get("/v1/kv?watch&from=1&wait=1s");
-    let alone = Cluster::new(vec![refusing.forgetful.clone()]);
+    let alone = Cluster::new(vec![refusing.ephemeral.clone()]);
     let error = refusing.cluster.wait(alone.send(request)).expect_err("it is forgotten");
     assert_eq!((error.code, error.status(), error.code.exit()), (Code::Compacted, 410, 6));
 }
@@ -133,7 +133,7 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
 fn a_watch_at_the_terminal_goes_on_where_what_happened_is_forgotten() {
     let refusing = Refusing::start();
     let context = tempfile::tempdir().expect("a temporary folder");
-    let args = ["--node", &refusing.forgetful, "kv", "watch", "--from", "1", "--count", "1"];
+    let args = ["--node", &refusing.ephemeral, "kv", "watch", "--from", "1", "--count", "1"];
     let mut watch = command(&args, context.path());
     let watch = watch.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let watch = watch.expect("the binary is there");

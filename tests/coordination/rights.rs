@@ -19,7 +19,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getuid};
 
 use crate::command_line::{ask, err};
-use crate::support::{BINARY, PATIENCE, Running, TestCluster, command, skipped};
+use crate::support::{BINARY, Running, TIMEOUT, TestCluster, command, skipped};
 
 /// Starts `tenure` with these arguments.
 fn start(cluster: &TestCluster, args: &[&str]) -> Running {
@@ -255,7 +255,7 @@ fn a_command_is_not_begun_when_its_right_is_about_to_end() {
         guardian.code()
     };
     assert_eq!((guard(Duration::from_millis(50)), begun.exists()), (Some(75), false));
-    assert_eq!((guard(PATIENCE), begun.exists()), (Some(0), true));
+    assert_eq!((guard(TIMEOUT), begun.exists()), (Some(0), true));
 }
 
 #[test]

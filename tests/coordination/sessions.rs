@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use tenure::Lost;
 
-use crate::support::{PATIENCE, Running, TestCluster, command, runtime};
+use crate::support::{Running, TIMEOUT, TestCluster, command, runtime};
 
 /// Another process that opens a session and reports when it is lost.
 struct Holder {
@@ -50,7 +50,7 @@ fn a_process_that_holds_a_session() {
     let ttl = Duration::from_millis(ttl.parse().expect("a number"));
     runtime().block_on(async {
         let client = tenure::Client::connect("test", links.split(',')).await.expect("the addresses make sense");
-        let session = client.timeout(PATIENCE).session(ttl).label(label).await.expect("it is opened");
+        let session = client.timeout(TIMEOUT).session(ttl).label(label).await.expect("it is opened");
         println!("\nheld {}", session.id());
         println!("\nlost {}", session.lost().await);
     });
@@ -58,8 +58,8 @@ fn a_process_that_holds_a_session() {
 
 /// Returns the number of sessions on this machine that the nodes watch.
 pub fn witnessed(cluster: &TestCluster) -> u64 {
-    let count = |place: usize| {
-        let http = api::client::Cluster::new(vec![cluster.processes.https()[place].clone()]);
+    let count = |index: usize| {
+        let http = api::client::Cluster::new(vec![cluster.processes.https()[index].clone()]);
         let reply = cluster.wait(http.send(api::client::Request::get("/metrics"))).ok()?;
         let text = String::from_utf8_lossy(&reply.body).into_owned();
         text.lines().find_map(|line| line.strip_prefix("tenure_sessions_witnessed ")?.parse::<f64>().ok())

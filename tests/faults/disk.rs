@@ -16,24 +16,24 @@ use crate::support::{BINARY, TestCluster, Turn, skipped, tenure, write_script};
 fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
     let mut cluster = TestCluster::start();
     let (master, _) = cluster.master_after(0);
-    let place = (master + 1) % 3;
-    let before = cluster.answer(place).node;
+    let index = (master + 1) % 3;
+    let before = cluster.answer(index).node;
     for number in 0..20 {
         let key = format!("before-{number}");
         cluster.until("the write is acknowledged", || cluster.put(&key, ROTTING).is_ok());
     }
-    cluster.stop(place);
-    let folder = cluster.processes.folder().join(cluster.processes.label(place));
+    cluster.stop(index);
+    let folder = cluster.processes.folder().join(cluster.processes.label(index));
     rot(&folder.join("tenure.redb"));
-    cluster.processes.restart(place).expect("it starts again");
+    cluster.processes.restart(index).expect("it starts again");
 
-    let log = cluster.processes.log(place);
+    let log = cluster.processes.log(index);
     cluster.until("the node says what it does", || {
         let log = fs::read_to_string(&log).unwrap_or_default();
         log.contains("tenure.redb is corrupt: entry ") && log.contains(" has retired and never votes again; ")
     });
     cluster.until("it runs as another node", || {
-        cluster.status(place).is_some_and(|status| status.node != before && !status.node.is_empty())
+        cluster.status(index).is_some_and(|status| status.node != before && !status.node.is_empty())
     });
     assert!(folder.join("tenure.redb.damaged-0").exists(), "the damaged file is kept");
     cluster.until("writes go on", || cluster.put("after", "x").is_ok());
@@ -46,17 +46,17 @@ fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
 fn a_node_without_a_list_that_lost_its_log_founds_nothing_and_joins_the_others_again() {
     let mut cluster = TestCluster::start();
     let (master, _) = cluster.master_after(0);
-    let place = (master + 1) % 3;
-    let folder = cluster.processes.folder().join(cluster.processes.label(place));
-    let id = |cluster: &TestCluster| cluster.status(place).map(|status| (status.cluster_id, status.node));
+    let index = (master + 1) % 3;
+    let folder = cluster.processes.folder().join(cluster.processes.label(index));
+    let id = |cluster: &TestCluster| cluster.status(index).map(|status| (status.cluster_id, status.node));
     for harm in ["gone", "rotten"] {
         cluster.until("it has noted where the others are", || folder.join("members").exists());
-        cluster.until("it votes", || cluster.status(place).is_some_and(|status| status.part == Part::Voter));
+        cluster.until("it votes", || cluster.status(index).is_some_and(|status| status.part == Part::Voter));
         for number in 0..20 {
             cluster.until("the write is acknowledged", || cluster.put(&format!("{harm}-{number}"), ROTTING).is_ok());
         }
         let before = id(&cluster).expect("it runs");
-        cluster.stop(place);
+        cluster.stop(index);
         if harm == "gone" {
             for file in ["tenure.redb", "tenure.journal"] {
                 fs::remove_file(folder.join(file)).expect("it is there");
@@ -64,8 +64,8 @@ fn a_node_without_a_list_that_lost_its_log_founds_nothing_and_joins_the_others_a
         } else {
             rot(&folder.join("tenure.redb"));
         }
-        cluster.processes.restart_alone(place).expect("it starts again");
-        cluster.until("it is ready", || cluster.is_ready(place));
+        cluster.processes.restart_alone(index).expect("it starts again");
+        cluster.until("it is ready", || cluster.is_ready(index));
         let after = id(&cluster).expect("it runs");
         assert_eq!(after.0, before.0, "it is in the cluster in which it was");
         assert_ne!(after.1, before.1, "what it had promised, nobody promises again");
@@ -239,10 +239,10 @@ fn the_files_of_tasks_give_way_to_the_log() {
 /// Flips a bit in every copy of the test value, because it is not known which one the log uses.
 fn rot(path: &std::path::Path) {
     let mut image = fs::read(path).expect("the node wrote it");
-    let places: Vec<_> =
+    let offsets: Vec<_> =
         (0..image.len() - ROTTING.len()).filter(|&at| image[at..].starts_with(ROTTING.as_bytes())).collect();
-    assert!(!places.is_empty(), "what was acknowledged is in the file");
-    for at in places {
+    assert!(!offsets.is_empty(), "what was acknowledged is in the file");
+    for at in offsets {
         image[at + 3] ^= 1;
     }
     fs::write(path, image).expect("the node has ended");

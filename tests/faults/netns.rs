@@ -98,7 +98,7 @@ fn two_halves_joined_by_one_node_go_on() {
         let (master, epoch) = cluster.master_after(0);
         let joint = (master + 1) % 5;
         // The master's half consists of the master and one more node.
-        let is_near = |place| place == master || place == (master + 2) % 5;
+        let is_near = |index| index == master || index == (master + 2) % 5;
         network
             .allow(|from, to| from == joint || to == joint || is_near(from) == is_near(to))
             .expect("the rules are set");
@@ -106,7 +106,7 @@ fn two_halves_joined_by_one_node_go_on() {
         let (_, now) = cluster.master_after(0);
         assert!(now <= epoch + 1, "a majority hears each other: at most one change, not {}", now - epoch);
         network.heal().expect("the rules are set");
-        cluster.until("all are ready", || (0..5).all(|place| cluster.is_ready(place)));
+        cluster.until("all are ready", || (0..5).all(|index| cluster.is_ready(index)));
         clients.go_on(cluster, 60);
         clients.check(cluster);
     });
@@ -123,7 +123,7 @@ fn a_ring_of_five_of_which_each_hears_its_neighbours_goes_on() {
         // Nodes that do not hear the master ask its followers, and these report that it is alive.
         assert_eq!(cluster.master_after(0), (master, epoch), "a master with a majority stays");
         network.heal().expect("the rules are set");
-        cluster.until("all are ready", || (0..5).all(|place| cluster.is_ready(place)));
+        cluster.until("all are ready", || (0..5).all(|index| cluster.is_ready(index)));
         clients.go_on(cluster, 60);
         clients.check(cluster);
     });
@@ -137,7 +137,7 @@ fn a_fifth_of_all_packets_lost_costs_time_and_nothing_else() {
         network.lose(20).expect("the rules are set");
         clients.go_on(cluster, sized(60, 200));
         network.lose(0).expect("the rules are set");
-        cluster.until("all are ready", || (0..3).all(|place| cluster.is_ready(place)));
+        cluster.until("all are ready", || (0..3).all(|index| cluster.is_ready(index)));
         clients.go_on(cluster, 60);
         clients.check(cluster);
     });
@@ -159,8 +159,8 @@ fn what_was_acknowledged_outlives_the_death_of_all_behind_a_cut() {
         cluster.processes.kill_all();
         // The old master is among the first to come back, and has the oldest log.
         network.heal().expect("the rules are set");
-        for place in [master, (master + 1) % 3, (master + 2) % 3] {
-            cluster.processes.restart(place).expect("it starts again");
+        for index in [master, (master + 1) % 3, (master + 2) % 3] {
+            cluster.processes.restart(index).expect("it starts again");
         }
         cluster.ready();
         assert!(acknowledged.len() > 40, "{}", acknowledged.len());
@@ -177,17 +177,17 @@ fn a_quorum_lost_and_regained_loses_nothing() {
         clients.go_on(cluster, 60);
         network.allow(|_, _| false).expect("the rules are set");
         cluster.until("nobody leads", || {
-            (0..3).all(|place| cluster.status(place).is_some_and(|status| status.role != Role::Leader))
+            (0..3).all(|index| cluster.status(index).is_some_and(|status| status.role != Role::Leader))
         });
-        let epochs = |cluster: &TestCluster| (0..3).map(|place| cluster.answer(place).epoch).collect::<Vec<_>>();
+        let epochs = |cluster: &TestCluster| (0..3).map(|index| cluster.answer(index).epoch).collect::<Vec<_>>();
         let before = epochs(cluster);
-        for place in 0..3 {
-            let error = alone(cluster, place, "nobody").expect_err("one of three is no quorum");
+        for index in 0..3 {
+            let error = alone(cluster, index, "nobody").expect_err("one of three is no quorum");
             assert_eq!(error.code.exit(), 4, "{error:?}");
         }
         assert_eq!(epochs(cluster), before, "who hears no majority raises no epoch");
         network.heal().expect("the rules are set");
-        cluster.until("all are ready", || (0..3).all(|place| cluster.is_ready(place)));
+        cluster.until("all are ready", || (0..3).all(|index| cluster.is_ready(index)));
         clients.go_on(cluster, 60);
         clients.check(cluster);
     });
@@ -234,15 +234,15 @@ fn a_client_beside_its_node_is_missed_at_once_by_whatever_address_it_is_linked()
 }
 
 /// Ends all cuts and waits until this node serves again.
-pub fn serves_after_healing(network: &Network, cluster: &TestCluster, place: usize) {
+pub fn serves_after_healing(network: &Network, cluster: &TestCluster, index: usize) {
     network.heal().expect("the rules are set");
-    cluster.until("the healed node serves", || alone(cluster, place, "healed").is_ok());
-    cluster.until("the healed node is ready", || cluster.is_ready(place));
+    cluster.until("the healed node serves", || alone(cluster, index, "healed").is_ok());
+    cluster.until("the healed node is ready", || cluster.is_ready(index));
 }
 
 /// Sends a write to this node only.
-pub fn alone(cluster: &TestCluster, place: usize, key: &str) -> Result<(), Diagnostic> {
-    let node = Cluster::new([cluster.processes.http(place).to_string()]).timeout(TRY);
+pub fn alone(cluster: &TestCluster, index: usize, key: &str) -> Result<(), Diagnostic> {
+    let node = Cluster::new([cluster.processes.http(index).to_string()]).timeout(TRY);
     cluster.wait(node.send(put(key, "x"))).map(drop)
 }
 

@@ -107,13 +107,13 @@ fn the_disk_may_keep_a_part_of_a_page() {
 /// the list again.
 fn start_again(cluster: &mut TestCluster, acknowledged: usize) {
     let mut without_list = 0;
-    for place in 0..cluster.processes.len() {
-        let folder = cluster.processes.folder().join(cluster.processes.label(place));
+    for index in 0..cluster.processes.len() {
+        let folder = cluster.processes.folder().join(cluster.processes.label(index));
         let started = if folder.join("join").exists() {
-            cluster.processes.restart_alone(place)
+            cluster.processes.restart_alone(index)
         } else {
             without_list += 1;
-            cluster.processes.restart(place)
+            cluster.processes.restart(index)
         };
         started.expect("it starts again");
     }

@@ -110,7 +110,7 @@ fn a_task_that_may_run_once_is_lost_with_its_worker_and_never_runs_again() {
 fn revive(cluster: &mut TestCluster) {
     let mut dead = None;
     comes_true(|| {
-        dead = (0..cluster.processes.len()).find(|place| !cluster.processes.is_alive(*place));
+        dead = (0..cluster.processes.len()).find(|index| !cluster.processes.is_alive(*index));
         dead.is_some()
     });
     cluster.processes.restart(dead.expect("a node dies")).expect("it starts again");
@@ -158,9 +158,9 @@ fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
     // While two nodes are dead, no node answers.
     let http = cluster.http().timeout(Duration::from_secs(1));
     let has_ended = comes_true(|| {
-        for place in 0..cluster.processes.len() {
-            if !cluster.processes.is_alive(place) {
-                cluster.processes.restart(place).expect("it starts again");
+        for index in 0..cluster.processes.len() {
+            if !cluster.processes.is_alive(index) {
+                cluster.processes.restart(index).expect("it starts again");
             }
         }
         cluster.wait(http.get::<Task>(format!("/v1/tasks/{killer}"))).is_ok_and(|task| task.is_final)
@@ -247,8 +247,8 @@ fn nothing_acknowledged_is_lost_when_all_are_killed_and_started_again() {
     let script = format!("{}; {}", effects.until_open(), effects.append("$TENURE_TASK"));
     let open: Vec<String> = (0..5).map(|_| cluster.submit_script(&script)).collect();
     cluster.processes.kill_all();
-    for place in 0..cluster.processes.len() {
-        cluster.processes.restart(place).expect("it starts again");
+    for index in 0..cluster.processes.len() {
+        cluster.processes.restart(index).expect("it starts again");
     }
     cluster.ready();
     for key in &keys {
@@ -268,16 +268,16 @@ fn a_cluster_without_quorum_says_so_and_goes_on_when_it_is_back() {
     let mut cluster = TestCluster::start();
     cluster.put("before", "1").expect("a whole cluster acknowledges");
     let (master, _) = cluster.master_after(0);
-    let others: Vec<usize> = (0..3).filter(|place| *place != master).collect();
-    for place in &others {
-        cluster.processes.kill(*place);
+    let others: Vec<usize> = (0..3).filter(|index| *index != master).collect();
+    for index in &others {
+        cluster.processes.kill(*index);
     }
     let alone = api::client::Cluster::new([cluster.processes.http(master).to_string()]);
     let error = cluster.wait(alone.timeout(std::time::Duration::from_secs(3)).send(crate::support::put("alone", "1")));
     let error = error.expect_err("one of three is no quorum");
     assert_eq!(error.code.exit(), 4, "{error:?}");
-    for place in others {
-        cluster.processes.restart(place).expect("it starts again");
+    for index in others {
+        cluster.processes.restart(index).expect("it starts again");
     }
     cluster.ready();
     assert_eq!(cluster.get("before").as_deref(), Some("1"));

@@ -240,7 +240,7 @@ fn a_watch_at_the_terminal_goes_on_when_all_nodes_were_away_and_says_so_once() {
     cluster.processes.kill_all();
     let said = || std::fs::read_to_string(&errors).expect("it was made");
     cluster.until("it says that nobody answers", || !said().is_empty());
-    (0..3).for_each(|place| cluster.processes.restart(place).expect("it starts again"));
+    (0..3).for_each(|index| cluster.processes.restart(index).expect("it starts again"));
     cluster.ready();
     cluster.put("tree/b", "2").expect("a whole cluster acknowledges");
     let output = watch.wait_with_output().expect("it ends after one change");

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use nix::sys::signal::Signal;
 use zookeeper::wire::{self, Acl, Code, Create, Header, Hello, Reply, Request, Welcome, op};
 
-use crate::support::{PATIENCE, Running, TestCluster, Turn, command};
+use crate::support::{Running, TIMEOUT, TestCluster, Turn, command};
 
 #[test]
 fn a_node_without_a_quorum_serves_only_clients_that_accept_old_data() {
@@ -45,8 +45,8 @@ fn a_dev_cluster_opens_the_ports_on_request() {
     let mut dev = Running(dev.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the binary is there"));
     let line = BufReader::new(dev.0.stdout.take().expect("it is a pipe")).lines().next().expect("it speaks");
     let started: serde_json::Value = serde_json::from_str(&line.expect("a text")).expect("a document");
-    for place in 0..3 {
-        let address = started["nodes"][place]["zookeeper"].as_str().and_then(|address| address.parse().ok());
+    for index in 0..3 {
+        let address = started["nodes"][index]["zookeeper"].as_str().and_then(|address| address.parse().ok());
         assert_eq!(word(address.expect("each node has one"), "ruok"), "imok");
     }
     dev.signal(Signal::SIGINT);
@@ -85,7 +85,7 @@ const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4
 
 fn open(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time above zero");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a time above zero");
     stream
 }
 

@@ -11,7 +11,7 @@ use tenure::kv::{KeyEnd, WatchEvent, put};
 use tenure::prelude::*;
 
 use crate::coordination::sessions::witnessed;
-use crate::support::{Ledger, PATIENCE, Running, TestCluster, runtime};
+use crate::support::{Ledger, Running, TIMEOUT, TestCluster, runtime};
 
 /// Another process that owns everything that a session can own. While it holds its lock, it writes a line of work every
 /// few milliseconds. It reports when the lock is lost.
@@ -65,7 +65,7 @@ fn a_process_that_owns_all_there_is() {
     let ledger = Ledger::new(ledger.into());
     runtime().block_on(async {
         let client = tenure::Client::connect("test", links.split(',')).await.expect("the addresses make sense");
-        let client = client.timeout(PATIENCE);
+        let client = client.timeout(TIMEOUT);
         let session = client.session(ttl).label(LABEL).await.expect("it is opened");
         client.kv().put("owned/key", "here").ephemeral(&session).await.expect("it is written");
         let lock = client.lock("owned").session(&session).await.expect("nobody holds it");

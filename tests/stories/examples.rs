@@ -45,7 +45,7 @@ impl Program {
 
     /// Waits for the end. Returns the exit status, or `None` after the timeout, and the output.
     fn wait(mut self) -> (String, Option<ExitStatus>, String) {
-        let late = Instant::now() + PATIENCE;
+        let late = Instant::now() + TIMEOUT;
         let mut status = None;
         while status.is_none() && Instant::now() < late {
             status = self.child.try_wait().expect("it can be asked");
@@ -84,4 +84,4 @@ pub fn example(name: &str) -> PathBuf {
 const POLL: Duration = Duration::from_millis(10);
 
 /// Far longer than any of them takes.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);

@@ -11,21 +11,21 @@ use crate::support::{Clients, Ledger, Running, TestCluster, number_from, sized};
 
 /// Pauses a node for the time `still` and then lets it run for `at_work`, until all nodes answer. Returns the time from
 /// the pause to the last answer. On a busy machine it is longer than the two together.
-fn stutter(cluster: &mut TestCluster, place: usize, still: Duration, at_work: Duration) -> Duration {
+fn stutter(cluster: &mut TestCluster, index: usize, still: Duration, at_work: Duration) -> Duration {
     let begin = Instant::now();
-    cluster.processes.pause(place);
+    cluster.processes.pause(index);
     std::thread::sleep(still);
-    cluster.processes.resume(place);
+    cluster.processes.resume(index);
     std::thread::sleep(at_work);
-    for place in 0..cluster.processes.len() {
-        cluster.answer(place);
+    for index in 0..cluster.processes.len() {
+        cluster.answer(index);
     }
     begin.elapsed()
 }
 
 /// Returns true if this node has given its role to another one because it was too slow.
-fn has_handed_over(cluster: &TestCluster, place: usize) -> bool {
-    let log = std::fs::read_to_string(cluster.processes.log(place)).unwrap_or_default();
+fn has_handed_over(cluster: &TestCluster, index: usize) -> bool {
+    let log = std::fs::read_to_string(cluster.processes.log(index)).unwrap_or_default();
     log.contains("transfers leadership")
 }
 

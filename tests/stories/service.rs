@@ -40,8 +40,8 @@ fn program(home: &Path) -> PathBuf {
 async fn story(program: &Path, home: &Path) {
     let ports = reserve_ports(3).expect("there are free ports");
     let addresses: Vec<String> = ports.iter().map(|port| port.address.to_string()).collect();
-    let mut copies: Vec<Service> = (0..3).map(|place| Service::start(program, home, place, &addresses)).collect();
-    let client = Client::connect("thumbnails", &addresses).await.expect("the addresses make sense").timeout(PATIENCE);
+    let mut copies: Vec<Service> = (0..3).map(|index| Service::start(program, home, index, &addresses)).collect();
+    let client = Client::connect("thumbnails", &addresses).await.expect("the addresses make sense").timeout(TIMEOUT);
 
     until("all copies run and follow the size", async || {
         client.kv().put("config/size", "256").await?;
@@ -60,8 +60,8 @@ async fn story(program: &Path, home: &Path) {
 
     let leader = client.election("cleaner").leader().await.expect("an answer").expect("one copy cleans up");
     let leader = String::from_utf8_lossy(&leader.value).into_owned();
-    let place = copies.iter().position(|copy| copy.name == leader).expect("it is one of ours");
-    copies.remove(place).kill();
+    let index = copies.iter().position(|copy| copy.name == leader).expect("it is one of ours");
+    copies.remove(index).kill();
 
     let mut results = BTreeSet::new();
     for task in &submitted {
@@ -100,12 +100,12 @@ struct Service {
 }
 
 impl Service {
-    fn start(program: &Path, home: &Path, place: usize, addresses: &[String]) -> Self {
-        let name = format!("copy-{place}");
+    fn start(program: &Path, home: &Path, index: usize, addresses: &[String]) -> Self {
+        let name = format!("copy-{index}");
         let told = home.join(&name);
         let file = File::create(&told).expect("a file for what it says");
         let child = Command::new(program)
-            .arg(place.to_string())
+            .arg(index.to_string())
             .args(addresses)
             .current_dir(home)
             .env("SESSION_SECONDS", "3600")
@@ -151,7 +151,7 @@ async fn until(what: &str, is_so: impl AsyncFn() -> Result<bool, Error>) {
         if answer == Ok(true) {
             return;
         }
-        assert!(begin.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}, but {answer:?}");
+        assert!(begin.elapsed() < TIMEOUT, "{what}: not within {TIMEOUT:?}, but {answer:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -159,4 +159,4 @@ async fn until(what: &str, is_so: impl AsyncFn() -> Result<bool, Error>) {
 const JOBS: u32 = 200;
 
 /// Far shorter than the sessions of the copies, and far longer than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);

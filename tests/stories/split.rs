@@ -27,11 +27,11 @@ fn spans(ledger: &Ledger) -> Spans {
 /// Returns the master of each epoch, according to the logs of the nodes.
 fn masters(cluster: &TestCluster) -> BTreeMap<u64, BTreeSet<usize>> {
     let mut masters = BTreeMap::<u64, BTreeSet<usize>>::new();
-    for place in 0..cluster.processes.len() {
-        let log = std::fs::read_to_string(cluster.processes.log(place)).expect("a node has a log");
+    for index in 0..cluster.processes.len() {
+        let log = std::fs::read_to_string(cluster.processes.log(index)).expect("a node has a log");
         for line in log.lines().filter(|line| line.contains("role=Leader")) {
             let epoch = line.split_once(" epoch=").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
-            masters.entry(epoch.unwrap_or_else(|| panic!("no epoch: {line}"))).or_default().insert(place);
+            masters.entry(epoch.unwrap_or_else(|| panic!("no epoch: {line}"))).or_default().insert(index);
         }
     }
     masters
@@ -58,20 +58,20 @@ fn two_sides_are_never_both_the_cluster() {
         };
         cluster.until("every node runs one", || at_work().into_iter().collect::<BTreeSet<_>>().len() == 5);
 
-        let is_minor = |place| place == old || place == (old + 1) % 5;
+        let is_minor = |index| index == old || index == (old + 1) % 5;
         network.allow(|from, to| is_minor(from) == is_minor(to)).expect("the rules are set");
         let (new, next) = cluster.master_after(epoch);
         assert!(!is_minor(new), "two of five elect nobody");
         // The lease on the larger side has begun, so the old one must have ended.
         let status = cluster.answer(old);
         assert_eq!(status.lease_ms, 0, "two leases at once: {status:?}");
-        let minor: Vec<usize> = (0..5).filter(|place| is_minor(*place)).collect();
-        for place in &minor {
-            let error = alone(cluster, *place, "minority").expect_err("two of five are no quorum");
+        let minor: Vec<usize> = (0..5).filter(|index| is_minor(*index)).collect();
+        for index in &minor {
+            let error = alone(cluster, *index, "minority").expect_err("two of five are no quorum");
             assert_eq!(error.code.exit(), 4, "{error:?}");
         }
         clients.go_on(cluster, 60);
-        let names: Vec<String> = minor.iter().map(|place| cluster.answer(*place).node).collect();
+        let names: Vec<String> = minor.iter().map(|index| cluster.answer(*index).node).collect();
         cluster.until("the smaller side's tasks run on the larger one", || {
             let nodes = at_work();
             nodes.len() == tasks.len() && nodes.iter().all(|node| !names.contains(node))
@@ -91,7 +91,7 @@ fn two_sides_are_never_both_the_cluster() {
             network.heal().expect("the rules are set");
             clients.go_on(cluster, 2);
         }
-        cluster.until("all are ready", || (0..5).all(|place| cluster.is_ready(place)));
+        cluster.until("all are ready", || (0..5).all(|index| cluster.is_ready(index)));
         work.open();
         for task in &tasks {
             assert_eq!(cluster.ended(task).state, TaskState::Done);
@@ -103,13 +103,13 @@ fn two_sides_are_never_both_the_cluster() {
             assert!(before.is_none_or(|(_, (_, last))| last < first), "two attempts of {task} at once: {spans:?}");
         }
         clients.check(cluster);
-        let state = |place: usize| cluster.status(place).map(|status| (status.revision, status.state_hash));
+        let state = |index: usize| cluster.status(index).map(|status| (status.revision, status.state_hash));
         cluster.until("all hold the same", || {
             let first = state(0);
-            first.is_some() && (1..5).all(|place| state(place) == first)
+            first.is_some() && (1..5).all(|index| state(index) == first)
         });
         let masters = masters(cluster);
         assert!(masters.contains_key(&next), "{masters:?}");
-        assert!(masters.values().all(|places| places.len() == 1), "two masters in one epoch: {masters:?}");
+        assert!(masters.values().all(|indexes| indexes.len() == 1), "two masters in one epoch: {masters:?}");
     });
 }

@@ -43,7 +43,7 @@ pub use writer::Writer;
 /// A running cluster, normally of three nodes. It is stopped and removed when it is dropped.
 pub struct TestCluster {
     pub processes: Processes,
-    /// A client that tries again until [`PATIENCE`] is over.
+    /// A client that tries again until [`TIMEOUT`] is over.
     pub client: Cluster,
     /// Holds up the clients that write in the background.
     pub brake: Brake,
@@ -80,8 +80,8 @@ impl TestCluster {
 
     fn ready_in(turn: Turn, change: impl FnOnce(&mut Settings)) -> Self {
         let cluster =
-            Self::begin(turn, change, |runtime, settings| runtime.block_on(Processes::start(settings, PATIENCE)));
-        assert!(cluster.wait(cluster.processes.upgraded(PATIENCE)), "the version does not rise\n{}", cluster.logs());
+            Self::begin(turn, change, |runtime, settings| runtime.block_on(Processes::start(settings, TIMEOUT)));
+        assert!(cluster.wait(cluster.processes.upgraded(TIMEOUT)), "the version does not rise\n{}", cluster.logs());
         cluster
     }
 
@@ -97,7 +97,7 @@ impl TestCluster {
         change(&mut settings);
         let runtime = runtime();
         let processes = start(&runtime, settings).unwrap_or_else(|error| panic!("{error:#?}"));
-        let client = Cluster::new(processes.https()).timeout(PATIENCE).patient();
+        let client = Cluster::new(processes.https()).timeout(TIMEOUT).patient();
         Self { processes, client, brake: Brake::default(), runtime, _turn: turn }
     }
 
@@ -147,28 +147,28 @@ impl TestCluster {
 
     /// Waits until a node runs the task, and returns the node's place.
     pub fn worker_of(&self, id: &str) -> usize {
-        let mut place = None;
+        let mut index = None;
         self.until("the task runs", || {
             let task = self.task(id);
-            place = (0..self.processes.len()).find(|place| {
-                let status = self.status(*place);
+            index = (0..self.processes.len()).find(|index| {
+                let status = self.status(*index);
                 status.is_some_and(|status| task.state == TaskState::Assigned && task.node == Some(status.node))
             });
-            place.is_some()
+            index.is_some()
         });
-        place.expect("waited for it")
+        index.expect("waited for it")
     }
 
     /// Returns the status of this node, if it answers soon.
-    pub fn status(&self, place: usize) -> Option<Status> {
-        self.wait(self.processes.get(place, "/v1/status"))
+    pub fn status(&self, index: usize) -> Option<Status> {
+        self.wait(self.processes.get(index, "/v1/status"))
     }
 
     /// Waits until this node answers, and returns its status.
-    pub fn answer(&self, place: usize) -> Status {
+    pub fn answer(&self, index: usize) -> Status {
         let mut status = None;
         self.until("it answers", || {
-            status = self.status(place);
+            status = self.status(index);
             status.is_some()
         });
         status.expect("waited for it")
@@ -178,10 +178,10 @@ impl TestCluster {
     pub fn master_after(&self, epoch: u64) -> (usize, u64) {
         let mut found = None;
         self.until("there is a master", || {
-            found = (0..self.processes.len()).find_map(|place| {
-                let status = self.status(place)?;
+            found = (0..self.processes.len()).find_map(|index| {
+                let status = self.status(index)?;
                 let leads = status.role == Role::Leader && status.master_is_fresh;
-                (leads && status.epoch > epoch).then_some((place, status.epoch))
+                (leads && status.epoch > epoch).then_some((index, status.epoch))
             });
             found.is_some()
         });
@@ -189,8 +189,8 @@ impl TestCluster {
     }
 
     /// Returns true if this node answers and is the leader.
-    pub fn is_leader(&self, place: usize) -> bool {
-        self.status(place).is_some_and(|status| status.role == Role::Leader)
+    pub fn is_leader(&self, index: usize) -> bool {
+        self.status(index).is_some_and(|status| status.role == Role::Leader)
     }
 
     /// Returns true if the first node answers and knows no unfinished task.
@@ -214,36 +214,36 @@ impl TestCluster {
     }
 
     /// Returns true if this node reports that it is ready.
-    pub fn is_ready(&self, place: usize) -> bool {
-        self.wait(self.processes.is_ready(place))
+    pub fn is_ready(&self, index: usize) -> bool {
+        self.wait(self.processes.is_ready(index))
     }
 
     /// Waits until all running nodes are ready.
     pub fn ready(&mut self) {
-        self.runtime.block_on(self.processes.ready(PATIENCE)).unwrap_or_else(|error| panic!("{error:#?}"));
+        self.runtime.block_on(self.processes.ready(TIMEOUT)).unwrap_or_else(|error| panic!("{error:#?}"));
     }
 
     /// Waits until a condition is true.
     #[track_caller]
     pub fn until(&self, what: &str, is_so: impl FnMut() -> bool) {
-        assert!(comes_true(is_so), "{what}: not within {PATIENCE:?}\n{}", self.logs());
+        assert!(comes_true(is_so), "{what}: not within {TIMEOUT:?}\n{}", self.logs());
     }
 
     /// Waits until the process of a node has ended, and returns its exit status and its last lines.
     #[track_caller]
-    pub fn until_ended(&mut self, place: usize) -> (String, Vec<String>) {
-        comes_true(|| !self.processes.is_alive(place));
-        let Some(ended) = self.processes.ended(place) else { panic!("n{} does not end\n{}", place + 1, self.logs()) };
+    pub fn until_ended(&mut self, index: usize) -> (String, Vec<String>) {
+        comes_true(|| !self.processes.is_alive(index));
+        let Some(ended) = self.processes.ended(index) else { panic!("n{} does not end\n{}", index + 1, self.logs()) };
         ended
     }
 
     /// Stops a node as a service manager does. It must end without an error.
     #[track_caller]
-    pub fn stop(&mut self, place: usize) {
-        self.processes.ask_to_end(place);
-        let (status, log) = self.until_ended(place);
+    pub fn stop(&mut self, index: usize) {
+        self.processes.ask_to_end(index);
+        let (status, log) = self.until_ended(index);
         assert_eq!(status, "exit status: 0", "{log:#?}");
-        self.processes.kill(place);
+        self.processes.kill(index);
     }
 
     /// Writes a key. An error tells if the write may have been done.
@@ -252,8 +252,8 @@ impl TestCluster {
     }
 
     /// Writes a key through this node. Another node could be frozen, and then the outcome would be unknown.
-    pub fn put_at(&self, place: usize, key: &str, value: &str) -> Result<(), Diagnostic> {
-        let cluster = Cluster::new(vec![self.processes.https()[place].clone()]).timeout(PATIENCE);
+    pub fn put_at(&self, index: usize, key: &str, value: &str) -> Result<(), Diagnostic> {
+        let cluster = Cluster::new(vec![self.processes.https()[index].clone()]).timeout(TIMEOUT);
         self.wait(cluster.send(put(key, value))).map(drop)
     }
 
@@ -269,7 +269,7 @@ impl TestCluster {
     /// Returns a client of the library, which uses the links.
     pub fn library(&self) -> tenure::Client {
         let links = self.processes.links().into_iter().map(|link| link.to_string());
-        self.wait(tenure::Client::connect("test", links)).expect("the addresses make sense").timeout(PATIENCE)
+        self.wait(tenure::Client::connect("test", links)).expect("the addresses make sense").timeout(TIMEOUT)
     }
 
     /// Returns `count` clients over HTTP. Each asks another node first.
@@ -285,18 +285,18 @@ impl TestCluster {
 
     /// Returns a client that fails at once if no node listens.
     pub fn http(&self) -> Cluster {
-        Cluster::new(self.processes.https()).timeout(PATIENCE)
+        Cluster::new(self.processes.https()).timeout(TIMEOUT)
     }
 
     /// Returns the last log lines of all nodes, for the message of a failed test.
     fn logs(&self) -> String {
         let mut text = String::new();
-        for place in 0..self.processes.len() {
-            let log = std::fs::read_to_string(self.processes.log(place)).unwrap_or_default();
+        for index in 0..self.processes.len() {
+            let log = std::fs::read_to_string(self.processes.log(index)).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             text.push_str(&format!(
                 "---- {}\n{}\n",
-                self.processes.label(place),
+                self.processes.label(index),
                 lines[lines.len().saturating_sub(25)..].join("\n")
             ));
         }
@@ -309,11 +309,11 @@ pub fn lan(settings: &mut Settings) {
     settings.profile = "lan".into();
 }
 
-/// Waits until a condition is true. Returns false if that takes longer than [`PATIENCE`].
+/// Waits until a condition is true. Returns false if that takes longer than [`TIMEOUT`].
 pub fn comes_true(mut is_so: impl FnMut() -> bool) -> bool {
     let begin = Instant::now();
     while !is_so() {
-        if begin.elapsed() > PATIENCE {
+        if begin.elapsed() > TIMEOUT {
             return false;
         }
         // A check costs processor time, which the other tests need. So a long wait checks less often.
@@ -413,4 +413,4 @@ pub fn command_of(program: &Path, args: &[&str], context: &Path) -> Command {
 pub const BINARY: &str = env!("CARGO_BIN_EXE_tenure");
 
 /// The limit for all waits. A busy machine may need this long for a step that takes a second on an idle one.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);

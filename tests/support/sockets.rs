@@ -11,8 +11,8 @@ pub fn links(cluster: &TestCluster) -> Vec<BTreeSet<usize>> {
     let established = established();
     let ends: Vec<BTreeSet<Ends>> = nodes
         .clone()
-        .map(|place| {
-            let pid = cluster.processes.pid(place).expect("it runs");
+        .map(|index| {
+            let pid = cluster.processes.pid(index).expect("it runs");
             sockets(pid).into_iter().filter_map(|inode| established.get(&inode).cloned()).collect()
         })
         .collect();

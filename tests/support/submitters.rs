@@ -108,7 +108,7 @@ async fn drive(cluster: Cluster, shared: &Shared) -> Notes {
             break;
         }
         shared.brake.released().await;
-        let recent = notes.tasks.len().checked_sub(1 + step % 4).map(|place| notes.tasks[place].clone());
+        let recent = notes.tasks.len().checked_sub(1 + step % 4).map(|index| notes.tasks[index].clone());
         match (step % 5, recent) {
             (1 | 2, Some(task)) => look(&cluster, shared, task, &mut notes).await,
             (3, Some(task)) if step % 3 == 0 => cancel(&cluster, shared, task, &mut notes).await,

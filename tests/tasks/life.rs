@@ -44,7 +44,7 @@ fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers
     // In each round, a batch of tasks is submitted and a node is killed.
     let (rounds, batch) = sized((4, 40), (10, 200));
     for round in 0..rounds {
-        let new: Vec<NewTask> = (0..batch).map(|place| draw(&mut random, round * batch + place, &tasks)).collect();
+        let new: Vec<NewTask> = (0..batch).map(|index| draw(&mut random, round * batch + index, &tasks)).collect();
         tasks.extend(submit(&cluster, new));
         // Many tasks of this round are open when a process dies.
         until_recorded(&cluster, round * batch + batch / 4);
@@ -65,8 +65,8 @@ fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers
     let ticks = || cluster.wait(cluster.client.get::<Counter>("/v1/counters/ticks"));
     cluster.until("the schedule has had three dates", || ticks().is_ok_and(|ticks| ticks.value >= 3));
     succeed(&cluster, &["schedule", "rm", "tick"]);
-    let is_idle = |place| {
-        let counts = cluster.status(place).and_then(|status| status.tasks);
+    let is_idle = |index| {
+        let counts = cluster.status(index).and_then(|status| status.tasks);
         counts.is_some_and(|counts| counts.pending + counts.assigned == 0)
     };
     cluster.until("every task ends", || (0..3).all(is_idle));
@@ -131,7 +131,7 @@ fn submit(cluster: &TestCluster, tasks: Vec<NewTask>) -> impl Iterator<Item = (S
 }
 
 fn until_recorded(cluster: &TestCluster, results: usize) {
-    let recorded = |place| cluster.status(place).and_then(|status| Some(status.tasks?.results_recorded));
+    let recorded = |index| cluster.status(index).and_then(|status| Some(status.tasks?.results_recorded));
     cluster.until("results are recorded", || (0..3).filter_map(recorded).max() >= Some(results as u64));
 }
 
@@ -208,12 +208,12 @@ fn a_rolling_restart_of_drained_nodes_repeats_no_attempt() {
         let before = submitted.load(Ordering::SeqCst);
         cluster.until("tasks are submitted", || submitted.load(Ordering::SeqCst) > before + sized(30, 100));
     };
-    for place in 0..3 {
+    for index in 0..3 {
         goes_on(&cluster);
-        let name = cluster.processes.label(place).to_owned();
+        let name = cluster.processes.label(index).to_owned();
         succeed(&cluster, &["worker", "drain", &name]);
-        cluster.stop(place);
-        cluster.processes.restart(place).expect("it starts again");
+        cluster.stop(index);
+        cluster.processes.restart(index).expect("it starts again");
         cluster.ready();
         succeed(&cluster, &["worker", "undrain", &name]);
     }

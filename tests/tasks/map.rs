@@ -62,8 +62,8 @@ fn outputs_come_in_order_and_once_although_the_master_and_the_asked_node_die() {
     });
     assert!(output.status.success(), "{}", text(&output.stderr));
     assert_eq!(text(&output.stdout).lines().collect::<Vec<_>>(), lines);
-    let place = (0..3).find(|place| cluster.status(*place).is_some()).expect("two nodes live");
-    let recorded = || cluster.status(place).and_then(|status| Some(status.tasks?.results_recorded));
+    let index = (0..3).find(|index| cluster.status(*index).is_some()).expect("two nodes live");
+    let recorded = || cluster.status(index).and_then(|status| Some(status.tasks?.results_recorded));
     // This node may be a moment behind the one that reported the last result.
     cluster.until("every line has a result", || recorded() >= Some(lines.len() as u64));
     assert_eq!(recorded(), Some(lines.len() as u64), "and no line has two");
@@ -145,7 +145,7 @@ fn lines_run_on_the_needed_node_and_before_tasks_of_lower_priority() {
     let older = cluster.submit(on_node(&ledger.append("older")));
     let args = ["--priority", "5", "--needs", &format!("name={node}"), "--", "sh", "-c", &ledger.append("$0"), "{}"];
     let output = map(&mut cluster, &args, &numbers(2), |cluster, _| {
-        let pending = |place| cluster.status(place).and_then(|status| Some(status.tasks?.pending));
+        let pending = |index| cluster.status(index).and_then(|status| Some(status.tasks?.pending));
         cluster.until("both lines wait, although other nodes are idle", || (0..3).all(|at| pending(at) == Some(3)));
         ledger.open();
     });

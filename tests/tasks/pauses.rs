@@ -40,20 +40,20 @@ fn a_drained_node_restarts_without_a_failed_attempt() {
     let end = cluster.processes.folder().join("end");
     let script = format!("while ! [ -e {} ]; do sleep 0.05; done", end.display());
     let task = cluster.submit_script(&script);
-    let place = cluster.worker_of(&task);
-    let name = cluster.processes.label(place).to_owned();
+    let index = cluster.worker_of(&task);
+    let name = cluster.processes.label(index).to_owned();
     let drain = Request::post(format!("/v1/nodes/{name}/drain")).repeatable();
     let drained: DrainedNode =
         cluster.wait(cluster.client.send(drain)).and_then(|reply| reply.json()).expect("drained");
     assert_eq!((drained.label.as_str(), drained.running), (name.as_str(), 1));
     std::fs::write(&end, "").expect("the folder is there");
     succeed(&cluster, &["worker", "drain", &name]);
-    cluster.processes.restart(place).expect("it starts again");
+    cluster.processes.restart(index).expect("it starts again");
     cluster.ready();
     assert_eq!(cluster.ended(&task).attempts, 1);
     // All slots of the others are taken twice, and still the drained node gets nothing.
     let tasks: Vec<String> = (0..4).map(|_| cluster.submit_script("true")).collect();
-    let id = cluster.answer(place).node;
+    let id = cluster.answer(index).node;
     assert!(tasks.iter().all(|task| cluster.ended(task).history.iter().all(|line| line.node != Some(id.clone()))));
     let is_shown = || succeed(&cluster, &["status"]).contains("drained");
     cluster.until("the status shows it", is_shown);

@@ -12,7 +12,7 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 
 use crate::command_line::{ask, err, out};
-use crate::support::{PATIENCE, Running, TestCluster, command, runtime, tenure};
+use crate::support::{Running, TIMEOUT, TestCluster, command, runtime, tenure};
 
 #[test]
 fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them() {
@@ -88,7 +88,7 @@ fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_at
         let args = ["--node", &address, "worker", "exec", "pay", "--", "sh", "-c", "echo paid >> runs"];
         let mut worker = command(&args, folder.path());
         let _worker = Running(worker.current_dir(&folder).stderr(Stdio::null()).spawn().expect("the binary is there"));
-        tokio::time::timeout(PATIENCE, left.recv()).await.expect("the worker hands the attempt back by leaving");
+        tokio::time::timeout(TIMEOUT, left.recv()).await.expect("the worker hands the attempt back by leaving");
     });
     assert_eq!(std::fs::read_to_string(folder.path().join("runs")).expect("it has run"), "paid\n");
     let reports = reports.lock().expect("no thread has panicked");

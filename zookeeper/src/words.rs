@@ -13,7 +13,7 @@ use protocol::state::Tree;
 use crate::gateway::{Config, Ensemble, Mode, Service};
 
 /// The facts that the words report.
-pub(crate) struct Figures<'a> {
+pub(crate) struct Stats<'a> {
     pub(crate) config: &'a Config,
     pub(crate) ensemble: &'a Ensemble,
     pub(crate) tree: &'a Tree,
@@ -56,8 +56,8 @@ pub(crate) fn parse(bytes: &[u8; 4]) -> Option<&str> {
 }
 
 /// Returns the answer to a word.
-pub(crate) fn answer(word: &str, figures: &Figures<'_>) -> String {
-    let service = figures.ensemble.service;
+pub(crate) fn answer(word: &str, stats: &Stats<'_>) -> String {
+    let service = stats.ensemble.service;
     match word {
         "ruok" => "imok".to_owned(),
         "envi" => format!("Environment:\nzookeeper.version={VERSION}\ntenure.version={}\n", env!("CARGO_PKG_VERSION")),
@@ -65,22 +65,22 @@ pub(crate) fn answer(word: &str, figures: &Figures<'_>) -> String {
         "srvr" | "stat" | "mntr" | "conf" | "cons" | "wchs" if service == Service::None => NOT_SERVING.to_owned(),
         // Probes take a `Mode` for a sign of health, and most clients cannot use a node without a master.
         "srvr" | "stat" | "mntr" if service == Service::ReadOnly => NOT_SERVING.to_owned(),
-        "srvr" => format!("Zookeeper version: {VERSION}\n{}", figures.summary()),
+        "srvr" => format!("Zookeeper version: {VERSION}\n{}", stats.summary()),
         "stat" => {
-            format!("Zookeeper version: {VERSION}\nClients:\n{}\n{}", figures.connections(false), figures.summary())
+            format!("Zookeeper version: {VERSION}\nClients:\n{}\n{}", stats.connections(false), stats.summary())
         }
-        "mntr" => figures.metrics(),
-        "conf" => figures.settings(),
-        "cons" => figures.connections(true) + "\n",
+        "mntr" => stats.metrics(),
+        "conf" => stats.settings(),
+        "cons" => stats.connections(true) + "\n",
         "wchs" => {
-            let (connections, paths, watches) = figures.watches;
+            let (connections, paths, watches) = stats.watches;
             format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
         }
         _ => format!("{word} is not executed because it is not in the whitelist.\n"),
     }
 }
 
-impl Figures<'_> {
+impl Stats<'_> {
     fn summary(&self) -> String {
         let (Traffic { received, sent }, (min, mean, max)) = (self.traffic(), self.latency.in_ms());
         format!(

@@ -356,7 +356,7 @@ impl Links for MemoryLinks {
             let node = self.table.identity.node;
             // No node can dial this one any more, while its links send their leave messages.
             self.hub.forget(node, &self.table);
-            self.table.leave(PATIENCE).await;
+            self.table.leave(TIMEOUT).await;
         })
     }
 }
@@ -414,4 +414,4 @@ const IDLE: Duration = Duration::from_secs(10);
 const REDIAL: Duration = Duration::from_millis(20);
 
 /// Limit for waiting until the peers have closed their links.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);

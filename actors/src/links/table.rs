@@ -174,9 +174,9 @@ impl Table {
         let _ = self.common.events.send(Item::Event(event));
     }
 
-    /// Sends leave messages on all links and waits until the peers have closed them, at most for `patience`.
-    pub(super) async fn leave(&self, patience: Duration) {
-        let deadline = tokio::time::Instant::now() + patience;
+    /// Sends leave messages on all links and waits until the peers have closed them, at most for `timeout`.
+    pub(super) async fn leave(&self, timeout: Duration) {
+        let deadline = tokio::time::Instant::now() + timeout;
         while tokio::time::Instant::now() < deadline && !self.links().is_empty() {
             for link in self.links() {
                 link.leave();

@@ -51,7 +51,7 @@ pub(super) struct Parts {
     pub(super) duty: watch::Sender<Duty>,
     pub(super) fatal: Fatal,
     /// The limit for a leadership transfer: one election timeout.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// The objects that live on the thread of the actors.
@@ -115,7 +115,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     offer.labels.insert(Build::LABEL.to_owned(), build.to_label());
     let mastership = watch::Sender::new(Mastership { cluster: durable.cluster(), ..Mastership::default() });
     let is_idle = watch::Sender::new(false);
-    let is_forgetful = matches!(settings.storage, Storage::Memory);
+    let is_ephemeral = matches!(settings.storage, Storage::Memory);
     // A node that was in a cluster waits for that cluster and does not create one. But if the operator gives a new join
     // list of several addresses, they may create a cluster if there is none.
     let was_with_others = had_others && (join.len() <= 1 || is_join_recalled);
@@ -131,7 +131,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
             seed: rand::random(),
             cluster: ClusterId(rand::random()),
             replace_after,
-            is_forgetful,
+            is_ephemeral,
             compaction,
             speaks: build.speaks,
         },
@@ -196,7 +196,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         let admission = admission::run(wanted, known_workers, client.clone(), keyring.clone());
         tokio::spawn(fatal.guard("the admission of workers", admission));
     }
-    let patience = profile.election_timeout;
+    let timeout = profile.election_timeout;
     let parts = Parts {
         node,
         incarnation,
@@ -211,7 +211,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         is_idle,
         duty,
         fatal,
-        patience,
+        timeout,
     };
     Ok(Inside { parts, links, supervisor, store })
 }
@@ -338,7 +338,7 @@ pub(crate) fn client_config(node: NodeId, local_replica: bool, profile: Profile,
         node,
         local_replica,
         ttl: profile.session * 10,
-        patience: profile.election_timeout * 2,
+        timeout: profile.election_timeout * 2,
         // A random start, so that the numbers of an earlier process of this node are not used again. At least half of
         // the range is left.
         first_number: rand::random_range(1..=u64::MAX / 2),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocol::effects::Local;
-use protocol::replica::{Figures, Status};
+use protocol::replica::{Stats, Status};
 use protocol::{NodeId, SessionId, replica, worker};
 use ractor::ActorRef;
 use tokio::sync::{oneshot, watch};
@@ -51,10 +51,10 @@ impl Probe {
     }
 
     /// Returns the numbers for the metrics, read in one step. `None` if the node does not hold the log or has stopped.
-    pub async fn figures(&self) -> Option<Figures> {
-        let (reply, figures) = oneshot::channel();
-        self.replica.cast(crate::replica::Message::Figures(reply)).ok()?;
-        figures.await.ok().flatten()
+    pub async fn stats(&self) -> Option<Stats> {
+        let (reply, stats) = oneshot::channel();
+        self.replica.cast(crate::replica::Message::Stats(reply)).ok()?;
+        stats.await.ok().flatten()
     }
 
     /// Returns a feed with the news of the tree. A node has one: an earlier feed gets no more news.

@@ -189,7 +189,7 @@ async fn leave(parts: &Parts, drain: Duration) {
         parts.outbound.deliver(Local::Worker(worker::Input::Stop));
         // The worker stops within `LAST_WORDS` and one election timeout. The limit here is longer, and ends the wait if
         // the thread of the actors is blocked.
-        let _ = tokio::time::timeout(worker::LAST_WORDS + parts.patience * 2, is_idle.wait_for(|idle| *idle)).await;
+        let _ = tokio::time::timeout(worker::LAST_WORDS + parts.timeout * 2, is_idle.wait_for(|idle| *idle)).await;
     }
     // This node may still lead, or lead again, because no other node was able to. Another one may be able to by now.
     hand_over(parts).await;
@@ -211,7 +211,7 @@ async fn hand_over(parts: &Parts) {
         parts.outbound.deliver(Local::Replica(replica::Input::Transfer { to: None }));
         let handed = mastership.wait_for(|now| now.role != Role::Leader);
         // The replica gives up after one election timeout. This wait is a little longer.
-        let _ = tokio::time::timeout(parts.patience * 5 / 4, handed).await;
+        let _ = tokio::time::timeout(parts.timeout * 5 / 4, handed).await;
     }
     if mastership.borrow().role == Role::Leader {
         tracing::info!(target: "actors::host", "leadership was not transferred: no other node has taken over");

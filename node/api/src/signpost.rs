@@ -77,7 +77,7 @@ pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(D
         return None;
     }
     let mut text = Vec::new();
-    tokio::time::timeout(PATIENCE, stream.take(TEXT_MAX).read_to_end(&mut text)).await.ok()?.ok()?;
+    tokio::time::timeout(TIMEOUT, stream.take(TEXT_MAX).read_to_end(&mut text)).await.ok()?.ok()?;
     let directions: Directions = serde_json::from_slice(&text).ok()?;
     let address = SocketAddr::new(directions.listen.ip(), dialled.port());
     believed.contains(&Listener::new(address, user)).then_some((directions, user))
@@ -99,7 +99,7 @@ fn name(port: u16) -> String {
 }
 
 /// Time limit for the text of a signpost.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum size of the text, in bytes.
 const TEXT_MAX: u64 = 4096;

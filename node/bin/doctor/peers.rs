@@ -36,7 +36,7 @@ pub(super) async fn check(join: &[String], own: &[&str], client: &Cluster) -> Ve
     let own: Vec<SocketAddr> = own.into_iter().flatten().flatten().collect();
     let own = &own;
     let judged = join.iter().take(JOIN_MAX).map(|address| async move {
-        let peer = timeout(client.patience(), find(address, own, client)).await;
+        let peer = timeout(client.call_timeout(), find(address, own, client)).await;
         judge(address, &peer.unwrap_or_else(|_| Peer::Nameless("the name was not found in time".to_owned())))
     });
     let mut findings = join_all(judged).await;
@@ -68,7 +68,7 @@ async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> Peer {
 /// A node answers plain HTTP on both of its ports, also if it encrypts. The request has no token, because any program may
 /// listen there.
 pub(super) async fn identify(address: &str, client: &Cluster) -> Peer {
-    let client = Cluster::new([address.to_owned()]).timeout(client.patience());
+    let client = Cluster::new([address.to_owned()]).timeout(client.call_timeout());
     match client.send_to(address, monitoring::OVERVIEW.at(())).await {
         Ok(reply) if reply.body.starts_with(HTTP_PORT.as_bytes()) => Peer::Http,
         Err(error) if error.message.contains(LINK_PORT) => Peer::Node,

@@ -65,15 +65,15 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     settings.allow_exec = true;
     settings.zookeeper = args.zookeeper;
     let begin = Instant::now();
-    let patience = frame.timeout.unwrap_or(START_PATIENCE + NODE_PATIENCE * u32::from(args.n));
+    let timeout = frame.timeout.unwrap_or(START_TIMEOUT + NODE_TIMEOUT * u32::from(args.n));
     let started = tokio::select! {
-        started = Processes::start(settings, patience) => started,
+        started = Processes::start(settings, timeout) => started,
         exit = interrupted() => return Ok(exit),
     };
     let mut processes = started?;
     tokio::select! {
         // If a node has just died, the cluster works without the newest features until that node is back.
-        _ = processes.upgraded(UPGRADE_PATIENCE) => {}
+        _ = processes.upgraded(UPGRADE_TIMEOUT) => {}
         exit = interrupted() => return Ok(exit),
     }
     let context = Context::new(&args.cluster, processes.https());
@@ -93,7 +93,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     Context::remove_own();
     output.note("stopping; Ctrl-C again to stop at once");
     tokio::select! {
-        _ = processes.terminate(STOP_PATIENCE) => {}
+        _ = processes.terminate(STOP_TIMEOUT) => {}
         _ = interrupted() => {}
     }
     match result {
@@ -114,14 +114,14 @@ async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
     let zookeepers: Vec<String> = processes.zookeepers().iter().map(ToString::to_string).collect();
     if output.is_json() {
         let nodes: Vec<_> = (0..processes.len())
-            .map(|place| {
+            .map(|index| {
                 json!({
-                    "label": processes.label(place),
-                    "pid": processes.pid(place),
-                    "link": processes.link(place).to_string(),
-                    "http": processes.http(place).to_string(),
-                    "zookeeper": zookeepers.get(place),
-                    "log": processes.log(place).display().to_string(),
+                    "label": processes.label(index),
+                    "pid": processes.pid(index),
+                    "link": processes.link(index).to_string(),
+                    "http": processes.http(index).to_string(),
+                    "zookeeper": zookeepers.get(index),
+                    "log": processes.log(index).display().to_string(),
                 })
             })
             .collect();
@@ -157,8 +157,8 @@ async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
 /// Returns the status of a node that knows a working master, or `None` if no node knows one for some seconds.
 async fn led(processes: &Processes) -> Option<Status> {
     for _ in 0..LOOKS {
-        for place in 0..processes.len() {
-            let status = processes.status(place).await;
+        for index in 0..processes.len() {
+            let status = processes.status(index).await;
             if status.as_ref().is_some_and(|status| status.master_is_fresh) {
                 return status;
             }
@@ -170,8 +170,8 @@ async fn led(processes: &Processes) -> Option<Status> {
 
 /// Returns the label and the epoch of the master, from the first node that hears one.
 async fn master(processes: &Processes) -> Option<(String, u64)> {
-    for place in 0..processes.len() {
-        if let Some(master) = processes.get::<Master>(place, &status::MASTER.path(())).await
+    for index in 0..processes.len() {
+        if let Some(master) = processes.get::<Master>(index, &status::MASTER.path(())).await
             && master.master_is_fresh
         {
             return Some((master.master_label, master.epoch));
@@ -201,30 +201,30 @@ async fn watch(
             output.note(format!("{} {label} is master, epoch {epoch}", output.symbol("★")));
             known = heard;
         }
-        for place in 0..processes.len() {
-            let Some((status, log)) = processes.ended(place) else { continue };
-            if !reported[place] {
-                reported[place] = true;
-                let what = format!("{} ended ({status})", processes.label(place));
+        for index in 0..processes.len() {
+            let Some((status, log)) = processes.ended(index) else { continue };
+            if !reported[index] {
+                reported[index] = true;
+                let what = format!("{} ended ({status})", processes.label(index));
                 output.note(format!("{} {what}", output.paint_err(Paint::Bad, output.symbol("✕"))));
             }
             if no_restart {
                 continue;
             }
-            let recent = &mut restarts[place];
+            let recent = &mut restarts[index];
             recent.retain(|at| at.elapsed() < RESTART_WINDOW);
             if recent.len() >= RESTARTS_MAX {
                 let diagnostic = Diagnostic::new(
                     Code::Fatal,
-                    format!("{} ended more than {RESTARTS_MAX} times within a minute", processes.label(place)),
+                    format!("{} ended more than {RESTARTS_MAX} times within a minute", processes.label(index)),
                 );
                 return Err(log.into_iter().fold(diagnostic, Diagnostic::cause));
             }
             recent.push(Instant::now());
             tokio::time::sleep(RESTART_AFTER).await;
-            processes.restart(place)?;
-            reported[place] = false;
-            let text = format!("{} started again, pid {}", processes.label(place), processes.pid(place).unwrap_or(0));
+            processes.restart(index)?;
+            reported[index] = false;
+            let text = format!("{} started again, pid {}", processes.label(index), processes.pid(index).unwrap_or(0));
             output.note(format!("{} {text}", output.paint_err(Paint::Odd, output.symbol("↻"))));
         }
     }
@@ -235,16 +235,16 @@ async fn watch(
 const NODES_MAX: u8 = 50;
 
 /// Time limit for the start of the cluster, long enough for a busy machine.
-const START_PATIENCE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Additional time for each node.
-const NODE_PATIENCE: Duration = Duration::from_secs(1);
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time limit for the rise to the newest cluster version. It takes less than a second with the profile `lan`.
-const UPGRADE_PATIENCE: Duration = Duration::from_secs(10);
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that the nodes have for a graceful shutdown.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 

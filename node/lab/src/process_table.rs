@@ -7,14 +7,14 @@ use crate::processes::Processes;
 /// Returns the heads and the rows of the table: the addresses of each node, and its role and state at this moment.
 pub(crate) async fn table(processes: &mut Processes, output: &Output) -> (Vec<&'static str>, Vec<Vec<String>>) {
     let mut rows = Vec::with_capacity(processes.len());
-    for place in 0..processes.len() {
-        let status = processes.status(place).await;
+    for index in 0..processes.len() {
+        let status = processes.status(index).await;
         let (role, state) = match &status {
             Some(status) if status.master.as_ref() == Some(&status.node) => {
                 (output.paint(Paint::Good, &format!("{} master", output.symbol("★"))), true)
             }
             Some(status) => (status.part.to_string(), true),
-            None => ("-".to_owned(), processes.is_alive(place)),
+            None => ("-".to_owned(), processes.is_alive(index)),
         };
         let state = match (state, status.is_some()) {
             (true, true) => output.paint(Paint::Good, &format!("{} alive", output.symbol("●"))),
@@ -22,10 +22,10 @@ pub(crate) async fn table(processes: &mut Processes, output: &Output) -> (Vec<&'
             (false, _) => output.paint(Paint::Bad, &format!("{} ended", output.symbol("✕"))),
         };
         rows.push(vec![
-            processes.label(place).to_owned(),
-            processes.pid(place).map_or("-".to_owned(), |pid| pid.to_string()),
-            processes.link(place).to_string(),
-            processes.http(place).to_string(),
+            processes.label(index).to_owned(),
+            processes.pid(index).map_or("-".to_owned(), |pid| pid.to_string()),
+            processes.link(index).to_string(),
+            processes.http(index).to_string(),
             role,
             state,
         ]);

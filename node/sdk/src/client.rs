@@ -201,7 +201,7 @@ impl Client {
     /// Returns the report about a cluster without room for further tasks. `None` if there is room, or if this process
     /// cannot know the figures.
     async fn full(&self) -> Option<Diagnostic> {
-        let client = self.clone().timeout(FIGURES_PATIENCE);
+        let client = self.clone().timeout(STATS_TIMEOUT);
         if !client.has_reached(Version::V3).await {
             return None;
         }
@@ -322,7 +322,7 @@ const LONG: Duration = Duration::from_secs(3600);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Time limit for each figure in the report about a full cluster.
-const FIGURES_PATIENCE: Duration = Duration::from_millis(500);
+const STATS_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {

@@ -21,7 +21,7 @@ use security::{Keyring, Keys, audit};
 use tokio::sync::watch;
 
 use crate::cluster::member_file::Known;
-use crate::cluster::member_tags::{CLUSTER, FORGETFUL, HTTP, NAME, PART, foreign_cluster, part, part_word, row, rows};
+use crate::cluster::member_tags::{CLUSTER, EPHEMERAL, HTTP, NAME, PART, foreign_cluster, part, part_word, row, rows};
 use crate::cluster::members::Sightings;
 use crate::cluster::node_access::{Identity, Member};
 use crate::cluster::secrets;
@@ -87,8 +87,8 @@ pub(crate) fn tags(
     if let Some(word) = part_word(part) {
         tags.insert(PART.to_owned(), word.to_owned());
     }
-    if identity.is_forgetful {
-        tags.insert(FORGETFUL.to_owned(), String::new());
+    if identity.is_ephemeral {
+        tags.insert(EPHEMERAL.to_owned(), String::new());
     }
     if let Some(ids) = ids {
         tags.insert(secrets::TAG.to_owned(), ids);
@@ -167,13 +167,13 @@ impl Reporter {
             }
             return self.membership_feed.tell(MemberUpdate::Foreign(member.node));
         }
-        let is_forgetful = member.tags.contains_key(FORGETFUL);
+        let is_ephemeral = member.tags.contains_key(EPHEMERAL);
         let name = hash(&row(member).name);
         self.membership_feed.tell(MemberUpdate::Here {
             node: member.node,
             link: member.link,
             part: part(member),
-            is_forgetful,
+            is_ephemeral,
             name,
         });
         // Tags may arrive later than the member itself. A member with a cluster id is in a cluster.
@@ -231,10 +231,10 @@ pub(crate) fn members(membership: &Membership) -> Vec<Member> {
 }
 
 /// Returns the members that store nothing on disk, according to their tags.
-pub(crate) fn forgetful(membership: &Membership) -> BTreeSet<NodeId> {
+pub(crate) fn ephemeral(membership: &Membership) -> BTreeSet<NodeId> {
     let view = membership.members();
     let all = std::iter::once(&view.me).chain(view.members.values());
-    all.filter(|member| member.tags.contains_key(FORGETFUL)).map(|member| member.node).collect()
+    all.filter(|member| member.tags.contains_key(EPHEMERAL)).map(|member| member.node).collect()
 }
 
 /// Returns a hash of the name, which is the same within one process.

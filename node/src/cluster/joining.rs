@@ -235,7 +235,7 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare the request to join: {error}")))?;
     let begin = Instant::now();
     let mut last = "the join token names no member".to_owned();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < TIMEOUT {
         for address in token.addresses() {
             let found = match tokio::net::lookup_host(address).await {
                 Ok(mut found) => found.next(),
@@ -256,7 +256,7 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
         }
         tokio::time::sleep(PAUSE).await;
     }
-    let error = Diagnostic::new(Code::Unreachable, format!("no member has admitted this worker within {PATIENCE:?}"));
+    let error = Diagnostic::new(Code::Unreachable, format!("no member has admitted this worker within {TIMEOUT:?}"));
     if newcomer.doubts_clocks() {
         let now = utc(unix_time());
         return Err(error
@@ -400,7 +400,7 @@ const SILENT_LOOKS: u32 = 3;
 const KNOWN_MAX: usize = 16;
 
 /// Time in which a member must admit a new worker.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Pause before the members are asked again.
 const PAUSE: Duration = Duration::from_millis(500);

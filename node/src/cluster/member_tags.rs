@@ -58,4 +58,4 @@ pub(crate) const HTTP: &str = "http";
 pub(crate) const CLUSTER: &str = "cluster";
 pub(crate) const PART: &str = "part";
 /// The value is empty. The tag alone has the meaning.
-pub(crate) const FORGETFUL: &str = "forgetful";
+pub(crate) const EPHEMERAL: &str = "forgetful";

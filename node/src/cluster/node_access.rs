@@ -10,7 +10,7 @@ use api::diagnostic::Diagnostic;
 use api::types::{Secret, short};
 use futures_util::future::BoxFuture;
 use protocol::effects::Part;
-use protocol::replica::{Figures, Status};
+use protocol::replica::{Stats, Status};
 use protocol::{Incarnation, NodeId};
 use sdk::client::Client;
 use sdk::handler::task_logs::TaskLogs;
@@ -29,7 +29,7 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn status(&self) -> BoxFuture<'_, Option<Status>>;
     /// Returns the numbers of the cluster for the metrics, or `None` if this node does not hold the log or its control
     /// plane does not answer.
-    fn figures(&self) -> BoxFuture<'_, Option<Figures>>;
+    fn stats(&self) -> BoxFuture<'_, Option<Stats>>;
     /// Returns the members that this node sees, itself included.
     fn members(&self) -> Vec<Member>;
     /// Returns the members that belong to another cluster of the same name, each with the id of that cluster.
@@ -49,7 +49,7 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
         None
     }
     /// Returns the members that store nothing on disk.
-    fn forgetful(&self) -> BTreeSet<NodeId>;
+    fn ephemeral(&self) -> BTreeSet<NodeId>;
     /// Returns the readiness state of this node.
     fn readiness(&self) -> &Readiness;
     /// Returns the programs outside of the node that run attempts for it.
@@ -88,7 +88,7 @@ pub(crate) struct Identity {
     /// The kinds of task that the node has handlers for.
     pub(crate) kinds: BTreeSet<String>,
     /// True if the node stores nothing on disk.
-    pub(crate) is_forgetful: bool,
+    pub(crate) is_ephemeral: bool,
 }
 
 /// A node as another node sees it by gossip. This is a hint and may be out of date. No lock or other right depends on

@@ -47,9 +47,9 @@ impl Check {
     }
 }
 
-/// Checks all conditions. The check of the disk takes at most `patience`. The disk counts as healthy until it has not
+/// Checks all conditions. The check of the disk takes at most `timeout`. The disk counts as healthy until it has not
 /// answered for [`DISK_MAX`](crate::cluster::readiness_state::DISK_MAX).
-pub(crate) async fn checks(node: &dyn NodeAccess, patience: Duration) -> Vec<Check> {
+pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Check> {
     let mut checks = vec![Check::that("staying", !node.is_leaving(), "this node is shutting down")];
     let status = node.status().await;
     checks.push(Check::that("control", status.is_some(), "the control plane does not answer"));
@@ -70,7 +70,7 @@ pub(crate) async fn checks(node: &dyn NodeAccess, patience: Duration) -> Vec<Che
             checks.push(Check::new("seat", seat(node, &status).await));
         }
     }
-    checks.push(Check::new("disk", node.readiness().disk_failure(patience).await));
+    checks.push(Check::new("disk", node.readiness().disk_failure(timeout).await));
     let own = node.identity().node;
     let sees_itself = node.members().iter().any(|member| member.node == own && member.presence == Presence::Alive);
     checks.push(Check::that("gossip", sees_itself, "membership has stopped"));
@@ -103,7 +103,7 @@ async fn seat(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     if status.part == Part::Voter {
         return Some(unready("this node is a voter, but does not hold all committed entries yet".into()));
     }
-    let view = match node.client().timeout(PATIENCE).read(Query::Roster).await {
+    let view = match node.client().timeout(TIMEOUT).read(Query::Roster).await {
         Ok(Answer::Roster(view)) if !view.seats.is_empty() => *view,
         _ => return Some(unready("the master has not reported the voters yet".into())),
     };
@@ -131,7 +131,7 @@ async fn seat(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     if view.roster.voters.contains(&own.node) || view.roster.learners.contains(&own.node) {
         return Some(unready("this node has been chosen as a voter, but has not received the log yet".into()));
     }
-    let vacancy = vacancy(&view, own, &node.forgetful(), &members);
+    let vacancy = vacancy(&view, own, &node.ephemeral(), &members);
     if vacancy.is_none() {
         has_been_ready.store(true, Ordering::Relaxed);
     }
@@ -140,7 +140,7 @@ async fn seat(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
 
 /// Returns the reason why a member without a vote is not ready: a seat that it could take is free, or the voter in it
 /// does not answer.
-fn vacancy(view: &RosterView, own: &Identity, forgetful: &BTreeSet<NodeId>, members: &[Member]) -> Option<Diagnostic> {
+fn vacancy(view: &RosterView, own: &Identity, ephemeral: &BTreeSet<NodeId>, members: &[Member]) -> Option<Diagnostic> {
     let roster = &view.roster;
     let here: BTreeSet<NodeId> = view.seats.iter().filter(|seat| seat.is_here).map(|seat| seat.node).collect();
     let staying: BTreeSet<NodeId> = roster.voters.difference(&roster.excluded).copied().collect();
@@ -148,7 +148,7 @@ fn vacancy(view: &RosterView, own: &Identity, forgetful: &BTreeSet<NodeId>, memb
     let missing = usize::from(roster.target).saturating_sub(staying.len() - silent.len());
     let is_promised = roster.preferred.contains(&own.node);
     // If all voters store data on disk, a node that does not can take a seat only if an operator promotes it.
-    let is_fit = !own.is_forgetful || !roster.voters.is_disjoint(forgetful);
+    let is_fit = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
     let may_come = is_fit && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
     if !is_promised && !may_come {
         return None;
@@ -170,7 +170,7 @@ pub(crate) fn named(text: &str, members: &[Member]) -> String {
 }
 
 /// Time limit for the roster query. The master asks the voters first.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[cfg(test)]
 mod tests;

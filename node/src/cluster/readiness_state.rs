@@ -21,9 +21,9 @@ impl Readiness {
         Self { has_been_ready: AtomicBool::new(false), disk: Disk { store, signs: Mutex::default() } }
     }
 
-    /// Returns the problem of the disk, if there is one. Takes at most `patience`.
-    pub(crate) async fn disk_failure(&self, patience: Duration) -> Option<Diagnostic> {
-        self.disk.failure(patience).await
+    /// Returns the problem of the disk, if there is one. Takes at most `timeout`.
+    pub(crate) async fn disk_failure(&self, timeout: Duration) -> Option<Diagnostic> {
+        self.disk.failure(timeout).await
     }
 }
 
@@ -44,7 +44,7 @@ struct Signs {
 
 impl Disk {
     /// Returns the problem of the disk, if there is one.
-    async fn failure(&self, patience: Duration) -> Option<Diagnostic> {
+    async fn failure(&self, timeout: Duration) -> Option<Diagnostic> {
         let store = self.store.as_ref()?;
         let (since, sign) = {
             let mut signs = self.signs.lock().unwrap_or_else(PoisonError::into_inner);
@@ -54,7 +54,7 @@ impl Disk {
             let ask = || (Instant::now(), store.sign().map(|sign| sign.is_ok()).boxed().shared());
             signs.next.get_or_insert_with(ask).clone()
         };
-        let rest = DISK_MAX.saturating_sub(since.elapsed()).min(patience);
+        let rest = DISK_MAX.saturating_sub(since.elapsed()).min(timeout);
         let bad = |why: String| Some(Diagnostic::new(Code::Fatal, why));
         match tokio::time::timeout(rest, sign).await {
             Ok(true) => {

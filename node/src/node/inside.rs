@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use membership::Membership;
 use protocol::NodeId;
-use protocol::replica::{Figures, Status};
+use protocol::replica::{Stats, Status};
 use sdk::client::Client;
 use sdk::handler::task_logs::TaskLogs;
 use security::{JoinToken, Keyring};
@@ -74,11 +74,11 @@ impl NodeAccess for Inside {
     }
 
     fn status(&self) -> BoxFuture<'_, Option<Status>> {
-        async { tokio::time::timeout(PATIENCE, self.probe.status()).await.ok().flatten() }.boxed()
+        async { tokio::time::timeout(TIMEOUT, self.probe.status()).await.ok().flatten() }.boxed()
     }
 
-    fn figures(&self) -> BoxFuture<'_, Option<Figures>> {
-        async { tokio::time::timeout(PATIENCE, self.probe.figures()).await.ok().flatten() }.boxed()
+    fn stats(&self) -> BoxFuture<'_, Option<Stats>> {
+        async { tokio::time::timeout(TIMEOUT, self.probe.stats()).await.ok().flatten() }.boxed()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -102,8 +102,8 @@ impl NodeAccess for Inside {
         self.keyring.as_ref()?.join_token(addresses)
     }
 
-    fn forgetful(&self) -> BTreeSet<NodeId> {
-        gossip::forgetful(&self.membership)
+    fn ephemeral(&self) -> BTreeSet<NodeId> {
+        gossip::ephemeral(&self.membership)
     }
 
     fn readiness(&self) -> &Readiness {
@@ -144,7 +144,7 @@ impl NodeAccess for Inside {
 }
 
 /// Timeout for a status query. A control plane that takes longer is stuck.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between two checks for voters that have left.
 const LAST_POLL: Duration = Duration::from_millis(20);

@@ -164,7 +164,7 @@ impl Node {
             link,
             http,
             kinds,
-            is_forgetful: member_file.is_none(),
+            is_ephemeral: member_file.is_none(),
         };
         let mut keys = plan.keyring.as_ref().map(|keyring| keyring.subscribe());
         let tags = gossip::tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));

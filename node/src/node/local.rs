@@ -15,7 +15,7 @@ use sdk::client::Backend;
 use sdk::error::Error;
 use sdk::os::process_watch::{Look, WatchClient};
 
-use super::inside::PATIENCE;
+use super::inside::TIMEOUT;
 
 /// Client backend that passes calls to the client state machine of this node.
 pub(crate) struct Local {
@@ -71,7 +71,7 @@ impl Backend for Local {
 
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         async {
-            let status = tokio::time::timeout(PATIENCE, self.probe.status()).await.ok().flatten()?;
+            let status = tokio::time::timeout(TIMEOUT, self.probe.status()).await.ok().flatten()?;
             (status.part != Part::Outside).then_some(status.version)
         }
         .boxed()

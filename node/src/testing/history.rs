@@ -80,8 +80,8 @@ impl History {
         let mut masters: BTreeMap<Epoch, usize> = BTreeMap::new();
         for view in self.seen.views.iter().filter(|view| view.mastership.role == Role::Leader) {
             let epoch = view.mastership.epoch;
-            let first = *masters.entry(epoch).or_insert(view.place);
-            assert_eq!(first, view.place, "epoch {epoch} has more than one master\n{}", self.reign(epoch));
+            let first = *masters.entry(epoch).or_insert(view.index);
+            assert_eq!(first, view.index, "epoch {epoch} has more than one master\n{}", self.reign(epoch));
         }
         self
     }
@@ -228,7 +228,7 @@ impl History {
         for view in self.seen.views.iter().filter(|view| view.mastership.epoch == epoch) {
             let mastership = view.mastership;
             let leader = mastership.leader.map_or_else(|| "no node".to_owned(), |node| node.to_string());
-            let name = &self.names[view.place];
+            let name = &self.names[view.index];
             let _ = writeln!(story, "{} {name} is {:?}, {leader} leads", time(view.at), mastership.role);
         }
         story
@@ -239,15 +239,15 @@ impl History {
         let calls = self.seen.calls.iter().filter(|call| is_about(call, task)).map(|call| {
             let answer =
                 call.answer.as_ref().map_or_else(|| "outcome unknown".to_owned(), |answer| format!("{answer:?}"));
-            let (name, until) = (&self.names[call.place], time(call.end));
+            let (name, until) = (&self.names[call.index], time(call.end));
             (call.begin, format!("{} to {until} through {name}: {:?}: {answer}", time(call.begin), call.work))
         });
         let starts = self.seen.starts.iter().filter(|start| start.run.grant.attempt.task == task).map(|start| {
             let (attempt, fence) = (start.run.grant.attempt, start.run.grant.fence);
-            (start.at, format!("{} {} starts {attempt} under fence {fence}", time(start.at), self.names[start.place]))
+            (start.at, format!("{} {} starts {attempt} under fence {fence}", time(start.at), self.names[start.index]))
         });
         let finishes = self.seen.finishes.iter().filter(|finish| finish.attempt.task == task).map(|finish| {
-            let (name, attempt) = (&self.names[finish.place], finish.attempt);
+            let (name, attempt) = (&self.names[finish.index], finish.attempt);
             (finish.at, format!("{} {name} ends {attempt}: {:?}", time(finish.at), finish.outcome))
         });
         let mut lines: Vec<(u64, String)> = calls.chain(starts).chain(finishes).collect();

@@ -104,21 +104,21 @@ impl TestCluster {
 
     /// Returns a client that sends its calls through this node. A restarted node has a new client.
     #[must_use]
-    pub fn client(&self, place: usize) -> Client {
-        self.members[place].client.clone()
+    pub fn client(&self, index: usize) -> Client {
+        self.members[index].client.clone()
     }
 
     /// Waits until a running node is master, and returns its number. Cancellation safe.
     pub async fn master(&self) -> usize {
         loop {
-            for (place, member) in self.members.iter().enumerate() {
+            for (index, member) in self.members.iter().enumerate() {
                 if let State::Up(node_runtime) = &member.state
                     && node_runtime
                         .status()
                         .await
                         .is_some_and(|status| status.role == Role::Leader && status.master_fresh)
                 {
-                    return place;
+                    return index;
                 }
             }
             tokio::time::sleep(POLL).await;
@@ -126,8 +126,8 @@ impl TestCluster {
     }
 
     /// Kills a node. Data that was not durable is lost, and the other nodes see its connections close.
-    pub fn kill(&mut self, place: usize) {
-        let member = &mut self.members[place];
+    pub fn kill(&mut self, index: usize) {
+        let member = &mut self.members[index];
         self.hub.kill(member.node);
         let state = std::mem::replace(&mut member.state, State::Down(None));
         let ended = match state {
@@ -136,7 +136,7 @@ impl TestCluster {
             }
             State::Down(ended) => ended,
         };
-        self.members[place].state = State::Down(ended);
+        self.members[index].state = State::Down(ended);
     }
 
     /// Restarts a killed node.
@@ -148,18 +148,18 @@ impl TestCluster {
     /// # Panics
     ///
     /// If the node is running.
-    pub async fn restart(&mut self, place: usize) -> Result<(), StartError> {
-        let State::Down(ended) = &mut self.members[place].state else { panic!("node {place} is running") };
+    pub async fn restart(&mut self, index: usize) -> Result<(), StartError> {
+        let State::Down(ended) = &mut self.members[index].state else { panic!("node {index} is running") };
         if let Some(ended) = ended.take() {
             let _ = ended.await;
         }
-        self.members[place] = self.member(place).await?;
+        self.members[index] = self.member(index).await?;
         Ok(())
     }
 
     /// Pauses a node until it is [resumed](Self::resume), like a process that the operating system has stopped.
-    pub fn pause(&mut self, place: usize) {
-        let member = &mut self.members[place];
+    pub fn pause(&mut self, index: usize) {
+        let member = &mut self.members[index];
         member.state = match std::mem::replace(&mut member.state, State::Down(None)) {
             State::Up(node_runtime) => State::Paused { _frozen: node_runtime.freeze(), node_runtime },
             other => other,
@@ -167,8 +167,8 @@ impl TestCluster {
     }
 
     /// Resumes a paused node.
-    pub fn resume(&mut self, place: usize) {
-        let member = &mut self.members[place];
+    pub fn resume(&mut self, index: usize) {
+        let member = &mut self.members[index];
         member.state = match std::mem::replace(&mut member.state, State::Down(None)) {
             State::Paused { node_runtime, .. } => State::Up(node_runtime),
             other => other,
@@ -200,9 +200,9 @@ impl TestCluster {
     }
 
     /// Delays all messages between this node and the others by this time, in each direction.
-    pub fn lag(&self, place: usize, span: Duration) {
-        for other in (0..self.members.len()).filter(|other| *other != place) {
-            self.hub.lag(self.members[place].node, self.members[other].node, span);
+    pub fn lag(&self, index: usize, span: Duration) {
+        for other in (0..self.members.len()).filter(|other| *other != index) {
+            self.hub.lag(self.members[index].node, self.members[other].node, span);
         }
     }
 
@@ -213,8 +213,8 @@ impl TestCluster {
     /// # Panics
     ///
     /// If the rate is not within 0.1 to 10.
-    pub fn skew(&self, place: usize, rate: f64) {
-        self.members[place].clock.set_rate(rate);
+    pub fn skew(&self, index: usize, rate: f64) {
+        self.members[index].clock.set_rate(rate);
     }
 
     /// Returns the recorded history: the answers to clients, the attempts of workers, and the masters that the nodes
@@ -238,17 +238,17 @@ impl TestCluster {
     ///
     /// See [`Error`].
     pub async fn history(&self) -> Result<History, Error> {
-        let place = self.master().await;
+        let index = self.master().await;
         let names = (1..=self.members.len()).map(|number| format!("n{number}")).collect();
-        History::new(&self.recorder, names, &self.members[place].client).await
+        History::new(&self.recorder, names, &self.members[index].client).await
     }
 
-    async fn member(&self, place: usize) -> Result<Member, StartError> {
+    async fn member(&self, index: usize) -> Result<Member, StartError> {
         let Builder { nodes, slots, profile, handlers } = &self.settings;
-        let address = |place: usize| SocketAddr::from(([127, 0, 0, 1], FIRST_PORT + place as u16));
-        let join = (0..*nodes).map(|place| address(place).to_string());
+        let address = |index: usize| SocketAddr::from(([127, 0, 0, 1], FIRST_PORT + index as u16));
+        let join = (0..*nodes).map(|index| address(index).to_string());
         let offer = Offer {
-            label: format!("n{}", place + 1),
+            label: format!("n{}", index + 1),
             slots: *slots,
             kinds: handlers.keys().cloned().collect(),
             ..Offer::default()
@@ -257,7 +257,7 @@ impl TestCluster {
         let settings = Settings {
             cluster: NAME.to_owned(),
             storage: Storage::Folder(self.folder.path().join(&offer.label)),
-            transport: Transport::Memory { hub: self.hub.clone(), address: Some(address(place)) },
+            transport: Transport::Memory { hub: self.hub.clone(), address: Some(address(index)) },
             join: if *nodes == 1 { Vec::new() } else { join.collect() },
             is_join_recalled: false,
             had_others: false,
@@ -274,10 +274,10 @@ impl TestCluster {
         let runtime = tokio::runtime::Handle::current();
         let handlers = Handlers::new(NAME.to_owned(), handlers.clone(), runtime);
         let client_of_handlers = handlers.client();
-        let handlers = Arc::new(Recorded::new(handlers, place, &self.recorder));
+        let handlers = Arc::new(Recorded::new(handlers, index, &self.recorder));
         let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
-        tokio::spawn(self.recorder.clone().follow(place, node_runtime.mastership()));
-        let client = Client::new(Arc::new(Recorded::new(Local::of(&node_runtime), place, &self.recorder)), *profile);
+        tokio::spawn(self.recorder.clone().follow(index, node_runtime.mastership()));
+        let client = Client::new(Arc::new(Recorded::new(Local::of(&node_runtime), index, &self.recorder)), *profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
         Ok(Member { node: node_runtime.node(), clock, client, state: State::Up(node_runtime) })
     }
@@ -326,8 +326,8 @@ impl Builder {
         let folder = tempfile::tempdir().map_err(start_errors::thread)?;
         let (hub, members, recorder) = (Hub::new(), Vec::new(), Arc::default());
         let mut cluster = TestCluster { settings: self, hub, members, folder, recorder };
-        for place in 0..cluster.settings.nodes {
-            let member = cluster.member(place).await?;
+        for index in 0..cluster.settings.nodes {
+            let member = cluster.member(index).await?;
             cluster.members.push(member);
         }
         cluster.master().await;

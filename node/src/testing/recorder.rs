@@ -41,7 +41,7 @@ pub(super) struct Seen {
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     /// The number of the node that executed the call.
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) begin: u64,
     pub(super) end: u64,
     pub(super) work: Work,
@@ -52,7 +52,7 @@ pub(super) struct Call {
 /// The start of an attempt.
 #[derive(Clone, Debug)]
 pub(super) struct Start {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) at: u64,
     pub(super) run: Run,
 }
@@ -60,7 +60,7 @@ pub(super) struct Start {
 /// The end of an attempt that ended by itself. The log decides if its outcome counts.
 #[derive(Clone, Debug)]
 pub(super) struct Finish {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) at: u64,
     pub(super) attempt: Attempt,
     pub(super) outcome: Outcome,
@@ -69,7 +69,7 @@ pub(super) struct Finish {
 /// The report of a node about the current master.
 #[derive(Clone, Debug)]
 pub(super) struct View {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) at: u64,
     pub(super) mastership: Mastership,
 }
@@ -92,10 +92,10 @@ impl Recorder {
     }
 
     /// Records the reports of a node about the master until the node has stopped.
-    pub(super) async fn follow(self: Arc<Self>, place: usize, mut masterships: watch::Receiver<Mastership>) {
+    pub(super) async fn follow(self: Arc<Self>, index: usize, mut masterships: watch::Receiver<Mastership>) {
         loop {
             let mastership = *masterships.borrow_and_update();
-            self.lock().views.push(View { place, at: self.now(), mastership });
+            self.lock().views.push(View { index, at: self.now(), mastership });
             if masterships.changed().await.is_err() {
                 return;
             }
@@ -110,13 +110,13 @@ impl Recorder {
 /// A wrapper around a node's client backend or executor that records its calls.
 pub(super) struct Recorded<T> {
     inner: T,
-    place: usize,
+    index: usize,
     recorder: Arc<Recorder>,
 }
 
 impl<T> Recorded<T> {
-    pub(super) fn new(inner: T, place: usize, recorder: &Arc<Recorder>) -> Self {
-        Self { inner, place, recorder: recorder.clone() }
+    pub(super) fn new(inner: T, index: usize, recorder: &Arc<Recorder>) -> Self {
+        Self { inner, index, recorder: recorder.clone() }
     }
 }
 
@@ -125,7 +125,7 @@ impl<B: Backend> Backend for Recorded<B> {
         async move {
             let begin = self.recorder.now();
             let call =
-                tells(&work).then(|| Call { place: self.place, begin, end: begin, work: work.clone(), answer: None });
+                tells(&work).then(|| Call { index: self.index, begin, end: begin, work: work.clone(), answer: None });
             let mut pending = Pending { recorder: &self.recorder, call };
             let result = self.inner.call(work, timeout).await;
             pending.end(&result);
@@ -157,10 +157,10 @@ impl<B: Backend> Backend for Recorded<B> {
 
 impl Executor for Recorded<Handlers> {
     fn start(&self, run: Run, done: Done) {
-        let (place, attempt, recorder) = (self.place, run.grant.attempt, self.recorder.clone());
-        recorder.lock().starts.push(Start { place, at: recorder.now(), run: run.clone() });
+        let (index, attempt, recorder) = (self.index, run.grant.attempt, self.recorder.clone());
+        recorder.lock().starts.push(Start { index, at: recorder.now(), run: run.clone() });
         Handlers::start(&self.inner, run, move |outcome| {
-            let finish = Finish { place, at: recorder.now(), attempt, outcome: outcome.clone() };
+            let finish = Finish { index, at: recorder.now(), attempt, outcome: outcome.clone() };
             recorder.lock().finishes.push(finish);
             done.finish(outcome);
         });

@@ -248,8 +248,8 @@ async fn a_right_outlives_the_master_also_where_elections_take_long() {
 }
 
 /// Returns the epoch and the leader that a running node sees.
-fn leadership(cluster: &TestCluster, place: usize) -> (protocol::Epoch, Option<NodeId>) {
-    let State::Up(node_runtime) = &cluster.members[place].state else { panic!("node {place} does not run") };
+fn leadership(cluster: &TestCluster, index: usize) -> (protocol::Epoch, Option<NodeId>) {
+    let State::Up(node_runtime) = &cluster.members[index].state else { panic!("node {index} does not run") };
     let view = *node_runtime.mastership().borrow();
     (view.epoch, view.leader)
 }

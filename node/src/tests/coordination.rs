@@ -13,7 +13,7 @@ use protocol::state::{Answer, ClaimState, Claimed, Grant, Host, Mode, OpenSessio
 use protocol::{ClaimId, Fence, SessionId};
 use sdk::client::Backend;
 use sdk::coordination::OnceError;
-use sdk::coordination::claim::{ClaimHandle, ClaimRequest, Patience, release};
+use sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, release};
 use sdk::keys::kv::{held, put};
 
 use crate::prelude::*;
@@ -257,7 +257,7 @@ async fn what_was_settled_without_an_outcome_is_done_with_none() {
     let once = client.once("migrate");
     let session = client.session(LONG).await.unwrap();
     let request =
-        ClaimRequest { session: session.id(), ..request(RightId::new(RightKind::Once, "migrate"), Patience::None) };
+        ClaimRequest { session: session.id(), ..request(RightId::new(RightKind::Once, "migrate"), WaitLimit::None) };
     let (claim, _) = ClaimHandle::take(&client, request).await.unwrap();
     claim.settle("".into()).await.unwrap();
     once.run(|| async { Err::<(), _>("it is done already") }).await.unwrap();
@@ -343,13 +343,13 @@ impl Backend for Silent {
     }
 }
 
-fn request(right: RightId, patience: Patience) -> ClaimRequest {
-    ClaimRequest { right, session: SessionId(1), mode: Mode::Exclusive, value: "".into(), patience }
+fn request(right: RightId, timeout: WaitLimit) -> ClaimRequest {
+    ClaimRequest { right, session: SessionId(1), mode: Mode::Exclusive, value: "".into(), timeout }
 }
 
 #[tokio::test]
 async fn nobody_is_said_to_hold_what_nobody_answers_for() {
-    let lock = request(RightId::new(RightKind::Lock, "a"), Patience::UpTo(SHORT));
+    let lock = request(RightId::new(RightKind::Lock, "a"), WaitLimit::UpTo(SHORT));
     let in_doubt = |taken: Result<_, Error>| match taken {
         Err(Error::NoQuorum { maybe_applied, .. }) => maybe_applied,
         Err(error) => panic!("nobody answers, and that is said to mean: {error}"),
@@ -371,7 +371,7 @@ async fn whoever_has_waited_until_the_end_keeps_what_was_granted_meanwhile() {
         let silent = Arc::new(Silent { claims: 1, stands: Some(stands), ..Silent::default() });
         let client = Client::new(silent.clone(), Profile::DEV).timeout(SHORT);
         let taken =
-            ClaimHandle::take(&client, request(RightId::new(RightKind::Lock, "a"), Patience::UpTo(SHORT))).await;
+            ClaimHandle::take(&client, request(RightId::new(RightKind::Lock, "a"), WaitLimit::UpTo(SHORT))).await;
         // The claim is withdrawn in the background, later than this.
         (taken.map(|(claim, grant)| (claim.keep(), grant)), silent.asked.load(Ordering::SeqCst))
     };
@@ -394,7 +394,7 @@ async fn claims_that_nobody_answers_leave_room_for_other_calls() {
     let client = Client::new(silent.clone(), Profile::DEV).timeout(SHORT);
     let enter = |number| {
         let right = RightId::new(RightKind::Lock, format!("a{number}"));
-        ClaimHandle::enter(&client, request(right, Patience::Endless))
+        ClaimHandle::enter(&client, request(right, WaitLimit::Endless))
     };
     let entered = join_all((0..1_000).map(enter)).await;
     let is_maybe = |entered: &Result<_, Error>| match entered {

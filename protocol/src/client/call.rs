@@ -93,10 +93,10 @@ impl Call {
     }
 
     /// Records that a try was sent.
-    pub(super) fn ask(&mut self, node: NodeId, now: Nanos, patience: Duration) {
+    pub(super) fn ask(&mut self, node: NodeId, now: Nanos, timeout: Duration) {
         self.sent += 1;
         self.asked = now;
-        self.phase = Phase::Asked(node, now + patience);
+        self.phase = Phase::Asked(node, now + timeout);
     }
 
     /// Returns the time since the last try.

@@ -13,8 +13,8 @@ use super::call::{Call, Phase, Purpose};
 use super::keepalive::KeepAlive;
 use super::message::{CallError, Config, Denied, Input, Loss, Origin, Request, RequestBody, Response, Work};
 use super::pace::Pace;
-use super::patience::{AWAIT_PATIENCE, WATCH_PATIENCE};
 use super::session::{Open, Session};
+use super::timeouts::{AWAIT_TIMEOUT, WATCH_TIMEOUT};
 use crate::effects::{Effects, Event};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{WINDOW, check_operation, check_query};
@@ -54,10 +54,10 @@ impl Client {
     /// Creates a client without a session.
     #[must_use]
     pub fn new(mut config: Config) -> Self {
-        config.patience = config.patience.max(PATIENCE_MIN);
+        config.timeout = config.timeout.max(TIMEOUT_MIN);
         Self {
             next_number: config.first_number,
-            pace: Pace::new(config.patience),
+            pace: Pace::new(config.timeout),
             config,
             links: BTreeSet::new(),
             leader: None,
@@ -184,16 +184,16 @@ impl Client {
                 RequestBody::Write { session, seq, first_incomplete, operation: operation.clone() }
             }
         };
-        let patience = match &call.purpose {
-            Purpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => self.config.patience.max(WATCH_PATIENCE),
-            Purpose::Read { query, .. } if query.waits() => self.config.patience.max(AWAIT_PATIENCE),
+        let timeout = match &call.purpose {
+            Purpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => self.config.timeout.max(WATCH_TIMEOUT),
+            Purpose::Read { query, .. } if query.waits() => self.config.timeout.max(AWAIT_TIMEOUT),
             // A missing answer is rare, and most often means that the leader is frozen. By the end of this time,
             // another node may lead.
-            _ if call.silent.is_none() => self.config.patience / 2,
+            _ if call.silent.is_none() => self.config.timeout / 2,
             // Do not wait long for the node that did not answer: another node may begin to lead at any moment, and only
             // the other nodes can tell.
-            _ if call.silent == Some(to) => self.config.patience / 8,
-            _ => self.config.patience,
+            _ if call.silent == Some(to) => self.config.timeout / 8,
+            _ => self.config.timeout,
         };
         if to != self.config.node && Some(to) != self.leader {
             self.turn = to;
@@ -202,7 +202,7 @@ impl Client {
         effects.send(to, Request { origin, forwarded: false, body });
         self.change(number, |call| {
             call.turn += 1;
-            call.ask(to, now, patience);
+            call.ask(to, now, timeout);
             call.avoid = None;
             call.is_pardoned = false;
         });
@@ -520,7 +520,7 @@ impl Client {
         if self.queue.len() <= self.pace.limit() {
             return false;
         }
-        let is_late = |call: &Call| call.deadline < now + self.config.patience.min(call.timeout / 4);
+        let is_late = |call: &Call| call.deadline < now + self.config.timeout.min(call.timeout / 4);
         self.asked.get(&number).is_some_and(|call| !call.may_be_applied() && is_late(call))
     }
 
@@ -592,8 +592,8 @@ impl Client {
                 }
                 // This is no answer to a renewal. The next try may get one.
                 _ => {
-                    self.renew_next(session, now + self.config.patience);
-                    self.keepalive.renew_next(session, now + self.config.patience);
+                    self.renew_next(session, now + self.config.timeout);
+                    self.keepalive.renew_next(session, now + self.config.timeout);
                 }
             }
         }
@@ -679,8 +679,8 @@ pub const PUT_OFF_MAX: usize = WINDOW as usize;
 /// many tasks at once.
 pub const CALLS_MAX: usize = 65_536;
 
-/// The lower limit of [`Config::patience`]. No answer comes sooner.
-const PATIENCE_MIN: Duration = Duration::from_millis(1);
+/// The lower limit of [`Config::timeout`]. No answer comes sooner.
+const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
 /// A timeout that is longer than any process lives.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);

@@ -230,7 +230,7 @@ pub struct Config {
     /// The session's time to live.
     pub ttl: Duration,
     /// The usual time to wait for an answer before another node is asked.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The first request number. It differs in every process of the same node.
     pub first_number: u64,
     /// The current time.

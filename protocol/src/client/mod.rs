@@ -19,10 +19,10 @@ mod keepalive;
 mod machine;
 mod message;
 mod pace;
-pub(crate) mod patience;
 mod session;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timeouts;
 
 pub use guard::{GuardPolicy, Validity};
 pub use machine::{CALLS_MAX, Client, PUT_OFF_MAX};

@@ -23,10 +23,10 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Creates the limit of a new client. `patience` is the time after which a silent node counts as lost: two election
+    /// Creates the limit of a new client. `timeout` is the time after which a silent node counts as lost: two election
     /// timeouts.
-    pub(super) fn new(patience: Duration) -> Self {
-        Self { quick: patience / 8, halves: 2 * FIRST }
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { quick: timeout / 8, halves: 2 * FIRST }
     }
 
     /// Returns the number of writes that may be in flight.
@@ -59,27 +59,27 @@ const LEAST: u64 = 8;
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(1);
 
     #[test]
     fn a_round_of_quick_answers_doubles_the_limit_and_a_round_of_slow_ones_halves_it() {
-        let mut pace = Pace::new(PATIENCE);
+        let mut pace = Pace::new(TIMEOUT);
         let round = |pace: &mut Pace, took| (0..pace.limit()).for_each(|_| pace.on_answer(took));
-        round(&mut pace, PATIENCE / 100);
+        round(&mut pace, TIMEOUT / 100);
         assert_eq!(pace.limit(), 2 * FIRST as usize);
-        round(&mut pace, PATIENCE / 5);
+        round(&mut pace, TIMEOUT / 5);
         assert_eq!(pace.limit(), 2 * FIRST as usize, "neither quick nor slow");
-        round(&mut pace, PATIENCE);
+        round(&mut pace, TIMEOUT);
         assert_eq!(pace.limit(), FIRST as usize);
     }
 
     #[test]
     fn the_limit_stays_within_its_bounds() {
-        let mut pace = Pace::new(PATIENCE);
+        let mut pace = Pace::new(TIMEOUT);
         (0..10_000).for_each(|_| pace.on_answer(Duration::ZERO));
         assert_eq!(pace.limit() as u64, WINDOW);
         pace.on_silence();
-        (0..10_000).for_each(|_| pace.on_answer(PATIENCE));
+        (0..10_000).for_each(|_| pace.on_answer(TIMEOUT));
         assert_eq!(pace.limit() as u64, LEAST);
     }
 }

@@ -36,7 +36,7 @@ struct Seen {
 impl Bench {
     fn new(local_replica: bool) -> Self {
         let now = Nanos(0);
-        let config = Config { node: OWN, local_replica, ttl: TTL, patience: SECOND, first_number: 100, now };
+        let config = Config { node: OWN, local_replica, ttl: TTL, timeout: SECOND, first_number: 100, now };
         Self { client: Client::new(config), now, effects: Effects::new(), turns: BTreeMap::new() }
     }
 

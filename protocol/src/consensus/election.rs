@@ -80,7 +80,7 @@ impl Consensus {
         self.leader = None;
         self.votes.clear();
         self.set_hard(epoch, Some(self.node), effects);
-        self.deadline = self.draw_patience();
+        self.deadline = self.draw_timeout();
         let message = Message::Vote { epoch, last: self.log.last(), transfer };
         self.ask_voters(&message, self.hard_pending(), effects);
     }
@@ -168,7 +168,7 @@ impl Consensus {
                 self.set_hard(epoch, Some(from), effects);
             }
             self.role = Role::Follower;
-            self.deadline = self.draw_patience();
+            self.deadline = self.draw_timeout();
         }
         let message = Message::VoteReply { epoch: self.hard.epoch, granted };
         let after = if is_on(Bug::TellsUnsyncedVotes) { None } else { self.hard_pending() };
@@ -182,7 +182,7 @@ impl Consensus {
             if !granted {
                 // The voter has probably voted for another node, so this epoch may have no winner. A whole timeout would
                 // be too long to find out.
-                self.deadline = self.deadline.min(self.draw_short_patience());
+                self.deadline = self.deadline.min(self.draw_short_timeout());
             }
             self.note_vote(from, granted);
             self.count_votes(effects);
@@ -223,7 +223,7 @@ impl Consensus {
         assert!(epoch >= self.hard.epoch, "an epoch never falls");
         if epoch > self.hard.epoch && self.waived {
             // Another node has started an election. This node gives it time to succeed before it starts its own.
-            self.deadline = self.deadline.max(self.draw_patience());
+            self.deadline = self.deadline.max(self.draw_timeout());
         }
         if epoch > self.hard.epoch || (is_on(Bug::ClearsVote) && self.role != Role::Follower) {
             self.set_hard(epoch, None, effects);
@@ -295,9 +295,9 @@ impl Consensus {
 
     /// Returns a random time after which this node gives up the current election: E to 2E from now, or less on evidence
     /// of death.
-    fn draw_patience(&mut self) -> Nanos {
+    fn draw_timeout(&mut self) -> Nanos {
         if self.waived {
-            return self.draw_short_patience();
+            return self.draw_short_timeout();
         }
         let timeout = nanos(self.profile.election_timeout);
         Nanos(self.now.0.saturating_add(timeout).saturating_add(self.draw(timeout)))
@@ -306,7 +306,7 @@ impl Consensus {
     /// Returns a shorter time to wait for the current election, used on evidence of death and for split votes: E/2 to E
     /// from now. It must be longer than the delay before a pre-vote, so that disks can answer. Otherwise elections
     /// could interrupt each other forever.
-    fn draw_short_patience(&mut self) -> Nanos {
+    fn draw_short_timeout(&mut self) -> Nanos {
         let half = nanos(self.profile.election_timeout) / 2;
         Nanos(self.now.0.saturating_add(half).saturating_add(self.draw(half)))
     }

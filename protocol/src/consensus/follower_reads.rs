@@ -128,9 +128,9 @@ impl Consensus {
         if self.follower_reads.count == 0 {
             return;
         }
-        let (heartbeat, patience) = (self.profile.heartbeat, self.profile.election_timeout);
+        let (heartbeat, timeout) = (self.profile.heartbeat, self.profile.election_timeout);
         let is_hopeless = match &self.follower_reads.asked {
-            Some(asked) => self.leader != Some(asked.leader) || self.now >= asked.first_sent + patience,
+            Some(asked) => self.leader != Some(asked.leader) || self.now >= asked.first_sent + timeout,
             None => self.leader.is_none(),
         };
         if is_hopeless || self.role != Role::Follower {

@@ -74,8 +74,8 @@ impl Consensus {
     /// Starts a leadership transfer if this leader is slow and another node can take over. Called with every heartbeat.
     pub(super) fn check_health(&mut self, effects: &mut Vec<Effect>) {
         let profile = self.profile;
-        let patience = if mutants::is_on(mutants::Bug::SlowDiskDeposes) { 0 } else { DISK_PATIENCE };
-        let disk = self.pending_for().saturating_sub(profile.election_timeout * patience);
+        let timeout = if mutants::is_on(mutants::Bug::SlowDiskDeposes) { 0 } else { DISK_TIMEOUT };
+        let disk = self.pending_for().saturating_sub(profile.election_timeout * timeout);
         let links = self.now.since(self.quorum_contact()).saturating_sub(profile.heartbeat);
         let timer = self.health.recent_lag(self.now, &profile);
         let signs = [(disk, Symptom::Disk), (links, Symptom::Links), (timer, Symptom::Timer)];
@@ -89,15 +89,15 @@ impl Consensus {
             Symptom::Disk => (&|peer| commit > durable && peer.matched > durable, self.pending_for()),
             Symptom::Links | Symptom::Timer => (&|peer| peer.matched == last, worst),
         };
-        if let Some(heir) = self.heir_among(is_fit) {
+        if let Some(transfer_target) = self.transfer_target_among(is_fit) {
             self.health.tried_at = Some(self.now);
-            self.begin_transfer(heir, HandOverCause::Slow(symptom, span), effects);
+            self.begin_transfer(transfer_target, HandOverCause::Slow(symptom, span), effects);
         }
     }
 }
 
 /// The time in election timeouts for which a leader's disk may be silent without being a sign of bad health.
-const DISK_PATIENCE: u32 = 4;
+const DISK_TIMEOUT: u32 = 4;
 
 /// The least time between two transfers for bad health, in election timeouts.
 const PAUSE: u32 = 10;

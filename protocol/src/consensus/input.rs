@@ -196,7 +196,7 @@ pub enum Effect {
         /// The epoch of the master.
         epoch: Epoch,
         /// The transfer target.
-        heir: NodeId,
+        transfer_target: NodeId,
         /// The reason for the transfer.
         why: HandOverCause,
     },

@@ -96,7 +96,7 @@ impl Consensus {
                 self.send_heartbeat(at, effects);
             }
         }
-        self.urge_heir(effects);
+        self.urge_transfer_target(effects);
     }
 
     /// Sends as many entries as the limits allow (R8), or announces the snapshot if the follower needs one. Returns
@@ -187,14 +187,14 @@ impl Consensus {
     }
 
     fn on_matched(&mut self, at: usize, index: Index, sent: Nanos, effects: &mut Vec<Effect>) {
-        let patience = self.profile.heartbeat * 2;
+        let timeout = self.profile.heartbeat * 2;
         let base = self.log.base().index;
         let peer = &mut self.peers[at];
         let is_news = index > peer.matched;
         peer.note_matched(index, base, self.now);
         // This answers a message that was sent after the oldest append. If that one is still unacknowledged after a
         // long time, it was lost.
-        let is_lost = peer.oldest().is_some_and(|oldest| sent >= oldest && oldest + patience < self.now);
+        let is_lost = peer.oldest().is_some_and(|oldest| sent >= oldest && oldest + timeout < self.now);
         if is_lost && peer.pace == Pace::Replicate {
             peer.lose_flight();
         }
@@ -206,7 +206,7 @@ impl Consensus {
         // no longer leads.
         if self.peers.get(at).is_some_and(|peer| peer.node == node) {
             self.serve(at, effects);
-            self.urge_heir(effects);
+            self.urge_transfer_target(effects);
         }
     }
 

@@ -63,7 +63,7 @@ impl Consensus {
         self.owes_surrender = true;
         self.is_lease_off = !is_on(Bug::TransferKeepsLease);
         self.tell(effects);
-        effects.push(Effect::Surrender { epoch: self.hard.epoch, heir: to, why });
+        effects.push(Effect::Surrender { epoch: self.hard.epoch, transfer_target: to, why });
     }
 
     /// Notes that the master of this epoch has stopped.
@@ -74,13 +74,13 @@ impl Consensus {
         self.owes_surrender = false;
         if let Some(transfer) = &mut self.transfer {
             transfer.is_surrendered = true;
-            self.urge_heir(effects);
+            self.urge_transfer_target(effects);
         }
     }
 
     /// Tells the transfer target to start an election, once per heartbeat interval, if the master has stopped and the
     /// target holds the whole log.
-    pub(super) fn urge_heir(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn urge_transfer_target(&mut self, effects: &mut Vec<Effect>) {
         let Some(transfer) = &self.transfer else { return };
         let last = self.log.last().index;
         let holds_all = self.peers.iter().any(|peer| peer.node == transfer.to && peer.matched == last);
@@ -117,12 +117,12 @@ impl Consensus {
     /// within half an election timeout. A voter that did not take over when it was last asked in this epoch is chosen
     /// only if there is no other. It may be about to stop.
     #[must_use]
-    pub fn heir(&self) -> Option<NodeId> {
-        self.heir_among(|_| true)
+    pub fn transfer_target(&self) -> Option<NodeId> {
+        self.transfer_target_among(|_| true)
     }
 
     /// Returns the best transfer target among the followers for which `is_fit` returns true.
-    pub(super) fn heir_among(&self, is_fit: impl Fn(&Progress) -> bool) -> Option<NodeId> {
+    pub(super) fn transfer_target_among(&self, is_fit: impl Fn(&Progress) -> bool) -> Option<NodeId> {
         let conf = self.conf().filter(|_| self.role == Role::Leader)?;
         let is_heard = |node: NodeId| self.was_heard(node, self.profile.election_timeout / 2);
         let is_voter = |node: NodeId| conf.voters.contains(&node) && is_heard(node);

@@ -421,7 +421,7 @@ impl Care {
     /// Returns the care for a task that has been ready since `since`.
     fn of(setbacks: Option<&Setbacks>, since: ClusterTime, now: ClusterTime) -> Self {
         let Some(setbacks) = setbacks else { return Self::Nothing };
-        let span = PATIENCE + trial(Some(setbacks));
+        let span = TIMEOUT + trial(Some(setbacks));
         if is_suspect(setbacks) {
             return match since + span {
                 until if now < until => Self::Choosy(until),
@@ -431,7 +431,7 @@ impl Care {
         }
         // A single death of a worker says little, and the restarted node has room. So such a task does not wait for
         // another worker.
-        let until = if setbacks.failed_on.is_empty() { since } else { since + PATIENCE };
+        let until = if setbacks.failed_on.is_empty() { since } else { since + TIMEOUT };
         if now < until { Self::Choosy(until) } else { Self::Hasty }
     }
 }
@@ -483,7 +483,7 @@ impl Demand {
 
 /// The time that a task waits for a worker on which it has not failed, or which it has for itself, while another one
 /// has room.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time after which an attempt that never lost a worker is hardly the cause of its worker's death.
 pub(super) const SETTLED: Duration = Duration::from_secs(1);

@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::faults::{Faults, Trust};
-use super::live_tasks::{LiveTasks, PATIENCE, SETTLED, Stage, Wish, trial};
+use super::live_tasks::{LiveTasks, SETTLED, Stage, TIMEOUT, Wish, trial};
 use super::message::IncomingTask;
 use super::order::{Next, Order, ReadyTasks};
 use super::turns::Turns;
@@ -201,7 +201,7 @@ fn isolate(ground: Ground<'_>, candidates: &mut [Candidate<'_>], limit: usize) -
         }
         // After a while, other tasks may begin there even during a long trial, because they soon have run long enough
         // themselves.
-        if left > 0 && since + trial.min(PATIENCE) > ground.now {
+        if left > 0 && since + trial.min(TIMEOUT) > ground.now {
             left -= 1;
             candidates
                 .iter_mut()

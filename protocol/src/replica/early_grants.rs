@@ -2,7 +2,7 @@
 //!
 //! An early grant saves the task the time of one commit. The master is another actor. So the replica asks it just
 //! before it makes the entry, about all tasks that are gathered by then. The entry waits for the answer, usually for a
-//! few microseconds, and never longer than [`PATIENCE`].
+//! few microseconds, and never longer than [`TIMEOUT`].
 //!
 //! # Invariants
 //!
@@ -54,7 +54,7 @@ impl EarlyGrants {
             return None;
         }
         if self.open == 0 {
-            self.until = now + PATIENCE;
+            self.until = now + TIMEOUT;
         }
         self.open += 1;
         Some(std::mem::take(&mut self.tasks))
@@ -92,7 +92,7 @@ impl EarlyGrants {
 const TASKS_MAX: usize = 512;
 
 /// The longest wait of an entry for an answer. Between two actors on one thread, an answer takes microseconds.
-const PATIENCE: Duration = Duration::from_millis(2);
+const TIMEOUT: Duration = Duration::from_millis(2);
 
 #[cfg(test)]
 mod tests {
@@ -111,11 +111,11 @@ mod tests {
         noted(&mut early_grants, 2);
         assert_eq!(early_grants.ask(now).map(|tasks| tasks.len()), Some(2));
         noted(&mut early_grants, 1);
-        assert!(early_grants.ask(now + PATIENCE / 2).is_some());
+        assert!(early_grants.ask(now + TIMEOUT / 2).is_some());
         early_grants.on_answer();
-        early_grants.expire(now + PATIENCE / 2);
+        early_grants.expire(now + TIMEOUT / 2);
         assert!(early_grants.is_waiting());
-        early_grants.expire(now + PATIENCE);
+        early_grants.expire(now + TIMEOUT);
         assert!(!early_grants.is_waiting(), "the second question gives no more time");
         assert_eq!(early_grants.deadline(), Nanos::NEVER);
         early_grants.on_answer();

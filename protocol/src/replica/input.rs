@@ -137,7 +137,7 @@ pub enum Input {
         /// True if the member is alive.
         is_alive: bool,
         /// True if the member is ephemeral: it loses its data when it restarts.
-        is_forgetful: bool,
+        is_ephemeral: bool,
     },
     /// Gossip suspects that a node has failed.
     Suspected {

@@ -37,13 +37,15 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let is_voter = |node: NodeId| self.consensus.conf().is_some_and(|conf| conf.voters.contains(&node));
-        let refusal = match to.or_else(|| self.consensus.heir()) {
+        let refusal = match to.or_else(|| self.consensus.transfer_target()) {
             _ if epoch != self.consensus.epoch() || to == Some(self.node) => None,
             None => Some("no other voter answers".to_owned()),
-            Some(heir) if !is_voter(heir) => Some(format!("{heir} is not a voter: promote it first")),
-            Some(heir) => {
+            Some(transfer_target) if !is_voter(transfer_target) => {
+                Some(format!("{transfer_target} is not a voter: promote it first"))
+            }
+            Some(transfer_target) => {
                 self.respond(waiter, Ok(Answer::Ok), effects);
-                return self.on_transfer(now, Some(heir), effects);
+                return self.on_transfer(now, Some(transfer_target), effects);
             }
         };
         let answer = refusal.map_or(Answer::Ok, |why| Answer::Refused(Refused::Invalid(why)));
@@ -51,7 +53,7 @@ impl Replica {
     }
 
     pub(super) fn on_transfer(&mut self, now: Nanos, to: Option<NodeId>, effects: &mut Effects) {
-        let Some(to) = to.or_else(|| self.consensus.heir()) else {
+        let Some(to) = to.or_else(|| self.consensus.transfer_target()) else {
             return effects.note("no leadership transfer: no other voter has answered recently");
         };
         let context = self.context();

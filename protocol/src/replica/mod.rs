@@ -16,7 +16,6 @@
 mod batch;
 mod blocking_queries;
 mod early_grants;
-mod figures;
 mod history;
 mod input;
 mod log;
@@ -27,18 +26,19 @@ mod recovery;
 mod requests;
 mod restoration;
 mod snapshots;
+mod stats;
 mod task_times;
 mod upgrade;
 mod voters;
 
 pub use self::batch::WAITING_MAX;
-pub use figures::Figures;
 pub use history::tree_news::TreeNews;
 pub use input::{Fetching, Input, Status};
 pub use monitor::{HISTORIES_MAX, Rule, Violation};
 pub use numbering::is_clock_unfit;
 pub use recovery::{Remembered, Successor, Unrecoverable};
 pub use restoration::SavedState;
+pub use stats::Stats;
 pub use task_times::{Durations, TaskTimes};
 pub use voters::reconcile::REPLACE_AFTER;
 
@@ -95,7 +95,7 @@ pub struct Config {
     /// The time after which the leader replaces a voter that does not answer or keep up.
     pub replace_after: Duration,
     /// True if this node is ephemeral: it loses its data when it restarts.
-    pub is_forgetful: bool,
+    pub is_ephemeral: bool,
     /// The thresholds for snapshots.
     pub compaction: Compaction,
     /// The newest cluster version that this node speaks: [`Version::NEWEST`], except in tests.
@@ -386,8 +386,8 @@ impl Replica {
                 self.local_snapshots.link_up(now, node, effects);
             }
             Input::LinkDown { node } => self.on_link_down(now, node, effects),
-            Input::Member { node, address, name, is_alive, is_forgetful } => {
-                self.known_nodes.note_member(now, node, GossipMember { address, name, is_alive, is_forgetful });
+            Input::Member { node, address, name, is_alive, is_ephemeral } => {
+                self.known_nodes.note_member(now, node, GossipMember { address, name, is_alive, is_ephemeral });
             }
             Input::Suspected { node } => {
                 self.observe_suspicion(node);
@@ -585,8 +585,8 @@ impl Replica {
                 consensus::Effect::Dropped { context, why } => self.on_dropped(context, why, effects),
                 consensus::Effect::Role { role, epoch, leader } => self.on_role(role, epoch, leader, effects),
                 consensus::Effect::Authority(authority) => effects.publish.push(Event::Authority(authority)),
-                consensus::Effect::Surrender { epoch, heir, why } => {
-                    effects.note(format!("this node transfers leadership to {heir}: {why}"));
+                consensus::Effect::Surrender { epoch, transfer_target, why } => {
+                    effects.note(format!("this node transfers leadership to {transfer_target}: {why}"));
                     self.surrender(epoch, effects);
                 }
                 consensus::Effect::Resume { epoch } => {

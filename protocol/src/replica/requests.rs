@@ -9,7 +9,7 @@
 use super::Replica;
 use super::batch::{self, Placed, Waiter};
 use super::blocking_queries::{BlockingQuery, Subject};
-use crate::client::patience::{HOLD, SWEEP};
+use crate::client::timeouts::{HOLD, SWEEP};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};
 use crate::consensus::{self, ReadMode};
 use crate::effects::{Effects, Local, Role};

@@ -1,7 +1,7 @@
 //! Tests of the requests that a replica keeps for clients and other nodes, and for how long.
 
 use super::*;
-use crate::client::patience::{HOLD, WATCH_PATIENCE};
+use crate::client::timeouts::{HOLD, WATCH_TIMEOUT};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};
 use crate::events::{EventId, EventPage, EventsAfter};
 use crate::state::{
@@ -31,7 +31,7 @@ impl Alone {
             seed: 1,
             cluster: ClusterId(7),
             replace_after: REPLACE_AFTER,
-            is_forgetful: false,
+            is_ephemeral: false,
             speaks: Version::NEWEST,
             compaction: Compaction::default(),
         };
@@ -453,7 +453,7 @@ fn a_watch_is_answered_before_its_client_takes_silence_for_a_failure() {
         alone.now = alone.now + step;
         for response in alone.step(Input::Tick) {
             let at = asked.remove(&response.origin.number).expect("it was asked, once");
-            assert!(alone.now.since(at) + Duration::from_secs(1) <= WATCH_PATIENCE, "after {:?}", alone.now.since(at));
+            assert!(alone.now.since(at) + Duration::from_secs(1) <= WATCH_TIMEOUT, "after {:?}", alone.now.since(at));
         }
         if tick % 7 == 0 {
             assert_eq!(alone.ask(2 + tick, watch("a/", begin)), None);

@@ -21,7 +21,6 @@ mod clients;
 mod command;
 mod counters;
 mod digest;
-mod figures;
 mod frozen;
 mod image;
 mod joins;
@@ -32,6 +31,7 @@ mod query;
 mod rights;
 mod roster;
 mod sessions;
+mod stats;
 mod succession;
 mod tasks;
 #[cfg(test)]
@@ -48,7 +48,6 @@ pub use answer::*;
 pub use change::*;
 pub use command::*;
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
-pub use figures::StateFigures;
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use image::{ImageError, Restore};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
@@ -59,6 +58,7 @@ pub use rights::{
     RightView,
 };
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
+pub use stats::StateStats;
 pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};

@@ -232,9 +232,9 @@ impl World {
                     self.hand_on(at, Part::Application, Local::Replica(replica::Input::Transfer { to: None }));
                 }
                 self.hand_on(at, Part::Application, Local::Worker(worker::Input::Drain));
-                let (run, patience) = (self.hosts[at].run, self.dice.pick(&[0, 300, 3_000, 30_000]) * MS);
+                let (run, timeout) = (self.hosts[at].run, self.dice.pick(&[0, 300, 3_000, 30_000]) * MS);
                 let local = Local::Worker(worker::Input::Stop);
-                self.queue.add(self.time + patience, Happening::Input { at, run, local });
+                self.queue.add(self.time + timeout, Happening::Input { at, run, local });
             }
             if self.options.disk_fails > 0 && self.hosts[at].is_node && self.dice.happens(self.options.disk_fails) {
                 self.hosts[at].disk.fails_next = true;
@@ -271,8 +271,8 @@ impl World {
             && self.dice.happens(self.options.transfer)
             && let Some(leader) = self.leader()
         {
-            let heir = self.dice.between(0, nodes as u64) as usize;
-            let to = self.hosts.get(heir).filter(|_| heir < nodes).map(|host| host.id);
+            let transfer_target = self.dice.between(0, nodes as u64) as usize;
+            let to = self.hosts.get(transfer_target).filter(|_| transfer_target < nodes).map(|host| host.id);
             self.tell(leader, || format!("is asked to hand over to {to:?}"));
             self.hand_on(leader, Part::Application, Local::Replica(replica::Input::Transfer { to }));
         }

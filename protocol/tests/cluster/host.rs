@@ -271,10 +271,10 @@ impl Host {
         self.disk.durable.former = None;
         let now = self.local(time);
         let node = self.id;
-        let patience = setup.profile.election_timeout * 2;
+        let timeout = setup.profile.election_timeout * 2;
         let ttl = setup.profile.session * 10;
         let first_number = (self.run << 32) | (seed & 0xffff);
-        let config = client::Config { node, local_replica: self.is_node, ttl, patience, first_number, now };
+        let config = client::Config { node, local_replica: self.is_node, ttl, timeout, first_number, now };
         let client = client::Client::new(config);
         let mut machines =
             Machines { replica: None, mastership: None, worker: None, client, gate: Gate::default(), server: None };
@@ -289,7 +289,7 @@ impl Host {
                     seed,
                     cluster: ClusterId(u128::from(seed) + 1),
                     replace_after: setup.replace_after,
-                    is_forgetful: false,
+                    is_ephemeral: false,
                     compaction: setup.compaction,
                     speaks: self.speaks,
                 },

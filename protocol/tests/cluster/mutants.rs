@@ -35,7 +35,7 @@ fn every_deliberate_bug_is_found() {
                     let before = cpu_seconds();
                     match known_seed(bug)
                         .into_iter()
-                        .chain(0..seeds * patience(bug))
+                        .chain(0..seeds * seed_factor(bug))
                         .find_map(|seed| run(seed, options(bug, seed), false).err().map(|why| (seed, why)))
                     {
                         Some((seed, why)) => {
@@ -108,7 +108,7 @@ fn known_seed(bug: Bug) -> Option<u64> {
 }
 
 /// Returns how many times as many seeds as for other bugs may be needed.
-fn patience(bug: Bug) -> u64 {
+fn seed_factor(bug: Bug) -> u64 {
     if matches!(bug, Bug::RaisesForOldRuns | Bug::AdmitsOldBuilds) { 4 } else { 1 }
 }
 

@@ -260,7 +260,7 @@ impl World {
             node: name,
             local_replica: true,
             ttl: Duration::from_secs(3),
-            patience: 300 * MS,
+            timeout: 300 * MS,
             first_number: incarnation.0 << 32,
             now: self.now,
         };

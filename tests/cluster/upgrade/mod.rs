@@ -19,7 +19,7 @@ use api::types::Members;
 use protocol::version::Version;
 use tenure::{Node, Profile};
 
-use crate::support::{BINARY, Clients, FirstRelease, PATIENCE, Running, Submitters, TestCluster, Writer, command_of};
+use crate::support::{BINARY, Clients, FirstRelease, Running, Submitters, TIMEOUT, TestCluster, Writer, command_of};
 use observer::Observer;
 use submissions::Submissions;
 
@@ -73,11 +73,11 @@ fn nodes_of_the_next_version_join_one_by_one() {
 fn no_request_fails_while_all_nodes_restart_one_by_one() {
     let mut cluster = TestCluster::start();
     // These clients send no request again that may have arrived.
-    let clients = Clients::with_timeout(&cluster, PATIENCE);
-    for place in [0, 1, 2, 0, 1, 2] {
+    let clients = Clients::with_timeout(&cluster, TIMEOUT);
+    for index in [0, 1, 2, 0, 1, 2] {
         clients.go_on(&cluster, 100);
-        cluster.stop(place);
-        cluster.processes.restart(place).expect("it starts again");
+        cluster.stop(index);
+        cluster.processes.restart(index).expect("it starts again");
         cluster.ready();
     }
     assert_eq!(clients.failures(), [""; 0]);
@@ -120,41 +120,41 @@ impl Upgrade {
         }
     }
 
-    fn replace(&mut self, place: usize, build: &Build) {
-        self.stop(place);
-        self.start(place, build);
+    fn replace(&mut self, index: usize, build: &Build) {
+        self.stop(index);
+        self.start(index, build);
     }
 
     /// Stops a node as a service manager does.
-    fn stop(&mut self, place: usize) {
-        if let Some(node) = self.embedded.remove(&place) {
+    fn stop(&mut self, index: usize) {
+        if let Some(node) = self.embedded.remove(&index) {
             self.cluster.wait(node.shutdown(DRAIN));
             return;
         }
-        self.cluster.stop(place);
+        self.cluster.stop(index);
     }
 
     /// Starts a build over the data of a stopped node, and waits until it is ready and all nodes have the same state.
-    fn start(&mut self, place: usize, build: &Build) {
+    fn start(&mut self, index: usize, build: &Build) {
         let processes = &mut self.cluster.processes;
         match build {
-            Build::Binary(program) => processes.restart_as(place, program).expect("it starts"),
+            Build::Binary(program) => processes.restart_as(index, program).expect("it starts"),
             Build::Next => {
                 let node = Node::builder("test")
                     .speaks(Version::NEWEST.next())
-                    .data_dir(processes.folder().join(processes.label(place)))
-                    .listen(processes.link(place).to_string())
-                    .http(processes.http(place).to_string())
+                    .data_dir(processes.folder().join(processes.label(index)))
+                    .listen(processes.link(index).to_string())
+                    .http(processes.http(index).to_string())
                     .join(processes.links().iter().map(ToString::to_string))
-                    .label("name", processes.label(place))
+                    .label("name", processes.label(index))
                     .profile(Profile::WAN)
                     .slots(SLOTS)
                     .allow_exec();
                 let node = self.cluster.wait(node.start()).expect("it starts");
-                self.embedded.insert(place, node);
+                self.embedded.insert(index, node);
             }
         }
-        self.cluster.until("it is ready", || self.cluster.is_ready(place));
+        self.cluster.until("it is ready", || self.cluster.is_ready(index));
         self.observer.compare(&self.cluster);
         self.writer.goes_on(&self.cluster);
     }
@@ -162,14 +162,14 @@ impl Upgrade {
     /// Waits until all nodes report this version of the cluster.
     fn until_version(&self, version: u16) {
         self.cluster.until("the version rises", || {
-            (0..3).all(|place| self.cluster.status(place).is_some_and(|status| status.version == Some(version)))
+            (0..3).all(|index| self.cluster.status(index).is_some_and(|status| status.version == Some(version)))
         });
     }
 
     /// Waits until the list of members, as this node shows it, has these builds.
-    fn until_builds(&self, place: usize, builds: [&str; 3]) {
+    fn until_builds(&self, index: usize, builds: [&str; 3]) {
         self.cluster.until("the members show their builds", || {
-            let members: Option<Members> = self.cluster.wait(self.cluster.processes.get(place, "/v1/members"));
+            let members: Option<Members> = self.cluster.wait(self.cluster.processes.get(index, "/v1/members"));
             let members = members.into_iter().flat_map(|list| list.members);
             let mut shown: Vec<String> = members.filter_map(|member| member.build).collect();
             shown.sort();
@@ -179,17 +179,17 @@ impl Upgrade {
 
     /// Stops a node, and checks that an older binary refuses its data with this message. Only the lock file and the
     /// files in `except` may change.
-    fn refuses(&mut self, place: usize, older: &Path, message: &str, except: &[&str]) {
-        self.stop(place);
-        let data = self.cluster.processes.folder().join(self.cluster.processes.label(place));
+    fn refuses(&mut self, index: usize, older: &Path, message: &str, except: &[&str]) {
+        self.stop(index);
+        let data = self.cluster.processes.folder().join(self.cluster.processes.label(index));
         let read = || {
             let mut files = files(&data);
             files.retain(|path, _| !path.ends_with("tenure.lock") && !except.iter().any(|name| path.ends_with(name)));
             files
         };
         let before = read();
-        self.cluster.processes.restart_as(place, older).expect("it starts");
-        let (status, log) = self.cluster.until_ended(place);
+        self.cluster.processes.restart_as(index, older).expect("it starts");
+        let (status, log) = self.cluster.until_ended(index);
         assert_eq!(status, "exit status: 1", "{log:#?}");
         assert!(log.iter().any(|line| line.contains(message)), "{log:#?}");
         let after = read();

@@ -33,7 +33,7 @@ impl Observer {
     /// Starts the client.
     pub fn start(cluster: &TestCluster) -> Self {
         let seen = Arc::new(Mutex::new(Seen::default()));
-        let (nodes, notes) = ((0..cluster.processes.len()).map(|place| cluster.processes.http(place)), seen.clone());
+        let (nodes, notes) = ((0..cluster.processes.len()).map(|index| cluster.processes.http(index)), seen.clone());
         let nodes: Vec<SocketAddr> = nodes.collect();
         let task = cluster.spawn(async move {
             loop {

@@ -9,7 +9,7 @@ use api::types::{NewTask, NewTasks, RecordedTasks, TaskEventKind, TaskState};
 use futures_util::{StreamExt as _, stream};
 use tokio::task::JoinHandle;
 
-use crate::support::{Brake, PATIENCE, TestCluster, sized};
+use crate::support::{Brake, TIMEOUT, TestCluster, sized};
 
 /// Running clients. Each asks another node first.
 pub struct Submissions {
@@ -33,7 +33,7 @@ impl Submissions {
             .enumerate()
             .map(|(client, nodes)| {
                 let (is_over, brake) = (Arc::clone(&is_over), cluster.brake.clone());
-                cluster.spawn(async move { submit(nodes.timeout(PATIENCE).patient(), client, &is_over, &brake).await })
+                cluster.spawn(async move { submit(nodes.timeout(TIMEOUT).patient(), client, &is_over, &brake).await })
             })
             .collect();
         Self { begin: Instant::now(), is_over, clients }

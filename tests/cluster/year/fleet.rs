@@ -9,7 +9,7 @@ use lab::processes::{ReservedPort, reserve_ports};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use crate::support::{BINARY, PATIENCE, Running, comes_true, command};
+use crate::support::{BINARY, Running, TIMEOUT, comes_true, command};
 
 /// A machine. It keeps its name when it gets another address or an empty disk.
 pub struct Machine {
@@ -63,10 +63,10 @@ impl Fleet {
 
     /// Starts the node of a machine with these flags and the data in its folder. `--cluster` in the flags replaces the
     /// fleet's cluster name.
-    pub fn start(&mut self, place: usize, flags: &[&str]) {
-        let log = self.log(place);
+    pub fn start(&mut self, index: usize, flags: &[&str]) {
+        let log = self.log(index);
         let out = std::fs::OpenOptions::new().create(true).append(true).open(log).expect("the folder takes a log");
-        let machine = &mut self.machines[place];
+        let machine = &mut self.machines[index];
         assert!(machine.process.is_none(), "{} runs already", machine.name);
         let (parent, name) = (std::process::id().to_string(), format!("name={}", machine.name));
         let (link, http) = (machine.link.to_string(), machine.http.to_string());
@@ -79,52 +79,52 @@ impl Fleet {
     }
 
     /// Stops a node as a service manager does, and waits until it has ended.
-    pub fn stop(&mut self, place: usize) {
-        let mut process = self.machines[place].process.take().expect("it runs");
+    pub fn stop(&mut self, index: usize) {
+        let mut process = self.machines[index].process.take().expect("it runs");
         process.signal(Signal::SIGTERM);
         assert_eq!(
             process.code(),
             Some(0),
             "{} ends well when it is told to\n{}",
-            self.machines[place].name,
+            self.machines[index].name,
             self.logs()
         );
     }
 
     /// Kills these nodes at once, as a power failure does.
-    pub fn cut(&mut self, places: &[usize]) {
-        for &place in places {
-            self.machines[place].process.as_ref().expect("it runs").signal(Signal::SIGKILL);
+    pub fn cut(&mut self, indexes: &[usize]) {
+        for &index in indexes {
+            self.machines[index].process.as_ref().expect("it runs").signal(Signal::SIGKILL);
         }
-        places.iter().for_each(|place| self.machines[*place].process = None);
+        indexes.iter().for_each(|index| self.machines[*index].process = None);
     }
 
     /// Waits until a node that was removed from the cluster has ended by itself.
-    pub fn await_end(&mut self, place: usize) {
-        let mut process = self.machines[place].process.take().expect("it runs");
-        let what = format!("{} ends", self.machines[place].name);
+    pub fn await_end(&mut self, index: usize) {
+        let mut process = self.machines[index].process.take().expect("it runs");
+        let what = format!("{} ends", self.machines[index].name);
         self.until(&what, || process.0.try_wait().expect("it can be asked").is_some());
     }
 
     /// Waits until a condition is true.
     pub fn until(&self, what: &str, is_so: impl FnMut() -> bool) {
-        assert!(comes_true(is_so), "{what}: not within {PATIENCE:?}\n{}", self.logs());
+        assert!(comes_true(is_so), "{what}: not within {TIMEOUT:?}\n{}", self.logs());
     }
 
     /// Returns the places of all running machines.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.machines.len()).filter(|place| self.machines[*place].process.is_some()).collect()
+        (0..self.machines.len()).filter(|index| self.machines[*index].process.is_some()).collect()
     }
 
     /// Returns the HTTP addresses of all running nodes, in the form for `--node`.
     pub fn nodes(&self) -> String {
         let running = self.running();
-        running.iter().map(|place| self.machines[*place].http.to_string()).collect::<Vec<_>>().join(",")
+        running.iter().map(|index| self.machines[*index].http.to_string()).collect::<Vec<_>>().join(",")
     }
 
     /// Returns the id of the node on a machine.
-    pub fn number(&self, place: usize) -> String {
-        let status = self.succeeds(&["status", "-o", "json", "--node", &self.machines[place].http.to_string()]);
+    pub fn number(&self, index: usize) -> String {
+        let status = self.succeeds(&["status", "-o", "json", "--node", &self.machines[index].http.to_string()]);
         serde_json::from_str::<Status>(&status).expect("it is JSON").node
     }
 
@@ -134,8 +134,8 @@ impl Fleet {
     }
 
     /// Waits until one node is ready, with the command from the manual.
-    pub fn ready(&self, place: usize) {
-        let http = self.machines[place].http.to_string();
+    pub fn ready(&self, index: usize) {
+        let http = self.machines[index].http.to_string();
         self.succeeds(&["--timeout", "60s", "status", "--exit-when-ready", "--node", &http]);
     }
 
@@ -152,16 +152,16 @@ impl Fleet {
     }
 
     /// Returns the path of the file with the output of a machine's nodes.
-    pub fn log(&self, place: usize) -> PathBuf {
-        self.folder.path().join(format!("{}.log", self.machines[place].name))
+    pub fn log(&self, index: usize) -> PathBuf {
+        self.folder.path().join(format!("{}.log", self.machines[index].name))
     }
 
     /// Returns the last log lines of all machines, for the message of a failed test.
     pub fn logs(&self) -> String {
-        let last = |place: usize| {
-            let text = std::fs::read_to_string(self.log(place)).unwrap_or_default();
+        let last = |index: usize| {
+            let text = std::fs::read_to_string(self.log(index)).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
-            format!("---- {}\n{}\n", self.machines[place].name, lines[lines.len().saturating_sub(12)..].join("\n"))
+            format!("---- {}\n{}\n", self.machines[index].name, lines[lines.len().saturating_sub(12)..].join("\n"))
         };
         (0..self.machines.len()).map(last).collect()
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::client::Cluster;
 
-use crate::support::{PATIENCE, put, runtime, sized};
+use crate::support::{TIMEOUT, put, runtime, sized};
 
 /// Writes keys until it is dropped. No key is written twice.
 pub struct Load {
@@ -54,7 +54,7 @@ impl Load {
         let (begin, rests) = (Instant::now(), self.shared.rests.load(Ordering::SeqCst));
         // The first of these two rounds may have begun with the old list of nodes.
         while self.shared.rests.load(Ordering::SeqCst) < rests + 2 {
-            assert!(begin.elapsed() < PATIENCE, "a write is in flight for ever");
+            assert!(begin.elapsed() < TIMEOUT, "a write is in flight for ever");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -63,7 +63,7 @@ impl Load {
     pub fn goes_on(&self, logs: impl Fn() -> String) {
         let (begin, before) = (Instant::now(), self.acknowledged().len());
         while self.acknowledged().len() < before + 3 {
-            assert!(begin.elapsed() < PATIENCE, "writes do not go on\n{}", logs());
+            assert!(begin.elapsed() < TIMEOUT, "writes do not go on\n{}", logs());
             std::thread::sleep(Duration::from_millis(5));
         }
     }

@@ -84,10 +84,10 @@ impl Year {
     /// Starts a cluster of three nodes and a client that writes.
     fn begin(seed: u64) -> Self {
         let mut fleet = Fleet::new(&format!("year-{seed}"));
-        let places: Vec<usize> = (0..3).map(|_| fleet.buy()).collect();
+        let indexes: Vec<usize> = (0..3).map(|_| fleet.buy()).collect();
         let list = fleet.list();
-        places.iter().for_each(|place| fleet.start(*place, &["--join", &list]));
-        places.iter().for_each(|place| fleet.ready(*place));
+        indexes.iter().for_each(|index| fleet.start(*index, &["--join", &list]));
+        indexes.iter().for_each(|index| fleet.ready(*index));
         let load = Load::start();
         load.ask(&fleet.nodes());
         Self { fleet, load, random: SmallRng::seed_from_u64(seed) }
@@ -114,43 +114,43 @@ impl Year {
     }
 
     fn take(&mut self, step: Step) {
-        let place = self.random.random_range(0..self.fleet.machines.len());
+        let index = self.random.random_range(0..self.fleet.machines.len());
         match step {
             Step::Restart => {
-                self.fleet.stop(place);
-                self.fleet.start(place, &[]);
+                self.fleet.stop(index);
+                self.fleet.start(index, &[]);
             }
             Step::Crash => {
-                self.fleet.cut(&[place]);
-                self.fleet.start(place, &[]);
+                self.fleet.cut(&[index]);
+                self.fleet.start(index, &[]);
             }
             Step::PowerCut => {
                 let all = self.fleet.running();
                 self.fleet.cut(&all);
-                all.iter().for_each(|place| self.fleet.start(*place, &[]));
+                all.iter().for_each(|index| self.fleet.start(*index, &[]));
             }
             Step::Replace => {
-                self.fleet.stop(place);
-                std::fs::remove_dir_all(&self.fleet.machines[place].data).expect("it has a disk");
+                self.fleet.stop(index);
+                std::fs::remove_dir_all(&self.fleet.machines[index].data).expect("it has a disk");
                 let list = self.fleet.list();
-                self.fleet.start(place, &["--join", &list]);
+                self.fleet.start(index, &["--join", &list]);
             }
-            Step::Exchange => self.exchange(place),
+            Step::Exchange => self.exchange(index),
             Step::Grow => self.grow(),
             Step::Shrink => self.shrink(),
             Step::Move => {
-                self.fleet.stop(place);
-                self.fleet.machines[place].link = self.fleet.address();
+                self.fleet.stop(index);
+                self.fleet.machines[index].link = self.fleet.address();
                 let list = self.fleet.list();
-                self.fleet.start(place, &["--join", &list]);
+                self.fleet.start(index, &["--join", &list]);
             }
             Step::MoveAll => self.move_all(),
-            Step::OldCopy => self.old_copy(place),
-            Step::CopyCluster => self.copy_cluster(place),
-            Step::Recover => self.recover(place),
+            Step::OldCopy => self.old_copy(index),
+            Step::CopyCluster => self.copy_cluster(index),
+            Step::Recover => self.recover(index),
         }
         self.load.ask(&self.fleet.nodes());
-        self.fleet.running().iter().for_each(|place| self.fleet.ready(*place));
+        self.fleet.running().iter().for_each(|index| self.fleet.ready(*index));
     }
 
     /// Replaces a machine. The new one is added first, so that there is never one too few.
@@ -184,29 +184,29 @@ impl Year {
 
     fn shrink(&mut self) {
         for _ in 0..2 {
-            let place = self.random.random_range(0..self.fleet.machines.len());
-            let name = self.fleet.machines[place].name.clone();
+            let index = self.random.random_range(0..self.fleet.machines.len());
+            let name = self.fleet.machines[index].name.clone();
             self.fleet.tenure(&["node", "demote", &name]);
-            self.fleet.stop(place);
-            self.fleet.machines.remove(place);
+            self.fleet.stop(index);
+            self.fleet.machines.remove(index);
         }
     }
 
     fn move_all(&mut self) {
         let all = self.fleet.running();
-        for &place in &all {
-            self.fleet.stop(place);
-            self.fleet.machines[place].link = self.fleet.address();
+        for &index in &all {
+            self.fleet.stop(index);
+            self.fleet.machines[index].link = self.fleet.address();
         }
         let list = self.fleet.list();
-        all.iter().for_each(|place| self.fleet.start(*place, &["--join", &list]));
+        all.iter().for_each(|index| self.fleet.start(*index, &["--join", &list]));
     }
 
     /// Starts an old copy of a node's folder. The copy is made while the node is stopped, and started after the node
     /// has continued for a while.
-    fn old_copy(&mut self, place: usize) {
-        let copy = self.copy(place);
-        self.fleet.ready(place);
+    fn old_copy(&mut self, index: usize) {
+        let copy = self.copy(index);
+        self.fleet.ready(index);
         self.load.goes_on(|| self.fleet.logs());
         self.fleet.start(copy, &[]);
         // The copy may end by itself or join as another node. Neither may disturb the cluster.
@@ -216,8 +216,8 @@ impl Year {
         self.fleet.machines.remove(copy);
     }
 
-    fn copy_cluster(&mut self, place: usize) {
-        let copy = self.copy(place);
+    fn copy_cluster(&mut self, index: usize) {
+        let copy = self.copy(index);
         let data = self.fleet.machines[copy].data.display().to_string();
         self.fleet.succeeds(&["node", "recover", "--yes", "--data", &data, "--cluster", "trial"]);
         self.fleet.start(copy, &["--cluster", "trial"]);
@@ -233,8 +233,8 @@ impl Year {
     /// acknowledged write.
     fn recover(&mut self, survivor: usize) {
         self.load.pause();
-        let applied = |place: usize| -> Option<u64> {
-            let http = self.fleet.machines[place].http.to_string();
+        let applied = |index: usize| -> Option<u64> {
+            let http = self.fleet.machines[index].http.to_string();
             let status = self.fleet.run(&["status", "-o", "json", "--node", &http]);
             Some(serde_json::from_slice::<Status>(&status.stdout).ok()?.applied)
         };
@@ -248,34 +248,34 @@ impl Year {
         self.fleet.until("the survivor holds every acknowledged write", || applied(survivor) >= goal);
         let all = self.fleet.running();
         self.fleet.cut(&all);
-        let lost: Vec<usize> = all.iter().copied().filter(|place| *place != survivor).collect();
-        for &place in &lost {
-            std::fs::remove_dir_all(&self.fleet.machines[place].data).expect("it had a disk");
+        let lost: Vec<usize> = all.iter().copied().filter(|index| *index != survivor).collect();
+        for &index in &lost {
+            std::fs::remove_dir_all(&self.fleet.machines[index].data).expect("it had a disk");
         }
         let data = self.fleet.machines[survivor].data.display().to_string();
         self.fleet.succeeds(&["node", "recover", "--yes", "--data", &data]);
         self.fleet.start(survivor, &[]);
         self.fleet.ready(survivor);
         let list = self.fleet.list();
-        lost.iter().for_each(|place| self.fleet.start(*place, &["--join", &list]));
+        lost.iter().for_each(|index| self.fleet.start(*index, &["--join", &list]));
     }
 
     /// Copies a node's folder to a new machine, while the node is stopped. Returns the place of the copy.
-    fn copy(&mut self, place: usize) -> usize {
-        self.fleet.stop(place);
+    fn copy(&mut self, index: usize) -> usize {
+        self.fleet.stop(index);
         let copy = self.fleet.buy();
-        let (from, to) = (self.fleet.machines[place].data.clone(), self.fleet.machines[copy].data.clone());
+        let (from, to) = (self.fleet.machines[index].data.clone(), self.fleet.machines[copy].data.clone());
         let copied = std::process::Command::new("cp").arg("-r").arg(from).arg(to).status().expect("cp is there");
         assert!(copied.success());
-        self.fleet.start(place, &[]);
+        self.fleet.start(index, &[]);
         copy
     }
 
     /// Waits until the cluster knows a new node.
-    fn await_member(&self, place: usize) {
-        let name = &self.fleet.machines[place].name;
+    fn await_member(&self, index: usize) {
+        let name = &self.fleet.machines[index].name;
         self.fleet.until("the cluster knows the new node", || {
-            let http = self.fleet.machines[place].http.to_string();
+            let http = self.fleet.machines[index].http.to_string();
             let said = self.fleet.run(&["members", "-o", "json", "--node", &http]);
             let members = serde_json::from_slice::<Members>(&said.stdout).unwrap_or_default().members;
             let alive = members.iter().filter(|member| member.state == Some(Presence::Alive)).count();

@@ -35,7 +35,7 @@ use self::connection::{Arrival, Connection, Phase};
 use self::freshness::{Freshness, Ticket};
 use crate::watches::WatchTable;
 use crate::wire::{FRAME_MAX, Password, Request, op, take_frame};
-use crate::words::{self, Client, Figures, Latency, Traffic};
+use crate::words::{self, Client, Latency, Stats, Traffic};
 use crate::znodes::Znodes;
 
 /// The ZooKeeper server of one node.
@@ -181,7 +181,7 @@ impl Gateway {
         let len = connection.received.len();
         if matches!(connection.phase, Phase::Greeting) {
             if let Some(word) = connection.received.first_chunk().and_then(words::parse) {
-                connection.out.extend_from_slice(words::answer(word, &self.figures()).as_bytes());
+                connection.out.extend_from_slice(words::answer(word, &self.stats()).as_bytes());
                 return Err(HangUp(None));
             }
             let Some(frame) = take_frame(&mut connection.received, HELLO_MAX)? else { return Ok(()) };
@@ -300,7 +300,7 @@ impl Gateway {
         if self.freshness.needs_query() && self.query_at <= self.now {
             self.query_at = Nanos::NEVER;
             let purpose = Purpose::Query(self.freshness.ask());
-            self.call(purpose, Work::Read(Query::Summary, Consistency::Linearizable), PATIENCE);
+            self.call(purpose, Work::Read(Query::Summary, Consistency::Linearizable), TIMEOUT);
         }
     }
 
@@ -310,14 +310,14 @@ impl Gateway {
         self.effects.push(Effect::Call { call: self.last_call, work, timeout });
     }
 
-    fn figures(&self) -> Figures<'_> {
+    fn stats(&self) -> Stats<'_> {
         let client = |connection: &Connection| Client {
             peer: connection.peer,
             traffic: connection.traffic,
             outstanding: connection.outstanding(),
             session: connection.session.as_ref().map(|session| (session.id, session.lease.timeout())),
         };
-        Figures {
+        Stats {
             config: &self.config,
             ensemble: &self.ensemble,
             tree: &self.znodes.tree,
@@ -339,7 +339,7 @@ impl<E: std::error::Error> From<E> for HangUp {
 const HELLO_MAX: usize = 1024;
 
 /// The time after which a query or a renewal is sent again.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time in which a client is expected to set a watch again after it has fired. The leader would need a round trip
 /// to learn that this node wants commits at once again.

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::connection::{Call, Connection, Phase, Session};
 use super::lease::Lease;
-use super::{ConnectionId, Gateway, HangUp, PATIENCE, Purpose, RETRY_PAUSE, Service};
+use super::{ConnectionId, Gateway, HangUp, Purpose, RETRY_PAUSE, Service, TIMEOUT};
 use crate::wire::{Hello, Password, Welcome};
 
 impl Gateway {
@@ -91,7 +91,7 @@ impl Gateway {
         }
         self.renew_at = Nanos::NEVER;
         let sessions: Vec<_> = std::iter::from_fn(|| self.due.pop_first()).take(MAX_RENEWED).collect();
-        self.call(Purpose::Renewal(sessions.clone(), self.now), Work::RenewAll(sessions), PATIENCE);
+        self.call(Purpose::Renewal(sessions.clone(), self.now), Work::RenewAll(sessions), TIMEOUT);
     }
 
     pub(super) fn on_renewed(&mut self, sessions: &[SessionId], sent: Nanos, answer: Option<Answer>) {

@@ -8,7 +8,7 @@
 //! # Invariants
 //!
 //! * A link is not closed for a process at another address while the process behind the link answers.
-//! * One question takes at most [`PATIENCE`]. A machine that is frozen or disconnected delays its successor for no
+//! * One question takes at most [`TIMEOUT`]. A machine that is frozen or disconnected delays its successor for no
 //!   longer.
 
 use std::io::ErrorKind;
@@ -85,7 +85,7 @@ impl Shared {
         let is_alive = match self.find(old.addr).await {
             Found::Process(answer) => is_run(&answer.hello, old.node, old.incarnation),
             Found::Nobody => false,
-            Found::Unknown => !link.is_closed() && link.silent_for() < PATIENCE,
+            Found::Unknown => !link.is_closed() && link.silent_for() < TIMEOUT,
         };
         is_alive.then_some(Refusal::RunsElsewhere { node: old.node, at: old.addr })
     }
@@ -124,7 +124,7 @@ async fn ask(addr: SocketAddr, tls: Option<&Tls>, hello: &Hello) -> Found {
         let _ = hello::write(&mut stream, &Decision::Leave).await;
         Ok::<_, std::io::Error>(answer)
     };
-    match timeout(PATIENCE, talk).await {
+    match timeout(TIMEOUT, talk).await {
         Ok(Ok(answer)) => Found::Process(Box::new(answer)),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Found::Nobody,
         Ok(Err(_)) | Err(_) => Found::Unknown,
@@ -136,7 +136,7 @@ fn is_run(hello: &Hello, node: NodeId, incarnation: Incarnation) -> bool {
 }
 
 /// Limit for the answer of a process. Many times the interval between two heartbeats.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most addresses that are asked when a node starts.
 const QUESTIONS_MAX: usize = 256;

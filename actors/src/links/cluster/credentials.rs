@@ -123,7 +123,7 @@ pub async fn ask_for_credentials(
         stream.read_long(REPLY_MAX).await
     };
     let no_answer = |why: String| CredentialsError::NoAnswer(format!("{addr}: {why}"));
-    match timeout(PATIENCE, ask).await {
+    match timeout(TIMEOUT, ask).await {
         Ok(Ok(Reply::Granted(text))) => Grant::parse(&text).map_err(|error| no_answer(error.to_string())),
         Ok(Ok(Reply::Refused(why))) => Err(CredentialsError::Refused(why)),
         Ok(Ok(Reply::NoAnswer(why))) => Err(no_answer(why)),
@@ -142,4 +142,4 @@ pub(super) const MAGIC: [u8; 4] = *b"TENJ";
 const REPLY_MAX: usize = 16 * 1024;
 
 /// Limit for the whole exchange. It is longer than that of the member.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);

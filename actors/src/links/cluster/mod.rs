@@ -273,7 +273,7 @@ impl Links for ClusterLinks {
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {
             self.shared.stop.cancel();
-            self.shared.table.leave(PATIENCE).await;
+            self.shared.table.leave(TIMEOUT).await;
             self.gateway.stop(None);
         })
     }
@@ -384,4 +384,4 @@ async fn warn_for_ever() {
 }
 
 /// Limit for waiting until the peers have closed their links.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);

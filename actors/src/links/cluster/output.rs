@@ -93,7 +93,7 @@ impl Output {
             hello::write(&mut stream, &question).await?;
             stream.read_long(PART_MAX).await
         };
-        match timeout(question.wait.min(WAIT_MAX) + PATIENCE, ask).await {
+        match timeout(question.wait.min(WAIT_MAX) + TIMEOUT, ask).await {
             Ok(Ok(part)) => Ok(part),
             Ok(Err(error)) => Err(hello::refusal(&error).map_or_else(|| error.to_string(), |why| why.to_string())),
             Err(_) => Err("no answer in time".to_owned()),
@@ -139,7 +139,7 @@ pub(super) async fn accept(shared: &Shared, mut stream: TcpStream) -> io::Result
     shared.spawn(async move {
         let part = part.await;
         // If the caller has left, the answer is not needed.
-        let _ = timeout(PATIENCE, stream.write_long(&part, PART_MAX)).await;
+        let _ = timeout(TIMEOUT, stream.write_long(&part, PART_MAX)).await;
         drop(place);
     });
     Ok(())
@@ -161,4 +161,4 @@ const HANDSHAKES_MAX: usize = 4;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Time limit for an answer, in addition to its wait.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ pub struct Download {
     /// The address of the node.
     pub node: String,
     body: Body,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Cluster {
@@ -34,21 +34,21 @@ impl Cluster {
     pub async fn open(&self, path: &str) -> Result<Download, Diagnostic> {
         let probe = if self.is_stale { status::STATUS.path(()) } else { status::MASTER.path(()) };
         let node = self.send(Request::get(probe)).await?.node;
-        let patience = self.timeout;
+        let timeout = self.timeout;
         // The node gives up first, because its error says more than a missing answer.
-        let share = patience - MARGIN_MAX.min(patience / 4);
+        let share = timeout - MARGIN_MAX.min(timeout / 4);
         let way = self.local_way(&node).await;
         let message = self.message(&Request::get(path), way.as_deref().unwrap_or(&node), share)?;
-        let response = match tokio::time::timeout(patience, self.http.request(message)).await {
+        let response = match tokio::time::timeout(timeout, self.http.request(message)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(broken(&node, &root_cause(&error))),
-            Err(_) => return Err(silent(&node, patience)),
+            Err(_) => return Err(silent(&node, timeout)),
         };
         let (head, body) = response.into_parts();
         if head.status.is_success() {
-            return Ok(Download { node, body: Body::new(body), patience });
+            return Ok(Download { node, body: Body::new(body), timeout });
         }
-        let problem = tokio::time::timeout(patience, Limited::new(body, BODY_MAX).collect()).await;
+        let problem = tokio::time::timeout(timeout, Limited::new(body, BODY_MAX).collect()).await;
         let problem = problem.ok().and_then(Result::ok).map(|problem| problem.to_bytes()).unwrap_or_default();
         Err(Diagnostic::from_problem(head.status.as_u16(), &problem))
     }
@@ -62,8 +62,8 @@ impl Download {
     /// If the connection breaks, or if the node sends nothing for as long as the timeout of the client.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Diagnostic> {
         loop {
-            let frame = tokio::time::timeout(self.patience, self.body.frame()).await;
-            match frame.map_err(|_| silent(&self.node, self.patience))? {
+            let frame = tokio::time::timeout(self.timeout, self.body.frame()).await;
+            match frame.map_err(|_| silent(&self.node, self.timeout))? {
                 None => return Ok(None),
                 Some(Err(error)) => return Err(broken(&self.node, &root_cause(&error))),
                 // Other frames carry headers.
@@ -82,7 +82,7 @@ fn broken(node: &str, why: &str) -> Diagnostic {
         .hint("try again; the log of that node has the reason if the node ended the answer")
 }
 
-fn silent(node: &str, patience: Duration) -> Diagnostic {
-    Diagnostic::new(Code::Deadline, format!("{node} sent nothing for {patience:?}"))
+fn silent(node: &str, timeout: Duration) -> Diagnostic {
+    Diagnostic::new(Code::Deadline, format!("{node} sent nothing for {timeout:?}"))
         .hint("try again, or choose another node with --node")
 }

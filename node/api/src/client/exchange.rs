@@ -79,7 +79,7 @@ impl Cluster {
         // frozen.
         let margin = MARGIN_MAX.min(left / 4);
         let share = if request.is_repeatable { (left / 2).min(SHARE_MAX) } else { left - margin };
-        let patience = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
+        let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
         let message = self.message(request, at, share).map_err(Failure::Final)?;
         let is_anonymous = !message.headers().contains_key(header::AUTHORIZATION);
         let broken = |error: &(dyn std::error::Error + 'static), sent| {
@@ -91,8 +91,8 @@ impl Cluster {
             let body = Limited::new(body, BODY_MAX).collect().await.map_err(|error| broken(error.as_ref(), true))?;
             Ok((head, body.to_bytes()))
         };
-        let (head, body) = tokio::time::timeout(patience, exchange).await.map_err(|_| {
-            let why = format!("no answer within {patience:.1?}");
+        let (head, body) = tokio::time::timeout(timeout, exchange).await.map_err(|_| {
+            let why = format!("no answer within {timeout:.1?}");
             Failure::Unreached(Unreached { why, sent: true, is_late: true, remedy: None })
         })??;
         if head.status.as_u16() < 400 {

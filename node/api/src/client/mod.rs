@@ -140,7 +140,7 @@ impl Cluster {
 
     /// Returns the time after which a request gives up.
     #[must_use]
-    pub fn patience(&self) -> Duration {
+    pub fn call_timeout(&self) -> Duration {
         self.timeout
     }
 

@@ -100,7 +100,7 @@ async fn change(endpoint: Endpoint<Name, (), RosterStatus>, node: &str, frame: &
     }
     let wants_vote = endpoint.route.path == roster::PROMOTE.route.path;
     let begin = Instant::now();
-    let patience = frame.timeout.unwrap_or(PATIENCE);
+    let timeout = frame.timeout.unwrap_or(TIMEOUT);
     let mut told = String::new();
     let has = |list: &[Seat]| list.iter().any(|seat| seat.node == number);
     loop {
@@ -108,10 +108,10 @@ async fn change(endpoint: Endpoint<Name, (), RosterStatus>, node: &str, frame: &
             break;
         }
         let waits = roster.waits_for.clone().unwrap_or_else(|| "the change of voters".to_owned());
-        if begin.elapsed() >= patience {
+        if begin.elapsed() >= timeout {
             return Err(Diagnostic::new(
                 Code::Timeout,
-                format!("not done within {patience:?}: the cluster waits for {waits}"),
+                format!("not done within {timeout:?}: the cluster waits for {waits}"),
             )
             .hint("the cluster continues with the change; `tenure node promote` or `demote` reverses it"));
         }
@@ -147,7 +147,7 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
     let cluster = frame.cluster()?;
     cluster.call(roster::FOUND, (), &Without { without }).await?;
     let begin = Instant::now();
-    let patience = frame.timeout.unwrap_or(PATIENCE);
+    let timeout = frame.timeout.unwrap_or(TIMEOUT);
     let mut told = String::new();
     loop {
         let status = cluster.fetch(status::STATUS.at(())).await?;
@@ -161,8 +161,8 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
             frame.output.note(why);
             told.clone_from(why);
         }
-        if begin.elapsed() >= patience {
-            let late = Diagnostic::new(Code::Timeout, format!("no cluster was created within {patience:?}"));
+        if begin.elapsed() >= timeout {
+            let late = Diagnostic::new(Code::Timeout, format!("no cluster was created within {timeout:?}"));
             return Err(match status.waits_for {
                 Some(WaitsFor { why, hint: Some(hint), .. }) => late.cause(why).hint(hint),
                 _ => late.hint("run this command at the first node left in the join list, and read its log"),
@@ -173,7 +173,7 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
 }
 
 /// Time limit for a change, unless `--timeout` is given.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time that a node may take to answer a request for a leadership transfer.
 const WAIT: Duration = Duration::from_secs(5);

@@ -82,15 +82,15 @@ async fn missing(frame: &Frame) -> Option<u8> {
 /// Waits until the node is ready, and returns its status.
 async fn ready(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
     let begin = Instant::now();
-    let patience = frame.timeout.unwrap_or(Duration::from_secs(30));
+    let timeout = frame.timeout.unwrap_or(Duration::from_secs(30));
     let mut ready_since = None;
     loop {
-        wait_until_ready(begin, patience, frame).await?;
+        wait_until_ready(begin, timeout, frame).await?;
         let status = status(frame).await?;
-        let may_rise = ready_since.get_or_insert_with(Instant::now).elapsed() < RISE_PATIENCE;
+        let may_rise = ready_since.get_or_insert_with(Instant::now).elapsed() < RISE_TIMEOUT;
         // The master may have died since the node was ready.
         let is_complete = unled(&status).is_none() && !(may_rise && is_about_to_rise(&status, frame).await);
-        if is_complete || begin.elapsed() >= patience {
+        if is_complete || begin.elapsed() >= timeout {
             return Ok(status);
         }
         tokio::time::sleep(PAUSE).await;
@@ -109,16 +109,16 @@ async fn is_about_to_rise(status: &Status, frame: &Frame) -> bool {
     answer.members.iter().all(|member| member.build.as_deref().is_none_or(|build| build == env!("CARGO_PKG_VERSION")))
 }
 
-async fn wait_until_ready(begin: Instant, patience: Duration, frame: &Frame) -> Result<(), Diagnostic> {
+async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?.timeout(Duration::from_secs(1));
     let mut told = String::new();
     loop {
         let Err(error) = cluster.send(monitoring::READY.at(())).await else { return Ok(()) };
-        if begin.elapsed() >= patience {
+        if begin.elapsed() >= timeout {
             // A node that is not ready answers with one reason per line. If no node was reached, there is one cause
             // per address.
             let lines = error.message.lines().map(|line| line.trim_start_matches("the node answered 503: "));
-            let late = Diagnostic::new(Code::Timeout, format!("not ready within {patience:?}"));
+            let late = Diagnostic::new(Code::Timeout, format!("not ready within {timeout:?}"));
             let late = lines.fold(late, Diagnostic::cause);
             return Err(error.causes.iter().fold(late, |late, cause| late.cause(cause)));
         }
@@ -218,7 +218,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Longest wait for the newest cluster version after the node is ready. It takes less than a second with the profile
 /// `lan`, and does not end while a voter is down.
-const RISE_PATIENCE: Duration = Duration::from_secs(5);
+const RISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A wait that is shorter than this is not mentioned.
 const QUIET: Duration = Duration::from_secs(2);

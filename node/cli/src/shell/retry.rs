@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::Diagnostic;
 
-/// Repeats a step while its error may pass, at most for `patience`.
-pub(crate) async fn retrying<T, F>(patience: Duration, step: impl Fn() -> F) -> Result<T, Diagnostic>
+/// Repeats a step while its error may pass, at most for `timeout`.
+pub(crate) async fn retrying<T, F>(timeout: Duration, step: impl Fn() -> F) -> Result<T, Diagnostic>
 where
     F: Future<Output = Result<T, Diagnostic>>,
 {
     let begin = Instant::now();
     loop {
         match step().await {
-            Err(error) if error.code.is_retryable() && begin.elapsed() < patience => tokio::time::sleep(PAUSE).await,
+            Err(error) if error.code.is_retryable() && begin.elapsed() < timeout => tokio::time::sleep(PAUSE).await,
             result => return result,
         }
     }

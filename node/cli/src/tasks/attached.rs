@@ -18,7 +18,7 @@ pub(crate) struct Presence {
     cluster: Cluster,
     label: &'static str,
     /// Time limit for opening a session while the cluster gives no usable answer.
-    patience: Duration,
+    timeout: Duration,
     session: Mutex<Option<Opened>>,
 }
 
@@ -28,8 +28,8 @@ struct Opened {
 }
 
 impl Presence {
-    pub(crate) fn new(cluster: Cluster, label: &'static str, patience: Duration) -> Self {
-        Self { cluster, label, patience, session: Mutex::default() }
+    pub(crate) fn new(cluster: Cluster, label: &'static str, timeout: Duration) -> Self {
+        Self { cluster, label, timeout, session: Mutex::default() }
     }
 
     /// Creates a client whose tasks do not end with it, for tests without a cluster.
@@ -48,7 +48,7 @@ impl Presence {
         {
             return Ok(opened.prefix.clone());
         }
-        let held = retrying(self.patience, || HeldSession::open(&self.cluster, Some(TTL), self.label)).await?;
+        let held = retrying(self.timeout, || HeldSession::open(&self.cluster, Some(TTL), self.label)).await?;
         let prefix = attached::prefix(held.id());
         *session = Some(Opened { held: Some(held), prefix: prefix.clone() });
         Ok(prefix)

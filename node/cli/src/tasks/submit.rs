@@ -143,14 +143,14 @@ async fn finish(
     open: &mut Option<TaskId>,
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
-    let mut patience = task::Patience { begin: Instant::now(), has_answered: true };
+    let mut wait_state = task::WaitState { begin: Instant::now(), has_answered: true };
     loop {
         let key = presence.prefix().await?;
         let recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
         recorded.note.iter().for_each(|note| frame.output.note(note));
         let id = id_of(&recorded)?;
         *open = Some(id);
-        let end = task::end_of(id, &mut patience, frame).await;
+        let end = task::end_of(id, &mut wait_state, frame).await;
         if !matches!(&end, Err(error) if error.code == Code::Timeout || error.code.is_retryable()) {
             *open = None;
         }

@@ -78,10 +78,10 @@ pub struct Filter {
 /// Waits for the tasks in their order. Prints each output as soon as that task and all before it have ended. An
 /// unknown task does not end the wait for the others.
 pub(crate) async fn wait(tasks: &[TaskId], frame: &Frame) -> Result<Exit, Diagnostic> {
-    let mut patience = Patience { begin: Instant::now(), has_answered: false };
+    let mut wait_state = WaitState { begin: Instant::now(), has_answered: false };
     let mut exit = Exit::OK;
     for id in tasks {
-        match end_of(*id, &mut patience, frame).await {
+        match end_of(*id, &mut wait_state, frame).await {
             Ok(task) if print_end(&task, tasks.len() > 1, &frame.output) => {}
             Ok(_) => exit = Exit::FAILED,
             Err(unknown) if unknown.code == Code::NotFound && tasks.len() > 1 => {
@@ -95,7 +95,7 @@ pub(crate) async fn wait(tasks: &[TaskId], frame: &Frame) -> Result<Exit, Diagno
 }
 
 /// The state of a wait for the ends of tasks.
-pub(crate) struct Patience {
+pub(crate) struct WaitState {
     /// The time from which `--timeout` is counted.
     pub(crate) begin: Instant,
     /// True if the cluster has answered once. Only then is it worth waiting for a cluster that does not answer.
@@ -103,18 +103,22 @@ pub(crate) struct Patience {
 }
 
 /// Waits until a task has ended, and returns it.
-pub(crate) async fn end_of(id: TaskId, patience: &mut Patience, frame: &Frame) -> Result<Document<Task>, Diagnostic> {
+pub(crate) async fn end_of(
+    id: TaskId,
+    wait_state: &mut WaitState,
+    frame: &Frame,
+) -> Result<Document<Task>, Diagnostic> {
     let cluster = frame.cluster()?;
     loop {
-        let left = frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(patience.begin.elapsed()).min(SLICE));
+        let left = frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(wait_state.begin.elapsed()).min(SLICE));
         let cluster = cluster.clone().timeout(Duration::from_secs(10));
-        let cluster = if patience.has_answered { cluster.patient() } else { cluster };
+        let cluster = if wait_state.has_answered { cluster.patient() } else { cluster };
         let task = cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(left) }), left).await?;
-        patience.has_answered = true;
+        wait_state.has_answered = true;
         if task.is_final {
             return Ok(task);
         }
-        if frame.timeout.is_some_and(|timeout| patience.begin.elapsed() >= timeout) {
+        if frame.timeout.is_some_and(|timeout| wait_state.begin.elapsed() >= timeout) {
             return Err(Diagnostic::new(Code::Timeout, format!("{id} is still {}", task.state))
                 .hint(format!("the task continues; check it with `tenure task get {id}`")));
         }

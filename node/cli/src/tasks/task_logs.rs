@@ -88,7 +88,7 @@ impl Reader<'_> {
             let attempt = (number > 0).then_some(number);
             let query = LogsQuery { attempt, offset: Some(offset), wait: Some(wait), follow: false };
             // An unreachable node is given up soon, because another attempt may run elsewhere.
-            let asked = cluster.clone().timeout(cluster.patience().min(PATIENCE)).waiting(wait);
+            let asked = cluster.clone().timeout(cluster.call_timeout().min(TIMEOUT)).waiting(wait);
             let reply = match asked.send(task::LOGS.request(&task, &query).waits(wait)).await {
                 Ok(reply) => reply,
                 Err(error) if is_following && (error.code == Code::NotFound || error.is_retryable()) => {
@@ -131,7 +131,7 @@ impl Reader<'_> {
 const TURN: Duration = Duration::from_secs(10);
 
 /// Time limit for an answer, in addition to [`TURN`].
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Pause before the next look at a task that has no further attempt yet.
 const LOOK: Duration = Duration::from_millis(300);

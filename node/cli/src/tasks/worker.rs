@@ -438,7 +438,7 @@ async fn run_attempt(
     };
     if !output.is_terminated() {
         // The result is more important than the rest of the log.
-        let _ = tokio::time::timeout(OUTPUT_PATIENCE, output).await;
+        let _ = tokio::time::timeout(OUTPUT_TIMEOUT, output).await;
     }
     if ended.is_err() {
         if stop.is_cancelled() {
@@ -529,7 +529,7 @@ const OUTPUT_EVERY: Duration = Duration::from_millis(100);
 const OUTPUT_MIN: usize = 64 * 1024;
 
 /// Time for sending the rest of the output of a program that has ended.
-const OUTPUT_PATIENCE: Duration = Duration::from_secs(2);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum size of a checkpoint, in bytes.
 const CHECKPOINT_MAX: u64 = 256 * 1024;

@@ -113,28 +113,28 @@ async fn to_catch_up(rig: &mut Rig) -> Result<Duration, Diagnostic> {
 }
 
 /// Restarts a node that was killed. Returns the time until it is ready and has applied all that was recorded before.
-async fn restart(rig: &mut Rig, place: usize) -> Result<Duration, Diagnostic> {
+async fn restart(rig: &mut Rig, index: usize) -> Result<Duration, Diagnostic> {
     let newest = rig.client.status().await?.revision.0;
     let begin = Instant::now();
     let processes = rig.own_mut()?;
-    processes.restart(place)?;
-    processes.ready(PATIENCE).await?;
+    processes.restart(index)?;
+    processes.ready(TIMEOUT).await?;
     let has_caught_up = |status: &Status| status.revision >= newest;
-    until(rig, place, has_caught_up, "the restarted node did not catch up").await?;
+    until(rig, index, has_caught_up, "the restarted node did not catch up").await?;
     Ok(begin.elapsed())
 }
 
 /// Waits until the status of a node meets a condition.
-async fn until(rig: &Rig, place: usize, is_met: impl Fn(&Status) -> bool, otherwise: &str) -> Result<(), Diagnostic> {
+async fn until(rig: &Rig, index: usize, is_met: impl Fn(&Status) -> bool, otherwise: &str) -> Result<(), Diagnostic> {
     let processes = rig.own()?;
     let begin = Instant::now();
-    while begin.elapsed() < PATIENCE {
-        if processes.status(place).await.is_some_and(|status| is_met(&status)) {
+    while begin.elapsed() < TIMEOUT {
+        if processes.status(index).await.is_some_and(|status| is_met(&status)) {
             return Ok(());
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    Err(Diagnostic::new(Code::Timeout, format!("{otherwise} within {} s", PATIENCE.as_secs())))
+    Err(Diagnostic::new(Code::Timeout, format!("{otherwise} within {} s", TIMEOUT.as_secs())))
 }
 
 /// Submits all waiting tasks in ten parts. Returns the rates of the first part and of the last.
@@ -210,7 +210,7 @@ async fn run_one(client: &Client) -> Result<(), Error> {
 /// Returns the memory of the node that holds most, in MiB.
 fn resident(rig: &Rig) -> Result<f64, Diagnostic> {
     let processes = rig.own()?;
-    let nodes = (0..processes.len()).filter_map(|place| resident_mib(processes.pid(place)?));
+    let nodes = (0..processes.len()).filter_map(|index| resident_mib(processes.pid(index)?));
     Ok(nodes.fold(f64::NAN, f64::max))
 }
 
@@ -224,7 +224,7 @@ const BATCH: u32 = 500;
 const KEEP: Duration = Duration::from_secs(120);
 
 /// Longer than in other benchmarks, because a node that starts reads all waiting tasks from its disk.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 

@@ -55,7 +55,7 @@ pub(super) async fn measure(waiting: u32, length: Duration, output: &Output) -> 
         return Err(Diagnostic::new(Code::Internal, "a free slot got no task, so these were no decisions"));
     }
     spans.sort_unstable();
-    let us = |place: usize| spans.get(place).map_or(f64::NAN, |span| span.as_secs_f64() * 1e6);
+    let us = |index: usize| spans.get(index).map_or(f64::NAN, |span| span.as_secs_f64() * 1e6);
     Ok(vec![
         Figure::new("decisions.p50", us(spans.len() / 2), "us"),
         Figure::new("decisions.p99", us(spans.len() * 99 / 100), "us"),
@@ -99,11 +99,11 @@ impl Cluster {
     /// Submits the tasks with these numbers.
     fn submit(&mut self, numbers: std::ops::Range<u32>) -> Result<(), Diagnostic> {
         let (mut tasks, mut plans) = (Vec::new(), BTreeMap::new());
-        for (place, number) in (0..).zip(numbers) {
+        for (index, number) in (0..).zip(numbers) {
             let (task, limits) = task(number);
             tasks.push(task);
             if !limits.is_empty() {
-                plans.insert(place, TaskPlan { limits, ..TaskPlan::default() });
+                plans.insert(index, TaskPlan { limits, ..TaskPlan::default() });
             }
         }
         self.write(Operation::SubmitPlanned { tasks, plans })

@@ -100,7 +100,7 @@ async fn to_next_write(rig: &mut Rig, harm: Harm) -> Result<Duration, Diagnostic
     if let Harm::Terminate = harm {
         // The node is restarted only after it has ended by itself, because the whole shutdown belongs to this case.
         let begin = Instant::now();
-        while rig.own_mut()?.is_alive(master) && begin.elapsed() < PATIENCE {
+        while rig.own_mut()?.is_alive(master) && begin.elapsed() < TIMEOUT {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
@@ -130,9 +130,9 @@ async fn to_next_run(rig: &mut Rig, on_master: bool) -> Result<Duration, Diagnos
     let ledger = new_ledger(rig)?;
     let (task, runner) = placed(&rig.client, &node, on_master, &ledger).await?;
     until(|| runs(&ledger).len() == 1, "the first attempt did not start").await?;
-    let place = place_of(rig, &runner).await?;
+    let index = index_of(rig, &runner).await?;
     let begin = since_epoch();
-    rig.own_mut()?.kill(place);
+    rig.own_mut()?.kill(index);
     let result = until(|| runs(&ledger).len() >= 2, "the task did not start again").await;
     let again = runs(&ledger).get(1).copied().unwrap_or_default();
     rig.client.task(task).cancel("measured").await?;
@@ -175,19 +175,19 @@ async fn placed(client: &Client, master: &str, on_master: bool, ledger: &Path) -
 /// Returns the node that runs a task.
 async fn runner(client: &Client, task: TaskId) -> Result<String, Diagnostic> {
     let begin = Instant::now();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < TIMEOUT {
         if let TaskState::Assigned { node, .. } = client.task(task).view().await?.state {
             return Ok(node.to_string());
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    Err(Diagnostic::new(Code::Timeout, format!("{task} was not assigned within {} s", PATIENCE.as_secs())))
+    Err(Diagnostic::new(Code::Timeout, format!("{task} was not assigned within {} s", TIMEOUT.as_secs())))
 }
 
-async fn place_of(rig: &Rig, node: &str) -> Result<usize, Diagnostic> {
-    for place in 0..rig.own()?.len() {
-        if rig.node(place).await? == node {
-            return Ok(place);
+async fn index_of(rig: &Rig, node: &str) -> Result<usize, Diagnostic> {
+    for index in 0..rig.own()?.len() {
+        if rig.node(index).await? == node {
+            return Ok(index);
         }
     }
     Err(Diagnostic::new(Code::Internal, format!("no process has the node id {node}")))
@@ -196,8 +196,8 @@ async fn place_of(rig: &Rig, node: &str) -> Result<usize, Diagnostic> {
 async fn until(is_so: impl Fn() -> bool, otherwise: &str) -> Result<(), Diagnostic> {
     let begin = Instant::now();
     while !is_so() {
-        if begin.elapsed() > PATIENCE {
-            return Err(Diagnostic::new(Code::Timeout, format!("{otherwise} within {} s", PATIENCE.as_secs())));
+        if begin.elapsed() > TIMEOUT {
+            return Err(Diagnostic::new(Code::Timeout, format!("{otherwise} within {} s", TIMEOUT.as_secs())));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -232,6 +232,6 @@ const KEY: &str = "bench/failover";
 
 const PLACEMENTS_MAX: usize = 12;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);

@@ -37,7 +37,7 @@ async fn at_rest(length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     rig.client.kv().put("bench/idle", "begins").await?;
     // After this pause, the cluster has finished all work that belongs to its start.
     tokio::time::sleep(length.min(SETTLED)).await;
-    let pids: Vec<u32> = (0..rig.own()?.len()).filter_map(|place| rig.own().ok()?.pid(place)).collect();
+    let pids: Vec<u32> = (0..rig.own()?.len()).filter_map(|index| rig.own().ok()?.pid(index)).collect();
     let before: Vec<Usage> = pids.iter().map(|&pid| Usage::of(pid)).collect();
     let begin = Instant::now();
     tokio::time::sleep(length).await;

@@ -27,8 +27,8 @@ pub(super) async fn writes(rig: &Rig, width: usize, length: Duration) -> Result<
 async fn one(rig: &Rig, kind: Kind, name: &str, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let name = format!("kv.{name}_{width}");
     let load = Load { name: &name, width, length };
-    let once = async |place: usize| {
-        let (kv, key) = (rig.client.kv(), format!("bench/{place}"));
+    let once = async |index: usize| {
+        let (kv, key) = (rig.client.kv(), format!("bench/{index}"));
         match kind {
             Kind::Write => kv.put(key, VALUE).await.map(drop),
             Kind::ReadLinearizable => kv.get(key).await.map(drop),

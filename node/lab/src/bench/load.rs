@@ -41,11 +41,11 @@ impl Load<'_> {
         F: Future<Output = Result<(), Error>>,
     {
         let begin = Instant::now();
-        let loops = (0..self.width).map(|place| async move {
+        let loops = (0..self.width).map(|index| async move {
             let mut latencies = Latencies::new();
             while begin.elapsed() < length {
                 let at = Instant::now();
-                once(place).await?;
+                once(index).await?;
                 latencies.add(at.elapsed());
             }
             Ok::<_, Error>(latencies)

@@ -217,7 +217,7 @@ async fn partial_cuts(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>,
             stage.rig.mend().await?;
             let (master, before) = stage.reign().await?;
             let joint = (master + 1) % 5;
-            let is_near = |place| place == master || place == (master + 2) % 5;
+            let is_near = |index| index == master || index == (master + 2) % 5;
             let is_cut = match name {
                 "bridge" => stage.network.allow(|a, b| a == joint || b == joint || is_near(a) == is_near(b)),
                 _ => stage.network.allow(|a, b| (a + 1) % 5 == b || (b + 1) % 5 == a),
@@ -318,8 +318,8 @@ impl Stage {
         let processes = self.rig.own_mut()?;
         let begin = Instant::now();
         processes.kill_all();
-        for place in 0..processes.len() {
-            processes.restart(place)?;
+        for index in 0..processes.len() {
+            processes.restart(index)?;
         }
         client.kv().put(KEY, "after").await?;
         Ok(begin.elapsed())
@@ -346,12 +346,12 @@ impl Stage {
     async fn reign(&self) -> Result<(usize, u64), Diagnostic> {
         let processes = self.rig.own()?;
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < TIMEOUT {
             let mut found = None;
-            for place in 0..processes.len() {
-                let Some(status) = processes.status(place).await else { continue };
+            for index in 0..processes.len() {
+                let Some(status) = processes.status(index).await else { continue };
                 if status.role == Role::Leader && found.is_none_or(|(_, highest)| status.epoch > highest) {
-                    found = Some((place, status.epoch));
+                    found = Some((index, status.epoch));
                 }
             }
             if let Some(found) = found {
@@ -359,7 +359,7 @@ impl Stage {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Err(Diagnostic::new(Code::NoQuorum, format!("no master within {} s", PATIENCE.as_secs())))
+        Err(Diagnostic::new(Code::NoQuorum, format!("no master within {} s", TIMEOUT.as_secs())))
     }
 }
 
@@ -404,8 +404,8 @@ impl Lonely {
         let mut acks = self.acks.clone();
         let is_there = |acks: &Vec<Ack>| acks.iter().any(|ack| ack.begin >= from);
         let late =
-            || Diagnostic::new(Code::Timeout, format!("no write {} s after the end of the fault", PATIENCE.as_secs()));
-        let acks = tokio::time::timeout(PATIENCE, acks.wait_for(is_there)).await.map_err(|_| late())?;
+            || Diagnostic::new(Code::Timeout, format!("no write {} s after the end of the fault", TIMEOUT.as_secs()));
+        let acks = tokio::time::timeout(TIMEOUT, acks.wait_for(is_there)).await.map_err(|_| late())?;
         let first = acks.map_err(|_| late())?.iter().find(|ack| ack.begin >= from).map(|ack| ack.end - from);
         first.ok_or_else(late)
     }
@@ -424,8 +424,8 @@ impl Lonely {
 /// in order.
 async fn repeat(client: &Client, width: usize, length: Duration) -> Vec<Instant> {
     let begin = Instant::now();
-    let loops = (0..width).map(|place| async move {
-        let (kv, key) = (client.kv(), format!("{KEY}/{place}"));
+    let loops = (0..width).map(|index| async move {
+        let (kv, key) = (client.kv(), format!("{KEY}/{index}"));
         let mut acks = Vec::new();
         while begin.elapsed() < length {
             // A write that fails is a gap, and is visible as one.
@@ -467,7 +467,7 @@ const LOSS_WIDTH: usize = 16;
 /// Time that a lonely client waits for one answer.
 const TRY: Duration = Duration::from_millis(250);
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 

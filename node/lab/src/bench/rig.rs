@@ -26,7 +26,7 @@ pub(super) struct Rig {
 impl Rig {
     /// Starts a cluster and waits until it is ready. Each node runs up to `slots` tasks at once.
     pub(super) async fn start(slots: u32) -> Result<Self, Diagnostic> {
-        let processes = Processes::start(settings(slots)?, PATIENCE).await?;
+        let processes = Processes::start(settings(slots)?, TIMEOUT).await?;
         let client = connect(CLUSTER, processes.links(), false).await?;
         Ok(Self { client, processes: Some(processes) })
     }
@@ -41,13 +41,13 @@ impl Rig {
         let mut settings = settings(slots)?;
         settings.flags = secret.iter().map(|file| format!("--secret={}", file.display())).collect();
         settings.network = network;
-        let processes = Processes::start(settings, PATIENCE).await?;
+        let processes = Processes::start(settings, TIMEOUT).await?;
         let of_client = of_client(CLUSTER, &processes.links(), processes.is_on_network());
         let client = match secret {
             Some(file) => Client::connect_with_secret(of_client, file).await,
             None => Client::connect_with(of_client).await,
         };
-        let client = client.map_err(|error| error.diagnostic().clone())?.timeout(PATIENCE);
+        let client = client.map_err(|error| error.diagnostic().clone())?.timeout(TIMEOUT);
         Ok(Self { client, processes: Some(processes) })
     }
 
@@ -55,15 +55,15 @@ impl Rig {
     pub(super) async fn on(network: Arc<Network>, nodes: usize) -> Result<Self, Diagnostic> {
         let mut settings = Settings::new(CLUSTER, nodes)?;
         settings.network = Some(network);
-        let processes = Processes::start(settings, PATIENCE).await?;
+        let processes = Processes::start(settings, TIMEOUT).await?;
         let client = connect(CLUSTER, processes.links(), true).await?;
         Ok(Self { client, processes: Some(processes) })
     }
 
     /// Returns another client, which knows only this node.
-    pub(super) async fn client_of(&self, place: usize) -> Result<Client, Diagnostic> {
+    pub(super) async fn client_of(&self, index: usize) -> Result<Client, Diagnostic> {
         let processes = self.own()?;
-        connect(CLUSTER, vec![processes.link(place)], processes.is_on_network()).await
+        connect(CLUSTER, vec![processes.link(index)], processes.is_on_network()).await
     }
 
     /// Starts the processes of a cluster, and does not wait until they are ready.
@@ -86,40 +86,40 @@ impl Rig {
     pub(super) async fn master(&self) -> Result<usize, Diagnostic> {
         let processes = self.own()?;
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
-            for place in 0..processes.len() {
-                if let Some(status) = processes.status(place).await
+        while begin.elapsed() < TIMEOUT {
+            for index in 0..processes.len() {
+                if let Some(status) = processes.status(index).await
                     && status.role == Role::Leader
                     && status.master_is_fresh
                 {
-                    return Ok(place);
+                    return Ok(index);
                 }
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Err(Diagnostic::new(Code::NoQuorum, format!("no master within {} s", PATIENCE.as_secs())))
+        Err(Diagnostic::new(Code::NoQuorum, format!("no master within {} s", TIMEOUT.as_secs())))
     }
 
     /// Returns the id of a node.
-    pub(super) async fn node(&self, place: usize) -> Result<String, Diagnostic> {
+    pub(super) async fn node(&self, index: usize) -> Result<String, Diagnostic> {
         let processes = self.own()?;
-        let status = processes.status(place).await;
-        let silent = || Diagnostic::new(Code::Unreachable, format!("{} does not answer", processes.label(place)));
+        let status = processes.status(index).await;
+        let silent = || Diagnostic::new(Code::Unreachable, format!("{} does not answer", processes.label(index)));
         status.map(|status| status.node).ok_or_else(silent)
     }
 
     /// Restarts the nodes that were killed, and waits until the cluster is complete and idle.
     pub(super) async fn mend(&mut self) -> Result<(), Diagnostic> {
         let processes = self.own_mut()?;
-        for place in 0..processes.len() {
-            if !processes.is_alive(place) {
-                processes.restart(place)?;
+        for index in 0..processes.len() {
+            if !processes.is_alive(index) {
+                processes.restart(index)?;
             }
         }
-        processes.ready(PATIENCE).await?;
+        processes.ready(TIMEOUT).await?;
         // The worker of a restarted node gets work only after the master has opened its session.
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < TIMEOUT {
             match self.client.nodes().await {
                 Ok(members) if members.len() >= NODES => break,
                 _ => tokio::time::sleep(LOOK_EVERY).await,
@@ -153,7 +153,7 @@ pub(super) async fn open(settings: ClientSettings) -> Result<Client, Diagnostic>
 }
 
 async fn connect(cluster: &str, links: Vec<SocketAddr>, insecure: bool) -> Result<Client, Diagnostic> {
-    Ok(open(of_client(cluster, &links, insecure)).await?.timeout(PATIENCE))
+    Ok(open(of_client(cluster, &links, insecure)).await?.timeout(TIMEOUT))
 }
 
 /// Returns the settings of a client.
@@ -178,7 +178,7 @@ pub(super) const CLUSTER: &str = "bench";
 
 const NODES: usize = 3;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 

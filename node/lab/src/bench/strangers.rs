@@ -136,7 +136,7 @@ async fn until_closed(streams: Vec<TcpStream>) -> Duration {
     let begin = Instant::now();
     let ends =
         streams.into_iter().map(|mut stream| async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await });
-    let _ = tokio::time::timeout(PATIENCE, join_all(ends)).await;
+    let _ = tokio::time::timeout(TIMEOUT, join_all(ends)).await;
     begin.elapsed()
 }
 
@@ -148,7 +148,7 @@ async fn rejoin(rig: &mut Rig, nodes: &[SocketAddr]) -> Result<Duration, Diagnos
     processes.kill(follower);
     let begin = Instant::now();
     processes.restart(follower)?;
-    processes.ready(PATIENCE).await?;
+    processes.ready(TIMEOUT).await?;
     Ok(begin.elapsed())
 }
 
@@ -160,7 +160,7 @@ async fn epoch(rig: &Rig) -> Result<u64, Diagnostic> {
 /// Returns the memory of each node in MiB.
 fn resident(rig: &Rig) -> Result<Vec<f64>, Diagnostic> {
     let processes = rig.own()?;
-    Ok((0..processes.len()).map(|place| processes.pid(place).and_then(resident_mib).unwrap_or(f64::NAN)).collect())
+    Ok((0..processes.len()).map(|index| processes.pid(index).and_then(resident_mib).unwrap_or(f64::NAN)).collect())
 }
 
 fn latency(figures: &[Figure], part: &str) -> f64 {
@@ -178,4 +178,4 @@ const DATAGRAMS_PER_S: f64 = 50_000.0;
 
 const CONNECTIONS: usize = 1_000;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);

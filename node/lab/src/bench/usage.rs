@@ -17,7 +17,7 @@ pub(super) struct Usage {
 impl Usage {
     /// Returns the usage of all running nodes together.
     pub(super) fn of_all(processes: &Processes) -> Self {
-        let nodes = (0..processes.len()).filter_map(|place| processes.pid(place)).map(Self::of);
+        let nodes = (0..processes.len()).filter_map(|index| processes.pid(index)).map(Self::of);
         nodes.fold(Self::default(), |sum, node| Self { cpu_us: sum.cpu_us + node.cpu_us, disk: sum.disk + node.disk })
     }
 

@@ -71,7 +71,7 @@ async fn counted(cluster: &Cluster) -> Result<Option<u64>, Diagnostic> {
     loop {
         let status = cluster.fetch(status::STATUS.at(())).await?;
         let counted = status.tasks.map(|tasks| tasks.results_recorded);
-        if counted >= Some(FRAMES.into()) || begin.elapsed() > PATIENCE {
+        if counted >= Some(FRAMES.into()) || begin.elapsed() > TIMEOUT {
             return Ok(counted);
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -101,8 +101,8 @@ pub(super) fn masters(leaders: &BTreeMap<u64, BTreeSet<usize>>) -> Check {
 pub(super) async fn states(processes: &Processes) -> Check {
     let begin = Instant::now();
     let mut text = "the nodes were never seen at the same log index, so their states could not be compared".to_owned();
-    while begin.elapsed() < PATIENCE {
-        let asked = (0..processes.len()).map(|place| processes.status(place));
+    while begin.elapsed() < TIMEOUT {
+        let asked = (0..processes.len()).map(|index| processes.status(index));
         let statuses = futures_util::future::join_all(asked).await;
         let Some(statuses) = statuses.into_iter().collect::<Option<Vec<Status>>>() else {
             text = "not every node answers".into();
@@ -113,7 +113,7 @@ pub(super) async fn states(processes: &Processes) -> Check {
         if statuses.iter().all(|status| status.applied == first.applied) {
             let is_same = |status: &Status| status.state_hash == first.state_hash && status.revision == first.revision;
             let pass = statuses.iter().all(is_same);
-            let names: Vec<&str> = (0..processes.len()).map(|place| processes.label(place)).collect();
+            let names: Vec<&str> = (0..processes.len()).map(|index| processes.label(index)).collect();
             let word = if pass { "identical" } else { "different" };
             let Status { revision, state_hash, .. } = first;
             text = format!("state of {} {word} at revision {revision} (digest {state_hash})", names.join(", "));
@@ -124,7 +124,7 @@ pub(super) async fn states(processes: &Processes) -> Check {
     Check { name: "states", pass: false, text }
 }
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Pause between two checks. It divides no timer of the nodes, so that the checks do not always meet the moment of a
 /// change.

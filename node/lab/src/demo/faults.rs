@@ -62,9 +62,9 @@ impl Failover {
     pub(super) fn to_json(&self, label: impl Fn(usize) -> String) -> Value {
         json!({
             "fault": match self.fault { Fault::Kill => "kill", Fault::Pause => "pause", Fault::None => "none" },
-            "from": label(self.from.place),
+            "from": label(self.from.index),
             "from_epoch": self.from.epoch,
-            "to": label(self.to.place),
+            "to": label(self.to.index),
             "to_epoch": self.to.epoch,
             "gap_ms": millis(self.gap),
         })
@@ -80,19 +80,19 @@ impl Faults<'_> {
     /// Kills the master and starts it again. Returns when the node is back.
     pub(super) async fn kill(&mut self, screen: &Screen<'_>) -> Result<Failover, Diagnostic> {
         let from = self.master()?;
-        let label = self.processes.label(from.place).to_owned();
+        let label = self.processes.label(from.index).to_owned();
         let held = self.held(&from).await?;
         screen.event(Paint::Bad, "✕", &format!("kill -9 {label} (master, epoch {}) — on purpose", from.epoch));
         let at = Instant::now();
-        self.processes.kill(from.place);
+        self.processes.kill(from.index);
         let failover = self.failover(Fault::Kill, from, at, screen).await?;
         if !held.is_empty() && self.again(&failover.from, &held, at).await? {
             screen.event(Paint::Odd, "↻", &format!("tasks of {label} assigned to other nodes: {}", held.join(", ")));
         }
         tokio::time::sleep(RESTART_AFTER.saturating_sub(at.elapsed())).await;
-        self.processes.restart(failover.from.place)?;
+        self.processes.restart(failover.from.index)?;
         screen.event(Paint::Odd, "↻", &format!("{label} restarted with its data"));
-        self.processes.ready(PATIENCE).await?;
+        self.processes.ready(TIMEOUT).await?;
         screen.event(Paint::Good, "●", &format!("{label} is ready again"));
         Ok(failover)
     }
@@ -101,22 +101,22 @@ impl Faults<'_> {
     pub(super) async fn pause(&mut self, screen: &Screen<'_>) -> Result<(Failover, Late), Diagnostic> {
         for _ in 0..PAUSE_TRIES {
             let from = self.until_it_works().await?;
-            let label = self.processes.label(from.place).to_owned();
+            let label = self.processes.label(from.index).to_owned();
             let words = format!("pause {label} (master, epoch {}) for {} s — on purpose", from.epoch, PAUSE.as_secs());
             screen.event(Paint::Bad, "✕", &words);
             let at = Instant::now();
-            self.processes.pause(from.place);
+            self.processes.pause(from.index);
             let failover = self.failover(Fault::Pause, from, at, screen).await?;
             // The frame may have been recorded just before the pause. Then this pause leads to no late result.
             let held = self.held(&failover.from).await?;
             if held.is_empty() {
                 screen.event(Paint::Dim, "·", &format!("{label} had already finished its frame: trying again"));
-                self.processes.resume(failover.from.place);
-                self.processes.ready(PATIENCE).await?;
+                self.processes.resume(failover.from.index);
+                self.processes.ready(TIMEOUT).await?;
                 continue;
             }
             tokio::time::sleep(PAUSE.saturating_sub(at.elapsed())).await;
-            self.processes.resume(failover.from.place);
+            self.processes.resume(failover.from.index);
             screen.event(
                 Paint::Odd,
                 "●",
@@ -140,14 +140,14 @@ impl Faults<'_> {
         at: Instant,
         screen: &Screen<'_>,
     ) -> Result<Failover, Diagnostic> {
-        let to = tokio::time::timeout(PATIENCE, self.watch.after(from.epoch)).await.map_err(|_| {
-            Diagnostic::new(Code::NoQuorum, format!("no new master after {} s", PATIENCE.as_secs()))
+        let to = tokio::time::timeout(TIMEOUT, self.watch.after(from.epoch)).await.map_err(|_| {
+            Diagnostic::new(Code::NoQuorum, format!("no new master after {} s", TIMEOUT.as_secs()))
                 .hint("see the logs of the nodes")
         })?;
         let gap = to.since.saturating_duration_since(at);
         let text = format!(
             "{} is the new master (epoch {}), after {:.1} s without a master",
-            self.processes.label(to.place),
+            self.processes.label(to.index),
             to.epoch,
             gap.as_secs_f64()
         );
@@ -172,13 +172,13 @@ impl Faults<'_> {
     /// Returns the unfinished tasks that this node runs, as the other nodes know it.
     async fn held(&self, reign: &Reign) -> Result<Vec<String>, Diagnostic> {
         let open = self.open.borrow().tasks.clone();
-        job::held(&self.others(reign.place), &open, &reign.node).await
+        job::held(&self.others(reign.index), &open, &reign.node).await
     }
 
     /// Waits until all these tasks of a dead node were dispatched to other nodes. Returns false if that takes longer
     /// than the node stays dead: a task may have been recorded just before the node died.
     async fn again(&self, from: &Reign, held: &[String], at: Instant) -> Result<bool, Diagnostic> {
-        let cluster = self.others(from.place);
+        let cluster = self.others(from.index);
         while at.elapsed() < RESTART_AFTER {
             let mut all = true;
             for task in held {
@@ -196,9 +196,9 @@ impl Faults<'_> {
 
     /// Waits until a late result of the paused node was refused for one of these tasks.
     async fn refused(&self, from: &Reign, held: &[String]) -> Result<Late, Diagnostic> {
-        let cluster = self.others(from.place);
+        let cluster = self.others(from.index);
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < TIMEOUT {
             for task in held {
                 let history = job::history(&cluster, task).await?;
                 if let Some(text) = refusal(task, &history, &from.node) {
@@ -207,16 +207,16 @@ impl Faults<'_> {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        let message = format!("no late result of {} was refused within {} s", held.join(", "), PATIENCE.as_secs());
+        let message = format!("no late result of {} was refused within {} s", held.join(", "), TIMEOUT.as_secs());
         Err(Diagnostic::new(Code::TaskFailed, message))
     }
 
-    fn others(&self, place: usize) -> Cluster {
+    fn others(&self, index: usize) -> Cluster {
         let nodes: BTreeSet<String> = (0..self.processes.len())
-            .filter(|other| *other != place)
+            .filter(|other| *other != index)
             .map(|other| self.processes.http(other).to_string())
             .collect();
-        Cluster::new(nodes).timeout(job::PATIENCE).patient()
+        Cluster::new(nodes).timeout(job::TIMEOUT).patient()
     }
 }
 
@@ -242,7 +242,7 @@ const PAUSE: Duration = Duration::from_secs(7);
 const PAUSE_TRIES: u32 = 5;
 
 /// Time limit for steps that should take two seconds, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 

@@ -50,7 +50,7 @@ impl Job {
     /// Records tasks for the next `count` frames; returns the frame of each task.
     pub(super) async fn submit(&mut self, count: u32) -> std::result::Result<Vec<(u32, String)>, Diagnostic> {
         let frames: Vec<u32> =
-            (self.submitted..(self.submitted + count).min(FRAMES)).map(|place| place * STRIDE % FRAMES).collect();
+            (self.submitted..(self.submitted + count).min(FRAMES)).map(|index| index * STRIDE % FRAMES).collect();
         let task = |frame: &u32| NewTask {
             retries: Some(3),
             backoff_ms: Some(100),
@@ -133,7 +133,7 @@ pub(super) async fn held(
 }
 
 /// Time that the job continues while no node answers.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Step between the numbers of frames that are submitted one after the other. Neighbouring frames take about the same
 /// time. The step has no divisor in common with the number of frames, so fast and slow frames are mixed from the

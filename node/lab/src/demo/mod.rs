@@ -115,7 +115,7 @@ async fn demo(args: &Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
     let is_shown = !output.is_json();
     let begin = Instant::now();
     let mut processes =
-        Processes::start(Settings { allow_exec: true, ..Settings::new("demo", NODES)? }, PATIENCE).await?;
+        Processes::start(Settings { allow_exec: true, ..Settings::new("demo", NODES)? }, TIMEOUT).await?;
     if args.keep {
         processes.keep_folder();
     }
@@ -187,8 +187,8 @@ async fn play(
     ready: Duration,
 ) -> Result<Verdict, Diagnostic> {
     let faults: BTreeSet<Fault> = args.faults.iter().copied().filter(|fault| *fault != Fault::None).collect();
-    let cluster = Cluster::new(processes.https()).timeout(job::PATIENCE).patient();
-    let watch = Watch::new((0..processes.len()).map(|place| processes.http(place)).collect());
+    let cluster = Cluster::new(processes.https()).timeout(job::TIMEOUT).patient();
+    let watch = Watch::new((0..processes.len()).map(|index| processes.http(index)).collect());
     let (open, opened) = tokio_watch::channel(Open::default());
     let (tasks, recorded) = mpsc::channel(FRAMES as usize);
     let mut progress = opened.clone();
@@ -279,7 +279,7 @@ impl Verdict {
     }
 
     fn to_json(&self, processes: &Processes) -> Value {
-        let label = |place: usize| processes.label(place).to_owned();
+        let label = |index: usize| processes.label(index).to_owned();
         let checks: Vec<Value> = self
             .checks
             .iter()
@@ -301,4 +301,4 @@ impl Verdict {
 const NODES: usize = 3;
 
 /// Time limit for the start of the cluster, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);

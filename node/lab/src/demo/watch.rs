@@ -31,7 +31,7 @@ pub(super) struct Watch {
 pub(super) struct Reign {
     pub(super) epoch: u64,
     /// The index of the master among the processes.
-    pub(super) place: usize,
+    pub(super) index: usize,
     /// The master's id.
     pub(super) node: String,
     /// The time at which the master was first seen at work.
@@ -51,12 +51,12 @@ impl Watch {
         let (sender, reign) = watch::channel(None);
         let sender = Arc::new(sender);
         let mut askers = JoinSet::new();
-        for (place, http) in nodes.into_iter().enumerate() {
+        for (index, http) in nodes.into_iter().enumerate() {
             let (seen, sender) = (seen.clone(), sender.clone());
             askers.spawn(async move {
                 loop {
                     if let Some(status) = ask::<Status>(http, &status::STATUS.path(())).await {
-                        note(place, &status, &seen, &sender);
+                        note(index, &status, &seen, &sender);
                     }
                     tokio::time::sleep(EVERY).await;
                 }
@@ -84,17 +84,17 @@ impl Watch {
     }
 }
 
-fn note(place: usize, status: &Status, seen: &Mutex<Seen>, sender: &watch::Sender<Option<Reign>>) {
+fn note(index: usize, status: &Status, seen: &Mutex<Seen>, sender: &watch::Sender<Option<Reign>>) {
     if status.role != Role::Leader {
         return;
     }
     let epoch = status.epoch;
-    lock(seen).leaders.entry(epoch).or_default().insert(place);
+    lock(seen).leaders.entry(epoch).or_default().insert(index);
     if status.master_is_fresh {
         sender.send_if_modified(|reign| {
             let is_newer = reign.as_ref().is_none_or(|reign| reign.epoch < epoch);
             if is_newer {
-                *reign = Some(Reign { epoch, place, node: status.node.clone(), since: Instant::now() });
+                *reign = Some(Reign { epoch, index, node: status.node.clone(), since: Instant::now() });
             }
             is_newer
         });
@@ -122,7 +122,7 @@ mod tests {
         note(1, &status(1, Role::Leader, true), &seen, &sender);
         note(2, &status(1, Role::Follower, true), &seen, &sender);
         assert_eq!(lock(&seen).leaders[&1], BTreeSet::from([0, 1]));
-        assert_eq!(reign.borrow().as_ref().map(|reign| reign.place), Some(0));
+        assert_eq!(reign.borrow().as_ref().map(|reign| reign.index), Some(0));
     }
 
     #[test]

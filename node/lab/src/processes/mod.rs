@@ -172,32 +172,32 @@ impl Processes {
         let ports = reserve_ports(for_nodes + for_zookeeper).map_err(io("find free ports"))?;
         let mut free: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
         let spare = free.split_off(for_nodes);
-        let zookeeper = |place: usize| {
+        let zookeeper = |index: usize| {
             let first = settings.zookeeper?;
-            let port = if first.port() == 0 { spare[place].port() } else { first.port().saturating_add(place as u16) };
+            let port = if first.port() == 0 { spare[index].port() } else { first.port().saturating_add(index as u16) };
             Some(SocketAddr::new(first.ip(), port))
         };
         let addresses = match &settings.network {
             None => free,
             Some(network) => {
-                let places = (0..settings.nodes).map(|place| network.address(place));
-                places.flat_map(|address| PORTS.map(|port| SocketAddr::new(address, port))).collect()
+                let hosts = (0..settings.nodes).map(|index| network.address(index));
+                hosts.flat_map(|address| PORTS.map(|port| SocketAddr::new(address, port))).collect()
             }
         };
         let nodes = addresses
             .chunks_exact(2)
             .enumerate()
-            .map(|(place, pair)| Node {
-                label: format!("n{}", place + 1),
+            .map(|(index, pair)| Node {
+                label: format!("n{}", index + 1),
                 link: pair[0],
                 http: pair[1],
-                zookeeper: zookeeper(place),
+                zookeeper: zookeeper(index),
                 child: None,
             })
             .collect();
         let mut processes = Self { settings, nodes, folder, temporary, _ports: ports };
-        for place in 0..processes.nodes.len() {
-            processes.restart(place)?;
+        for index in 0..processes.nodes.len() {
+            processes.restart(index)?;
         }
         Ok(processes)
     }
@@ -208,12 +208,12 @@ impl Processes {
     /// # Errors
     ///
     /// See [`Processes::spawn`] and [`Processes::ready`].
-    pub async fn start(settings: Settings, patience: Duration) -> Result<Self, StartError> {
+    pub async fn start(settings: Settings, timeout: Duration) -> Result<Self, StartError> {
         let mut tries = 0;
         loop {
             let mut processes = Self::spawn(settings.clone())?;
             tries += 1;
-            match processes.ready(patience).await {
+            match processes.ready(timeout).await {
                 Ok(()) => return Ok(processes),
                 Err(StartError::Ended { log, .. })
                     if tries < START_TRIES && log.iter().any(|line| line.contains("port-in-use")) => {}
@@ -227,12 +227,12 @@ impl Processes {
     ///
     /// # Errors
     ///
-    /// If a node ends or takes longer than `patience`.
-    pub async fn ready(&mut self, patience: Duration) -> Result<(), StartError> {
+    /// If a node ends or takes longer than `timeout`.
+    pub async fn ready(&mut self, timeout: Duration) -> Result<(), StartError> {
         let begin = Instant::now();
-        for place in 0..self.nodes.len() {
-            while self.nodes[place].child.is_some() && !self.is_ready(place).await {
-                self.check_start(place, begin.elapsed(), patience).await?;
+        for index in 0..self.nodes.len() {
+            while self.nodes[index].child.is_some() && !self.is_ready(index).await {
+                self.check_start(index, begin.elapsed(), timeout).await?;
                 tokio::time::sleep(POLL).await;
             }
         }
@@ -240,14 +240,14 @@ impl Processes {
     }
 
     /// Waits until no node reports a cluster version that is older than the newest one of this program. Before that, a
-    /// new cluster refuses schedules, limits and workers over HTTP. Returns false if that takes longer than `patience`,
+    /// new cluster refuses schedules, limits and workers over HTTP. Returns false if that takes longer than `timeout`,
     /// for example because a node runs an older program.
-    pub async fn upgraded(&self, patience: Duration) -> bool {
+    pub async fn upgraded(&self, timeout: Duration) -> bool {
         let begin = Instant::now();
-        for place in 0..self.nodes.len() {
+        for index in 0..self.nodes.len() {
             let is_older = |status: Status| status.version.is_some_and(|version| version < Version::NEWEST.0);
-            while self.status(place).await.is_some_and(is_older) {
-                if begin.elapsed() >= patience {
+            while self.status(index).await.is_some_and(is_older) {
+                if begin.elapsed() >= timeout {
                     return false;
                 }
                 tokio::time::sleep(POLL).await;
@@ -256,36 +256,36 @@ impl Processes {
         true
     }
 
-    async fn check_start(&mut self, place: usize, waited: Duration, patience: Duration) -> Result<(), StartError> {
-        let node = &mut self.nodes[place];
+    async fn check_start(&mut self, index: usize, waited: Duration, timeout: Duration) -> Result<(), StartError> {
+        let node = &mut self.nodes[index];
         let Some(child) = &mut node.child else { return Ok(()) };
         let label = node.label.clone();
         let mut log = child.last_lines(LINES_SHOWN);
         if let Some(status) = child.ended() {
             return Err(StartError::Ended { label, status: status.to_string(), log });
         }
-        if waited > patience {
+        if waited > timeout {
             if let Ok((_, text)) = probe::get(node.http, "/readyz?verbose", PROBE_TIMEOUT).await {
                 log.extend(text.lines().take(LINES_SHOWN).map(str::to_owned));
             }
-            return Err(StartError::NotReady { label, waited: patience, log });
+            return Err(StartError::NotReady { label, waited: timeout, log });
         }
         Ok(())
     }
 
     /// Returns true if this node reports that it is ready.
-    pub async fn is_ready(&self, place: usize) -> bool {
-        matches!(probe::get(self.nodes[place].http, "/readyz", PROBE_TIMEOUT).await, Ok((200, _)))
+    pub async fn is_ready(&self, index: usize) -> bool {
+        matches!(probe::get(self.nodes[index].http, "/readyz", PROBE_TIMEOUT).await, Ok((200, _)))
     }
 
     /// Returns the answer of exactly this node to `GET path`, if the status is 200 and the body is the JSON of a `T`.
-    pub async fn get<T: DeserializeOwned>(&self, place: usize, path: &str) -> Option<T> {
-        ask(self.nodes[place].http, path).await
+    pub async fn get<T: DeserializeOwned>(&self, index: usize, path: &str) -> Option<T> {
+        ask(self.nodes[index].http, path).await
     }
 
     /// Returns the status of exactly this node, if it answers.
-    pub async fn status(&self, place: usize) -> Option<Status> {
-        self.get(place, &status::STATUS.path(())).await
+    pub async fn status(&self, index: usize) -> Option<Status> {
+        self.get(index, &status::STATUS.path(())).await
     }
 
     /// Starts a node, or restarts it with the data that it has left.
@@ -293,8 +293,8 @@ impl Processes {
     /// # Errors
     ///
     /// If the process cannot be started.
-    pub fn restart(&mut self, place: usize) -> Result<(), StartError> {
-        self.start_with(place, None, |_| {})
+    pub fn restart(&mut self, index: usize) -> Result<(), StartError> {
+        self.start_with(index, None, |_| {})
     }
 
     /// Restarts a node with another binary, as an upgrade does. The node keeps its data and its addresses.
@@ -302,8 +302,8 @@ impl Processes {
     /// # Errors
     ///
     /// If the process cannot be started.
-    pub fn restart_as(&mut self, place: usize, program: &Path) -> Result<(), StartError> {
-        self.start_with(place, Some(program), |_| {})
+    pub fn restart_as(&mut self, index: usize, program: &Path) -> Result<(), StartError> {
+        self.start_with(index, Some(program), |_| {})
     }
 
     /// Restarts a node without a join list, so that it can find the others only through its data.
@@ -311,32 +311,32 @@ impl Processes {
     /// # Errors
     ///
     /// If the process cannot be started.
-    pub fn restart_alone(&mut self, place: usize) -> Result<(), StartError> {
-        self.start_with(place, None, |arguments| arguments.retain(|argument| !argument.starts_with("--join=")))
+    pub fn restart_alone(&mut self, index: usize) -> Result<(), StartError> {
+        self.start_with(index, None, |arguments| arguments.retain(|argument| !argument.starts_with("--join=")))
     }
 
     fn start_with(
         &mut self,
-        place: usize,
+        index: usize,
         program: Option<&Path>,
         change: impl FnOnce(&mut Vec<String>),
     ) -> Result<(), StartError> {
-        self.kill(place);
-        let mut args = self.arguments(place);
+        self.kill(index);
+        let mut args = self.arguments(index);
         change(&mut args);
-        let log = self.log(place);
+        let log = self.log(index);
         // A cleaner of temporary files may have removed the folder.
         std::fs::create_dir_all(&self.folder).map_err(io(format!("create {}", self.folder.display())))?;
-        let wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(place));
+        let wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(index));
         let program = program.unwrap_or(&self.settings.program);
         let child = Child::spawn(program, &wrapper, &args, &log).map_err(io(format!("start {}", program.display())))?;
-        self.nodes[place].child = Some(child);
+        self.nodes[index].child = Some(child);
         Ok(())
     }
 
     /// Kills a node with SIGKILL, and waits until it has ended.
-    pub fn kill(&mut self, place: usize) {
-        self.nodes[place].child = None;
+    pub fn kill(&mut self, index: usize) {
+        self.nodes[index].child = None;
     }
 
     /// Kills all nodes with SIGKILL, before it waits for any of them.
@@ -352,15 +352,15 @@ impl Processes {
     }
 
     /// Asks all nodes to shut down, and waits until they have ended. Kills the nodes that take longer than
-    /// `patience`. Returns true if all nodes ended successfully.
-    pub async fn terminate(&mut self, patience: Duration) -> bool {
-        for place in 0..self.nodes.len() {
+    /// `timeout`. Returns true if all nodes ended successfully.
+    pub async fn terminate(&mut self, timeout: Duration) -> bool {
+        for index in 0..self.nodes.len() {
             // A frozen process gets the signal only when it continues.
-            self.signal(place, Signal::SIGTERM);
-            self.signal(place, Signal::SIGCONT);
+            self.signal(index, Signal::SIGTERM);
+            self.signal(index, Signal::SIGCONT);
         }
         let begin = Instant::now();
-        while self.nodes.iter_mut().any(Node::is_alive) && begin.elapsed() < patience {
+        while self.nodes.iter_mut().any(Node::is_alive) && begin.elapsed() < timeout {
             tokio::time::sleep(POLL).await;
         }
         let is_well = |node: &mut Node| {
@@ -372,34 +372,34 @@ impl Processes {
     }
 
     /// Freezes a node, whatever it is doing.
-    pub fn pause(&mut self, place: usize) {
-        self.signal(place, Signal::SIGSTOP);
+    pub fn pause(&mut self, index: usize) {
+        self.signal(index, Signal::SIGSTOP);
     }
 
     /// Continues a frozen node.
-    pub fn resume(&mut self, place: usize) {
-        self.signal(place, Signal::SIGCONT);
+    pub fn resume(&mut self, index: usize) {
+        self.signal(index, Signal::SIGCONT);
     }
 
     /// Asks one node to shut down, and does not wait.
-    pub fn ask_to_end(&mut self, place: usize) {
-        self.signal(place, Signal::SIGTERM);
+    pub fn ask_to_end(&mut self, index: usize) {
+        self.signal(index, Signal::SIGTERM);
     }
 
-    fn signal(&mut self, place: usize, signal: Signal) {
-        if let Some(child) = &mut self.nodes[place].child {
+    fn signal(&mut self, index: usize, signal: Signal) {
+        if let Some(child) = &mut self.nodes[index].child {
             child.signal(signal);
         }
     }
 
     /// Returns true if the process of a node runs or is frozen.
-    pub fn is_alive(&mut self, place: usize) -> bool {
-        self.nodes[place].is_alive()
+    pub fn is_alive(&mut self, index: usize) -> bool {
+        self.nodes[index].is_alive()
     }
 
     /// Returns the exit status and the last lines of a node that has ended without being killed from here.
-    pub fn ended(&mut self, place: usize) -> Option<(String, Vec<String>)> {
-        let child = self.nodes[place].child.as_mut()?;
+    pub fn ended(&mut self, index: usize) -> Option<(String, Vec<String>)> {
+        let child = self.nodes[index].child.as_mut()?;
         child.ended().map(|status| (status.to_string(), child.last_lines(LINES_SHOWN)))
     }
 
@@ -424,26 +424,26 @@ impl Processes {
 
     /// Returns the name of a node.
     #[must_use]
-    pub fn label(&self, place: usize) -> &str {
-        &self.nodes[place].label
+    pub fn label(&self, index: usize) -> &str {
+        &self.nodes[index].label
     }
 
     /// Returns the process id of a node. `None` if the node was killed from here.
     #[must_use]
-    pub fn pid(&self, place: usize) -> Option<u32> {
-        self.nodes[place].child.as_ref().map(Child::pid)
+    pub fn pid(&self, index: usize) -> Option<u32> {
+        self.nodes[index].child.as_ref().map(Child::pid)
     }
 
     /// Returns the address at which other nodes, and clients of the library, reach a node.
     #[must_use]
-    pub fn link(&self, place: usize) -> SocketAddr {
-        self.nodes[place].link
+    pub fn link(&self, index: usize) -> SocketAddr {
+        self.nodes[index].link
     }
 
     /// Returns the address at which a node serves HTTP.
     #[must_use]
-    pub fn http(&self, place: usize) -> SocketAddr {
-        self.nodes[place].http
+    pub fn http(&self, index: usize) -> SocketAddr {
+        self.nodes[index].http
     }
 
     /// Returns the HTTP addresses of all nodes.
@@ -478,12 +478,12 @@ impl Processes {
 
     /// Returns the path of the file with everything that a node has printed, also before restarts.
     #[must_use]
-    pub fn log(&self, place: usize) -> PathBuf {
-        self.folder.join(format!("{}.log", self.nodes[place].label))
+    pub fn log(&self, index: usize) -> PathBuf {
+        self.folder.join(format!("{}.log", self.nodes[index].label))
     }
 
-    fn arguments(&self, place: usize) -> Vec<String> {
-        let node = &self.nodes[place];
+    fn arguments(&self, index: usize) -> Vec<String> {
+        let node = &self.nodes[index];
         let join: Vec<_> = self.nodes.iter().map(|node| node.link.to_string()).collect();
         let data = self.folder.join(&node.label).display().to_string();
         let mut args: Vec<String> =

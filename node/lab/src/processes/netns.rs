@@ -70,18 +70,18 @@ impl Network {
         launcher::start();
         let serial = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let network = Self { prefix: format!("{PREFIX}{}-{serial}-", std::process::id()), nodes };
-        let names: Vec<String> = network.places().map(|place| network.namespace(place)).collect();
+        let names: Vec<String> = network.indexes().map(|index| network.namespace(index)).collect();
         let all = names.iter().chain([&network.router()]).map(|name| format!("netns add {name}\n")).collect::<String>();
         run(&["ip", "-batch", "-"], &all)?;
         let mut cables = String::from("link set lo up\n");
-        for (place, name) in network.places().zip(&names) {
-            let cable = place + 1;
+        for (index, name) in network.indexes().zip(&names) {
+            let cable = index + 1;
             cables += &format!("link add n{cable} type veth peer name eth0 netns {name}\n");
-            cables += &format!("addr add {}/24 dev n{cable}\nlink set n{cable} up\n", gate(place));
+            cables += &format!("addr add {}/24 dev n{cable}\nlink set n{cable} up\n", gate(index));
         }
         run(&["ip", "-n", &network.router(), "-batch", "-"], &cables)?;
-        for (place, name) in network.places().zip(&names) {
-            let (address, gate) = (network.address(place), gate(place));
+        for (index, name) in network.indexes().zip(&names) {
+            let (address, gate) = (network.address(index), gate(index));
             let own = format!("link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\n");
             run(&["ip", "-n", name, "-batch", "-"], &format!("{own}route add default via {gate}\n"))?;
         }
@@ -96,7 +96,7 @@ impl Network {
     ///
     /// If the rules could not be set. Then nothing has changed.
     pub fn allow(&self, may_pass: impl Fn(usize, usize) -> bool) -> Result<(), NetworkError> {
-        let pairs = self.places().flat_map(|from| self.places().map(move |to| (from, to)));
+        let pairs = self.indexes().flat_map(|from| self.indexes().map(move |to| (from, to)));
         let cut = pairs.filter(|&(from, to)| from != to && !may_pass(from, to));
         let cut: Vec<String> = cut.map(|(from, to)| format!("{} . {}", self.address(from), self.address(to))).collect();
         let mut rules = String::from("flush set inet tenure cut\n");
@@ -149,22 +149,22 @@ impl Network {
 
     /// Returns the address of a node.
     #[must_use]
-    pub fn address(&self, place: usize) -> IpAddr {
-        IpAddr::V4(Ipv4Addr::new(10, 77, third(place), 2))
+    pub fn address(&self, index: usize) -> IpAddr {
+        IpAddr::V4(Ipv4Addr::new(10, 77, third(index), 2))
     }
 
     /// Returns the arguments that let a command run in the namespace of a node, when they precede it.
     #[must_use]
-    pub fn wrapper(&self, place: usize) -> Vec<String> {
-        ["ip", "netns", "exec", &self.namespace(place)].map(String::from).into()
+    pub fn wrapper(&self, index: usize) -> Vec<String> {
+        ["ip", "netns", "exec", &self.namespace(index)].map(String::from).into()
     }
 
-    fn places(&self) -> std::ops::Range<usize> {
+    fn indexes(&self) -> std::ops::Range<usize> {
         0..usize::from(self.nodes)
     }
 
-    fn namespace(&self, place: usize) -> String {
-        format!("{}n{}", self.prefix, place + 1)
+    fn namespace(&self, index: usize) -> String {
+        format!("{}n{}", self.prefix, index + 1)
     }
 
     fn router(&self) -> String {
@@ -230,12 +230,12 @@ fn names() -> impl Iterator<Item = String> {
 }
 
 /// Returns the router's address on the cable of a node.
-fn gate(place: usize) -> IpAddr {
-    IpAddr::V4(Ipv4Addr::new(10, 77, third(place), 1))
+fn gate(index: usize) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(10, 77, third(index), 1))
 }
 
-fn third(place: usize) -> u8 {
-    u8::try_from(place + 1).expect("a network has at most 255 nodes")
+fn third(index: usize) -> u8 {
+    u8::try_from(index + 1).expect("a network has at most 255 nodes")
 }
 
 /// Runs a program with this input, and waits until it has ended.

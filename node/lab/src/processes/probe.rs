@@ -51,14 +51,14 @@ mod tests {
     #[tokio::test]
     async fn status_and_body_are_told_apart() {
         let address = answering(b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 3\r\n\r\nno\n");
-        assert_eq!(get(address, "/readyz", PATIENCE).await.expect("an answer"), (503, "no\n".into()));
+        assert_eq!(get(address, "/readyz", TIMEOUT).await.expect("an answer"), (503, "no\n".into()));
     }
 
     #[tokio::test]
     async fn what_is_not_http_is_an_error() {
-        assert!(get(answering(b"hello"), "/", PATIENCE).await.is_err());
-        assert!(get(answering(b"\r\n\r\n"), "/", PATIENCE).await.is_err());
+        assert!(get(answering(b"hello"), "/", TIMEOUT).await.is_err());
+        assert!(get(answering(b"\r\n\r\n"), "/", TIMEOUT).await.is_err());
     }
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 }

@@ -29,7 +29,7 @@ pub trait ClientInternals {
     fn backend(&self) -> &dyn Backend;
 
     /// Returns the timeout of each call.
-    fn patience(&self) -> Duration;
+    fn call_timeout(&self) -> Duration;
 
     /// Returns the timers of the cluster.
     fn profile(&self) -> Profile;
@@ -65,13 +65,13 @@ pub trait ClientInternals {
 
     /// Waits for changes of keys after a revision. If there are none for some time, returns the revision that the asked
     /// node has reached.
-    async fn changes(&self, prefix: &str, after: Revision, patience: Duration) -> Result<Changes, Error>;
+    async fn changes(&self, prefix: &str, after: Revision, timeout: Duration) -> Result<Changes, Error>;
 
     /// Asks the master of this epoch to transfer the leadership, to the best voter if `to` is `None`.
     async fn hand_over(&self, to: Option<NodeId>, epoch: Epoch) -> Result<Answer, Error>;
 
-    /// Returns the task as soon as it has ended, or its current state after `patience`.
-    async fn wait(&self, task: TaskId, patience: Duration) -> Result<TaskView, Error>;
+    /// Returns the task as soon as it has ended, or its current state after `timeout`.
+    async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error>;
 
     /// Creates a token for a client whose own token has the name `by`, if it needs one.
     async fn create_token_by(
@@ -111,7 +111,7 @@ impl ClientInternals for Client {
         &*self.backend
     }
 
-    fn patience(&self) -> Duration {
+    fn call_timeout(&self) -> Duration {
         self.timeout
     }
 
@@ -173,18 +173,18 @@ impl ClientInternals for Client {
         }
     }
 
-    async fn changes(&self, prefix: &str, after: Revision, patience: Duration) -> Result<Changes, Error> {
+    async fn changes(&self, prefix: &str, after: Revision, timeout: Duration) -> Result<Changes, Error> {
         let query = Query::Watch(Watch { prefix: prefix.into(), after });
-        Ok(self.call(Work::Read(query, Consistency::Stale), patience).await?.try_into()?)
+        Ok(self.call(Work::Read(query, Consistency::Stale), timeout).await?.try_into()?)
     }
 
     async fn hand_over(&self, to: Option<NodeId>, epoch: Epoch) -> Result<Answer, Error> {
         self.call(Work::HandOver { to, epoch }, self.timeout).await
     }
 
-    async fn wait(&self, task: TaskId, patience: Duration) -> Result<TaskView, Error> {
-        if !patience.is_zero() {
-            match self.call(Work::Read(Query::Await(task), self.consistency), patience).await {
+    async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error> {
+        if !timeout.is_zero() {
+            match self.call(Work::Read(Query::Await(task), self.consistency), timeout).await {
                 Ok(answer) => return Ok(answer.try_into()?),
                 // A task that takes longer is no error. The query below reports any real problem.
                 Err(Error::NoQuorum { .. }) => {}
@@ -228,8 +228,8 @@ impl ClientInternals for Client {
             let left = wait.saturating_sub(began.elapsed());
             let waits = !left.is_zero();
             let query = Query::Events(EventsAfter { after, prefix: prefix.to_owned(), waits });
-            let patience = if waits { left } else { self.patience() };
-            match self.backend().call(Work::Read(query, Consistency::Stale), patience).await {
+            let timeout = if waits { left } else { self.call_timeout() };
+            match self.backend().call(Work::Read(query, Consistency::Stale), timeout).await {
                 Ok(Answer::Events(page)) if waits && page.events.is_empty() && page.missing_up_to.is_none() => {
                     after = page.next;
                 }

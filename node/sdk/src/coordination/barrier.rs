@@ -2,7 +2,7 @@
 
 use protocol::state::{Mode, RightId, RightKind};
 
-use super::claim::Patience;
+use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};
 use super::watch::{changed, look};
 use crate::client::Client;
@@ -71,7 +71,7 @@ impl Barrier {
     pub fn wait(&self) -> Acquire<Pass> {
         let right = RightId::new(RightKind::Barrier, self.name.as_str());
         let mode = Mode::Party { parties: self.parties };
-        Acquire::new(&self.client, right, mode, Patience::Endless, |held| Pass { held })
+        Acquire::new(&self.client, right, mode, WaitLimit::Endless, |held| Pass { held })
     }
 }
 

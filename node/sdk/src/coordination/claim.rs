@@ -37,12 +37,12 @@ pub struct ClaimRequest {
     /// The value that the holder publishes.
     pub value: Bytes,
     /// The time to wait for the grant.
-    pub patience: Patience,
+    pub timeout: WaitLimit,
 }
 
 /// The time to wait for the grant of a right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum WaitLimit {
     /// Do not wait.
     None,
     /// Wait at most this long.
@@ -51,7 +51,7 @@ pub enum Patience {
     Endless,
 }
 
-impl Patience {
+impl WaitLimit {
     /// Returns the remaining time after `elapsed`.
     pub(super) fn after(self, elapsed: Duration) -> Self {
         match self {
@@ -60,11 +60,11 @@ impl Patience {
         }
     }
 
-    /// Returns the time limit for an answer of the cluster. `patience` is the client's timeout.
-    pub(super) fn at_most(self, patience: Duration) -> Duration {
+    /// Returns the time limit for an answer of the cluster. `timeout` is the client's timeout.
+    pub(super) fn at_most(self, timeout: Duration) -> Duration {
         match self {
-            Self::UpTo(span) => span.min(patience),
-            Self::None | Self::Endless => patience,
+            Self::UpTo(span) => span.min(timeout),
+            Self::None | Self::Endless => timeout,
         }
     }
 }
@@ -87,17 +87,17 @@ impl ClaimHandle {
     /// [`Error::NoQuorum`].
     pub async fn take(client: &Client, request: ClaimRequest) -> Result<(Self, Grant), Error> {
         let says_more = matches!(request.right.kind, RightKind::Queue | RightKind::Barrier);
-        let (began, patience) = (Instant::now(), request.patience);
+        let (began, timeout) = (Instant::now(), request.timeout);
         let (claim, fence) = Self::enter(client, request).await?;
         let grant = match fence {
             // The answer to the claim does not contain the item of a queue or the round of a barrier.
             Some(fence) if !says_more => Grant { fence, round: fence, item: None },
-            _ => match patience.after(began.elapsed()) {
-                Patience::UpTo(left) => match tokio::time::timeout(left, claim.granted()).await {
+            _ => match timeout.after(began.elapsed()) {
+                WaitLimit::UpTo(left) => match tokio::time::timeout(left, claim.granted()).await {
                     Ok(granted) => granted?,
                     Err(_) => return claim.leave_line().await,
                 },
-                Patience::None | Patience::Endless => claim.granted().await?,
+                WaitLimit::None | WaitLimit::Endless => claim.granted().await?,
             },
         };
         Ok((claim, grant))
@@ -109,11 +109,11 @@ impl ClaimHandle {
         let runtime = Handle::current();
         let (sender, mut receiver) = oneshot::channel();
         let (client, handle) = (client.clone(), runtime.clone());
-        let patience = request.patience.at_most(client.patience());
+        let timeout = request.timeout.at_most(client.call_timeout());
         let begun = Arc::new(AtomicBool::new(false));
         let begins = begun.clone();
         let work = async move {
-            let Ok(_way) = tokio::time::timeout(patience, client.way()).await else { return };
+            let Ok(_way) = tokio::time::timeout(timeout, client.way()).await else { return };
             begins.store(true, Ordering::SeqCst);
             if sender.is_closed() {
                 return; // The caller has stopped waiting, and was told that nothing was claimed.
@@ -123,20 +123,20 @@ impl ClaimHandle {
             let _ = sender.send(entered);
         };
         runtime.spawn(work);
-        if let Ok(Ok(entered)) = tokio::time::timeout(patience, &mut receiver).await {
+        if let Ok(Ok(entered)) = tokio::time::timeout(timeout, &mut receiver).await {
             return entered;
         }
         receiver.close();
         // A claim is withdrawn when its answer arrives. Until then it may exist, and a barrier may count it.
         let maybe_applied = begun.load(Ordering::SeqCst);
-        Err(nobody(patience, maybe_applied))
+        Err(nobody(timeout, maybe_applied))
     }
 
     /// Withdraws the claim and returns [`Error::Held`]. Returns the grant instead if the right was granted at the last
     /// moment.
     async fn leave_line(self) -> Result<(Self, Grant), Error> {
         let (client, right) = (self.client.clone(), self.right.clone());
-        let patience = client.patience();
+        let timeout = client.call_timeout();
         let leaves = async {
             let query = Query::Claim { right: right.clone(), claim: self.claim };
             if let Some(grant) = grant(client.read(query).await?)? {
@@ -146,7 +146,7 @@ impl ClaimHandle {
             self.release().await?;
             Ok(None)
         };
-        match tokio::time::timeout(patience, leaves).await {
+        match tokio::time::timeout(timeout, leaves).await {
             Ok(Ok(Some(granted))) => Ok(granted),
             Ok(Ok(None)) => {
                 let view = look(&client, &right).await?;
@@ -157,7 +157,7 @@ impl ClaimHandle {
                 Err(Error::NoQuorum { maybe_applied: true, waited, master })
             }
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(nobody(patience, true)),
+            Err(_) => Err(nobody(timeout, true)),
         }
     }
 
@@ -239,8 +239,8 @@ async fn enter_for_certain(
     request: ClaimRequest,
     runtime: Handle,
 ) -> Result<(ClaimHandle, Option<Fence>), Error> {
-    let ClaimRequest { right, session, mode, value, patience } = request;
-    let wait = patience != Patience::None;
+    let ClaimRequest { right, session, mode, value, timeout } = request;
+    let wait = timeout != WaitLimit::None;
     let claim = Claim { right: right.clone(), session, mode, value, wait };
     let client = client.clone();
     let patient = client.clone().timeout(UNTIL_KNOWN);

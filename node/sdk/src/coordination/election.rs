@@ -5,7 +5,7 @@ use futures_util::{Stream, StreamExt as _};
 use protocol::state::{Mode, RightId, RightKind, RightView};
 use protocol::{Fence, Revision, SessionId};
 
-use super::claim::Patience;
+use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};
 use super::watch::{look, views};
 use crate::client::Client;
@@ -94,7 +94,7 @@ impl Election {
     /// Dropping the future withdraws the candidate.
     pub fn campaign(&self, value: impl Into<Bytes>) -> Acquire<Leadership> {
         let make = |held| Leadership { held };
-        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, make).value(value)
+        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, make).value(value)
     }
 
     /// Returns the current leader, if there is one.

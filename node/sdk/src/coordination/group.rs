@@ -5,7 +5,7 @@ use futures_util::{Stream, StreamExt as _};
 use protocol::state::{Mode, RightId, RightKind, RightView};
 use protocol::{Fence, Revision, SessionId};
 
-use super::claim::Patience;
+use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};
 use super::watch::{look, views};
 use crate::client::Client;
@@ -81,7 +81,7 @@ impl Group {
     /// Joins the group when it is awaited. Other clients see `value`.
     pub fn join(&self, value: impl Into<Bytes>) -> Acquire<Membership> {
         let make = |held| Membership { held };
-        Acquire::new(&self.client, self.right.clone(), Mode::Member, Patience::Endless, make).value(value)
+        Acquire::new(&self.client, self.right.clone(), Mode::Member, WaitLimit::Endless, make).value(value)
     }
 
     /// Lists all members. This takes one query for every 1,000 members or 1 MiB of their values.

@@ -11,7 +11,7 @@ use protocol::client::{GuardPolicy, Validity};
 use protocol::state::{Grant, Mode, RightId};
 use tokio::time::Instant;
 
-use super::claim::{ClaimHandle, ClaimRequest, Patience};
+use super::claim::{ClaimHandle, ClaimRequest, WaitLimit};
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::claim_watch::Watched;
 use crate::coordination::session::{Lost, Session};
@@ -108,7 +108,7 @@ pub struct Acquire<G> {
     right: RightId,
     mode: Mode,
     value: Bytes,
-    patience: Patience,
+    timeout: WaitLimit,
     session: Option<Session>,
     make: fn(HeldRight) -> G,
 }
@@ -118,10 +118,10 @@ impl<G> Acquire<G> {
         client: &Client,
         right: RightId,
         mode: Mode,
-        patience: Patience,
+        timeout: WaitLimit,
         make: fn(HeldRight) -> G,
     ) -> Self {
-        Self { client: client.clone(), right, mode, value: Bytes::new(), patience, session: None, make }
+        Self { client: client.clone(), right, mode, value: Bytes::new(), timeout, session: None, make }
     }
 
     pub(super) fn mode(mut self, mode: Mode) -> Self {
@@ -134,14 +134,14 @@ impl<G> Acquire<G> {
     ///
     /// The error is [`Error::NoQuorum`] if the cluster has not accepted the claim by then, or if it does not answer
     /// when the time is over. The second case is known only after the client's timeout.
-    pub fn wait(mut self, patience: Duration) -> Self {
-        self.patience = if patience.is_zero() { Patience::None } else { Patience::UpTo(patience) };
+    pub fn wait(mut self, timeout: Duration) -> Self {
+        self.timeout = if timeout.is_zero() { WaitLimit::None } else { WaitLimit::UpTo(timeout) };
         self
     }
 
     /// Waits for the right without a time limit.
     pub fn wait_long(mut self) -> Self {
-        self.patience = Patience::Endless;
+        self.timeout = WaitLimit::Endless;
         self
     }
 
@@ -157,7 +157,7 @@ impl<G> Acquire<G> {
     /// # Ok(()) }
     /// ```
     pub fn no_wait(mut self) -> Self {
-        self.patience = Patience::None;
+        self.timeout = WaitLimit::None;
         self
     }
 
@@ -179,17 +179,17 @@ impl<G: 'static> IntoFuture for Acquire<G> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, right, mode, value, patience, session, make } = self;
+        let Self { client, right, mode, value, timeout, session, make } = self;
         async move {
             let began = Instant::now();
             let take = async |session: &Session| {
-                let patience = patience.after(began.elapsed());
+                let timeout = timeout.after(began.elapsed());
                 let request =
-                    ClaimRequest { right: right.clone(), session: session.id(), mode, value: value.clone(), patience };
+                    ClaimRequest { right: right.clone(), session: session.id(), mode, value: value.clone(), timeout };
                 ClaimHandle::take(&client, request).await
             };
             let share =
-                async || client.shared_session(patience.after(began.elapsed()).at_most(client.patience())).await;
+                async || client.shared_session(timeout.after(began.elapsed()).at_most(client.call_timeout())).await;
             let (session, taken) = match session {
                 Some(session) => (session.clone(), take(&session).await),
                 None => {

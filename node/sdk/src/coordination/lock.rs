@@ -2,7 +2,7 @@
 
 use protocol::state::{Mode, RightId, RightKind};
 
-use super::claim::Patience;
+use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};
 use crate::client::Client;
 use crate::error::Error;
@@ -48,7 +48,7 @@ impl Client {
     /// ```
     pub fn lock(&self, name: impl AsRef<str>) -> Acquire<LockGuard> {
         let right = RightId::new(RightKind::Lock, name.as_ref());
-        Acquire::new(self, right, Mode::Exclusive, Patience::None, |held| LockGuard { held })
+        Acquire::new(self, right, Mode::Exclusive, WaitLimit::None, |held| LockGuard { held })
     }
 }
 

@@ -8,7 +8,7 @@ use protocol::state::{Mode, RightId, RightKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::claim::{Patience, forget};
+use super::claim::{WaitLimit, forget};
 use super::guard::Guard as _;
 use super::held_right::{Acquire, HeldRight};
 use super::watch::look;
@@ -121,7 +121,7 @@ impl Once {
     }
 
     fn claim(&self) -> Acquire<HeldRight> {
-        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, |held| held)
+        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, |held| held)
     }
 
     async fn known<T: DeserializeOwned, E>(&self) -> Result<T, OnceError<E>> {

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use protocol::Revision;
 use protocol::state::{Mode, Operation, RightId, RightKind, RightOperation};
 
-use super::claim::{Patience, written};
+use super::claim::{WaitLimit, written};
 use super::held_right::{Acquire, HeldRight};
 use super::watch::look;
 use crate::client::{Client, ClientInternals as _};
@@ -97,7 +97,7 @@ impl Queue {
     /// Takes the first item when it is awaited. It waits until there is an item and all earlier claims are served.
     pub fn pop(&self) -> Acquire<Taken> {
         let make = |held| Taken { held };
-        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, Patience::Endless, make)
+        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, make)
     }
 
     /// Returns the number of items that no consumer has taken.

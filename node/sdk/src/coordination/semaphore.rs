@@ -2,7 +2,7 @@
 
 use protocol::state::{Mode, RightId, RightKind};
 
-use super::claim::Patience;
+use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};
 use crate::client::Client;
 use crate::error::Error;
@@ -55,7 +55,7 @@ impl Semaphore {
     pub fn acquire(&self, count: u32) -> Acquire<Permit> {
         let right = RightId::new(RightKind::Semaphore, self.name.as_str());
         let mode = Mode::Permits { count, limit: self.limit };
-        Acquire::new(&self.client, right, mode, Patience::Endless, |held| Permit { held })
+        Acquire::new(&self.client, right, mode, WaitLimit::Endless, |held| Permit { held })
     }
 }
 

@@ -68,7 +68,7 @@ pub struct Opening {
     ttl: Duration,
     label: String,
     fast_release: bool,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// The reason why a session ended. The cluster gives everything that it owned to others, at once or soon.
@@ -102,16 +102,16 @@ impl Client {
     ///
     /// When awaited; see [`Error`].
     pub fn session(&self, ttl: Duration) -> Opening {
-        Opening { client: self.clone(), ttl, label: String::new(), fast_release: false, patience: self.patience() }
+        Opening { client: self.clone(), ttl, label: String::new(), fast_release: false, timeout: self.call_timeout() }
     }
 
     /// Returns the session of all rights of this client that name no other session. A lost session is replaced by a new
-    /// one. The function itself returns an error after `patience`, so the caller learns the reason.
-    pub(crate) async fn shared_session(&self, patience: Duration) -> Result<Session, Error> {
-        let nobody = |_| Error::NoQuorum { maybe_applied: false, waited: patience, master: None };
+    /// one. The function itself returns an error after `timeout`, so the caller learns the reason.
+    pub(crate) async fn shared_session(&self, timeout: Duration) -> Result<Session, Error> {
+        let nobody = |_| Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
         let began = Instant::now();
         // Other callers may hold the lock, one after the other, while they wait for the same answer.
-        let mut shared = tokio::time::timeout(patience, self.shared().lock()).await.map_err(nobody)?;
+        let mut shared = tokio::time::timeout(timeout, self.shared().lock()).await.map_err(nobody)?;
         if let Some(session) = shared.as_ref().filter(|session| !session.is_lost()) {
             return Ok(session.clone());
         }
@@ -119,7 +119,7 @@ impl Client {
         // be dropped.
         let bare = self.unshared();
         let opening = bare.session(self.profile().application_session()).label("rights");
-        match opening.within(patience.saturating_sub(began.elapsed())).await {
+        match opening.within(timeout.saturating_sub(began.elapsed())).await {
             Ok(session) => {
                 *shared = Some(session.clone());
                 Ok(session)
@@ -158,8 +158,8 @@ impl Opening {
     }
 
     /// Sets the time limit for opening the session, instead of the client's timeout.
-    fn within(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    fn within(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 }
@@ -169,11 +169,11 @@ impl IntoFuture for Opening {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, ttl, label, fast_release, patience } = self;
+        let Self { client, ttl, label, fast_release, timeout } = self;
         async move {
             let label = if label.is_empty() { UNLABELLED.to_owned() } else { label };
             let about = About { label, host: client.backend().host(), fast_release };
-            let kept = client.backend().keep(OpenSession { ttl, about }, patience).await?;
+            let kept = client.backend().keep(OpenSession { ttl, about }, timeout).await?;
             let inside = Inside {
                 client,
                 id: kept.id,

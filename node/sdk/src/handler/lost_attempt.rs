@@ -127,7 +127,7 @@ impl TaskCx {
         if present <= 1 {
             return None;
         }
-        let client = self.client().clone().timeout(PATIENCE);
+        let client = self.client().clone().timeout(TIMEOUT);
         let (view, checkpoint) =
             tokio::join!(client.wait(self.task(), Duration::ZERO), self.stored_checkpoint(&client));
         let lost = match view {
@@ -139,7 +139,7 @@ impl TaskCx {
 }
 
 /// Time limit for reading the previous attempt.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,7 @@
 //! * A task is cancelled only if the cluster reports that the session has ended. If there is no answer, the task
 //!   continues.
 //! * An attempt begins only if its session was alive at most `LOOK` ago, or if the cluster does not answer for
-//!   `PATIENCE`. It does not begin if it has lost its right to run in the meantime.
+//!   `TIMEOUT`. It does not begin if it has lost its right to run in the meantime.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -85,7 +85,7 @@ impl Attachments {
             biased;
             () = &mut cancelled => return None,
             // If the cluster does not answer, the attempt begins, and is cancelled later if necessary.
-            _ = tokio::time::timeout(PATIENCE, life.wait_for(|life| *life != Life::Unknown)) => {}
+            _ = tokio::time::timeout(TIMEOUT, life.wait_for(|life| *life != Life::Unknown)) => {}
         }
         if *life.borrow() == Life::Ended {
             let _ = self.orders.send(Order::Cancel(task));
@@ -182,7 +182,7 @@ fn was_stopped(task: &TaskView) -> bool {
 }
 
 /// Returns the output that a cancelled task had produced. If `saw_the_end` is true, the task has just ended and its
-/// node may still be storing the output. Then the function waits up to `OUTPUT_PATIENCE`.
+/// node may still be storing the output. Then the function waits up to `OUTPUT_TIMEOUT`.
 pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> Option<Bytes> {
     if task.kind != crate::handler::exec::KIND || !was_stopped(task) {
         return None;
@@ -191,7 +191,7 @@ pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> O
     loop {
         match client.kv().get(output_key(task.id)).await {
             Ok(Some(found)) => return Some(found.value),
-            Ok(None) if saw_the_end && begin.elapsed() < OUTPUT_PATIENCE => tokio::time::sleep(OUTPUT_LOOK).await,
+            Ok(None) if saw_the_end && begin.elapsed() < OUTPUT_TIMEOUT => tokio::time::sleep(OUTPUT_LOOK).await,
             _ => return None,
         }
     }
@@ -210,13 +210,13 @@ const UNUSED_MAX: u32 = 10;
 const KEPT: Duration = Duration::from_secs(3600);
 
 /// Time limit for the output of a task that has just been cancelled.
-const OUTPUT_PATIENCE: Duration = Duration::from_millis(2_500);
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Interval between two reads of that output.
 const OUTPUT_LOOK: Duration = Duration::from_millis(50);
 
 /// Time for which an attempt waits for the first answer about its session.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {

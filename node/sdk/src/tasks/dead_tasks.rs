@@ -121,8 +121,8 @@ impl Client {
     }
 }
 
-/// Returns the first dead tasks that meet the conditions, at most `limit`. Stops early when `patience` has expired.
-pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, patience: Duration) -> Result<Found, Error> {
+/// Returns the first dead tasks that meet the conditions, at most `limit`. Stops early when `timeout` has expired.
+pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Duration) -> Result<Found, Error> {
     client.require(Version::V3).await?;
     let begin = Instant::now();
     let stages = if wanted.lost { vec![TaskStage::Failed, TaskStage::Lost] } else { vec![TaskStage::Failed] };
@@ -133,11 +133,11 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, patience: Dur
     loop {
         let range = TaskRange::After(found.next.unwrap_or_default());
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
-        let mut page = search::find(client, filter.clone(), range, left, patience).await?;
+        let mut page = search::find(client, filter.clone(), range, left, timeout).await?;
         page.tasks.retain(|task| is_early(task.id));
         found.tasks.extend(unreplayed(client, page.tasks).await?);
         found.next = page.next.filter(|next| is_early(*next));
-        if found.next.is_none() || found.tasks.len() >= limit as usize || begin.elapsed() >= patience {
+        if found.next.is_none() || found.tasks.len() >= limit as usize || begin.elapsed() >= timeout {
             return Ok(found);
         }
     }

@@ -53,7 +53,7 @@ pub struct Facts {
 impl Facts {
     /// Reads the facts from the cluster, or from one node if there is no master.
     pub async fn read(client: &Client, task: TaskId) -> Result<Self, Error> {
-        let client = client.clone().timeout(client.patience().min(PATIENCE));
+        let client = client.clone().timeout(client.call_timeout().min(TIMEOUT));
         let facts = Self::read_from(&client, task).await;
         match facts {
             Err(Error::NoQuorum { .. }) => {
@@ -385,7 +385,7 @@ fn reason(code: ReasonCode, text: impl Into<String>) -> Reason {
 const NAMED_MAX: usize = 5;
 
 /// Time limit for each fact. It is long enough for an election.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+pub const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests;

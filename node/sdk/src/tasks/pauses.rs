@@ -51,7 +51,7 @@ impl Client {
     }
 
     /// Gives the worker of a node no more attempts until [`resume_worker`](Self::resume_worker), even if the node
-    /// restarts. Waits until its attempts have ended, but not longer than `patience`. Returns the number of those that
+    /// restarts. Waits until its attempts have ended, but not longer than `timeout`. Returns the number of those that
     /// still run.
     ///
     /// ```no_run
@@ -69,13 +69,13 @@ impl Client {
     /// # Errors
     ///
     /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
-    pub async fn drain_worker(&self, node: NodeId, patience: Duration) -> Result<u32, Error> {
+    pub async fn drain_worker(&self, node: NodeId, timeout: Duration) -> Result<u32, Error> {
         let begin = Instant::now();
         self.pause(PauseOperation::DrainWorker(node)).await?;
         loop {
             let nodes = self.nodes().await?;
             let running = nodes.iter().find(|view| view.node == node).map_or(0, |view| view.assigned);
-            let left = patience.saturating_sub(begin.elapsed());
+            let left = timeout.saturating_sub(begin.elapsed());
             if running == 0 || left.is_zero() {
                 return Ok(running);
             }

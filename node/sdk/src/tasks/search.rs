@@ -117,14 +117,14 @@ impl Client {
     }
 }
 
-/// Returns the first tasks of a range that meet the conditions, at most `limit`. Stops early when `patience` has
+/// Returns the first tasks of a range that meet the conditions, at most `limit`. Stops early when `timeout` has
 /// expired.
 pub async fn find(
     client: &Client,
     filter: TaskFilter,
     range: TaskRange,
     limit: u32,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Found, Error> {
     if filter.kind.as_ref().is_some_and(|kind| kind.len() > MAX_KIND) {
         // The cluster accepts no task of such a kind.
@@ -132,7 +132,7 @@ pub async fn find(
     }
     // A cluster with tokens has this version, even if this process cannot see that.
     if has_prefix(client) || client.has_reached(Version::V3).await {
-        return find_in_replica(client, filter, range, limit, patience).await;
+        return find_in_replica(client, filter, range, limit, timeout).await;
     }
     // Without a condition, every task matches, so pages of the requested size are enough.
     let wanted = Wanted { range, limit, since: filter.since, is_rare: filter != TaskFilter::default() };
@@ -140,7 +140,7 @@ pub async fn find(
         (filter.stages.is_empty() || filter.stages.contains(&task.state.stage()))
             && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
     };
-    search(client, wanted, patience, is_meant).await
+    search(client, wanted, timeout, is_meant).await
 }
 
 /// Lets a replica check the tasks. One answer covers many thousands of them.
@@ -149,7 +149,7 @@ async fn find_in_replica(
     filter: TaskFilter,
     mut range: TaskRange,
     limit: u32,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Found, Error> {
     let begin = Instant::now();
     let mut found = Found::default();
@@ -163,17 +163,17 @@ async fn find_in_replica(
         found.tasks.extend(tasks);
         found.tenants.extend(tenants);
         found.next = next;
-        let is_over = found.tasks.len() >= limit as usize || begin.elapsed() >= patience;
+        let is_over = found.tasks.len() >= limit as usize || begin.elapsed() >= timeout;
         let Some(last) = next.filter(|_| !is_over) else { return Ok(found) };
         range = beyond(range, last);
     }
 }
 
-/// Checks one task after the other until `limit` tasks are found, there are no more tasks, or `patience` has expired.
+/// Checks one task after the other until `limit` tasks are found, there are no more tasks, or `timeout` has expired.
 pub(crate) async fn search(
     client: &Client,
     wanted: Wanted,
-    patience: Duration,
+    timeout: Duration,
     is_meant: impl Fn(&TaskView) -> bool,
 ) -> Result<Found, Error> {
     let Wanted { mut range, limit, since, is_rare } = wanted;
@@ -206,32 +206,32 @@ pub(crate) async fn search(
             }
         }
         range = beyond(range, last);
-        if begin.elapsed() >= patience {
+        if begin.elapsed() >= timeout {
             return Ok(found);
         }
     }
 }
 
-/// Removes waiting tasks. Stops early when `patience` has expired. Tasks that are submitted after the call may stay.
-pub async fn purge(client: &Client, purge: &Purge, patience: Duration) -> Result<Purged, Error> {
+/// Removes waiting tasks. Stops early when `timeout` has expired. Tasks that are submitted after the call may stay.
+pub async fn purge(client: &Client, purge: &Purge, timeout: Duration) -> Result<Purged, Error> {
     client.require(Version::V3).await?;
     let begin = Instant::now();
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
     if has_prefix(client) {
-        return purge_found(client, purge, filter, patience.saturating_sub(begin.elapsed())).await;
+        return purge_found(client, purge, filter, timeout.saturating_sub(begin.elapsed())).await;
     }
     // Without an end, clients that go on submitting could keep this busy for ever.
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
     let before = purge.before.map_or(newest.next(), |before| before.min(newest.next()));
     let after = purge.after.unwrap_or_default();
     let range = state::Purge { filter, after, before: Some(before), reason: purge.reason.clone() };
-    purge_range(client, range, patience.saturating_sub(begin.elapsed())).await
+    purge_range(client, range, timeout.saturating_sub(begin.elapsed())).await
 }
 
 /// Removes the waiting tasks of a client with a prefix. A command removes one kind or all, so this searches for the
 /// client's tasks, and removes those of each page kind by kind.
-async fn purge_found(client: &Client, purge: &Purge, filter: TaskFilter, patience: Duration) -> Result<Purged, Error> {
+async fn purge_found(client: &Client, purge: &Purge, filter: TaskFilter, timeout: Duration) -> Result<Purged, Error> {
     let (begin, filter) = (Instant::now(), TaskFilter { stages: vec![TaskStage::Pending], ..filter });
     let is_early = |task: TaskId| purge.before.is_none_or(|before| task < before);
     let mut purged = Purged { count: 0, next: purge.after };
@@ -250,7 +250,7 @@ async fn purge_found(client: &Client, purge: &Purge, filter: TaskFilter, patienc
             }
         }
         purged.next = page.next.filter(|next| is_early(*next));
-        if purged.next.is_none() || begin.elapsed() >= patience {
+        if purged.next.is_none() || begin.elapsed() >= timeout {
             return Ok(purged);
         }
     }
@@ -265,8 +265,8 @@ fn spans<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str, (Ta
     spans
 }
 
-/// Repeats a command until it has reached the end of its range. Stops early when `patience` has expired.
-async fn purge_range(client: &Client, mut range: state::Purge, patience: Duration) -> Result<Purged, Error> {
+/// Repeats a command until it has reached the end of its range. Stops early when `timeout` has expired.
+async fn purge_range(client: &Client, mut range: state::Purge, timeout: Duration) -> Result<Purged, Error> {
     let (begin, mut purged) = (Instant::now(), Purged::default());
     while range.before.is_none_or(|before| before.0 > range.after.0.saturating_add(1)) {
         match client.write(Operation::Purge(range.clone())).await {
@@ -280,7 +280,7 @@ async fn purge_range(client: &Client, mut range: state::Purge, patience: Duratio
             Err(error) => return Err(error),
         }
         match purged.next {
-            Some(next) if begin.elapsed() < patience => range.after = next,
+            Some(next) if begin.elapsed() < timeout => range.after = next,
             _ => return Ok(purged),
         }
     }

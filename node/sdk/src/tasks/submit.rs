@@ -384,13 +384,13 @@ impl<T> Handle<T> {
         }
     }
 
-    /// Returns the task as soon as it has ended, or its current state after `patience`.
+    /// Returns the task as soon as it has ended, or its current state after `timeout`.
     ///
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn wait(&self, patience: Duration) -> Result<TaskView, Error> {
-        self.client.wait(self.task, patience).await
+    pub async fn wait(&self, timeout: Duration) -> Result<TaskView, Error> {
+        self.client.wait(self.task, timeout).await
     }
 
     /// Returns the current state of the task.

@@ -5,7 +5,7 @@ use protocol::state::{Roster, Seat};
 
 use super::*;
 
-fn own(is_forgetful: bool) -> Identity {
+fn own(is_ephemeral: bool) -> Identity {
     Identity {
         node: NodeId(9),
         incarnation: Incarnation(1),
@@ -14,7 +14,7 @@ fn own(is_forgetful: bool) -> Identity {
         link: "127.0.0.1:7409".parse().unwrap(),
         http: None,
         kinds: BTreeSet::new(),
-        is_forgetful,
+        is_ephemeral,
     }
 }
 
@@ -33,8 +33,8 @@ fn view(voters: &[u64], here: &[u64]) -> RosterView {
 }
 
 /// The hint for a plain member, if it is not ready.
-fn hint(view: &RosterView, is_forgetful: bool, forgetful: &[u64]) -> Option<String> {
-    vacancy(view, &own(is_forgetful), &nodes(forgetful), &[]).map(|wait| wait.hint.expect("something helps"))
+fn hint(view: &RosterView, is_ephemeral: bool, ephemeral: &[u64]) -> Option<String> {
+    vacancy(view, &own(is_ephemeral), &nodes(ephemeral), &[]).map(|wait| wait.hint.expect("something helps"))
 }
 
 #[test]

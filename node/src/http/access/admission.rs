@@ -153,7 +153,7 @@ pub(crate) fn allow_effects(effects: &[TaskEffect]) -> Result<(), Error> {
 pub(crate) async fn allow_session(client: Client, session: SessionId) -> Result<(), Error> {
     match holder() {
         Some(holder) if !holder.access.prefix.is_empty() => {
-            let timeout = client.patience();
+            let timeout = client.call_timeout();
             Limited::new(client, Some(holder)).check(access::Unnamed::Session(session), timeout).await
         }
         _ => Ok(()),

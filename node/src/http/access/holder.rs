@@ -152,7 +152,7 @@ impl KnownTokens {
 
     /// Asks the cluster for a valid token. Also returns the time for which it is still valid.
     async fn ask(&self, hash: TokenHash) -> Result<Option<(ValidToken, Duration)>, Error> {
-        let client = self.node.client().timeout(PATIENCE);
+        let client = self.node.client().timeout(TIMEOUT);
         if !self.is_supported.load(Ordering::Relaxed) {
             client.require(Version::V3).await?;
             self.is_supported.store(true, Ordering::Relaxed);
@@ -246,7 +246,7 @@ fn too_many() -> Diagnostic {
 const INVALID: &str = "the token is not valid: it is unknown, revoked or expired";
 
 /// Time limit for the look-up of a token.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The longest time between two look-ups of a token that is in use.
 const FRESH: Duration = Duration::from_secs(1);

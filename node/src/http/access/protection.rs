@@ -223,7 +223,7 @@ mod tests {
             link: "10.0.0.1:7400".parse().unwrap(),
             http: Some("192.0.2.1:7480".parse().unwrap()),
             kinds: BTreeSet::new(),
-            is_forgetful: true,
+            is_ephemeral: true,
         };
         let addresses = ["n1.example:7400", "[2001:db8::7]:7400", "0.0.0.0:7480"].map(str::to_owned);
         let names = names(&identity, "0.0.0.0".parse().unwrap(), &addresses);

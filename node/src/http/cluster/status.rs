@@ -107,7 +107,7 @@ async fn conf(state: &HttpState, status: &replica::Status) -> (Vec<NodeId>, Vec<
     if status.part != Part::Outside || status.cluster == ClusterId::NONE || !status.master_fresh {
         return (status.voters.clone(), status.learners.clone());
     }
-    match state.node.client().timeout(ROSTER_PATIENCE).read(Query::Roster).await {
+    match state.node.client().timeout(ROSTER_TIMEOUT).read(Query::Roster).await {
         Ok(StateAnswer::Roster(view)) => {
             (view.roster.voters.into_iter().collect(), view.roster.learners.into_iter().collect())
         }
@@ -124,7 +124,7 @@ fn unready(check: Check) -> Option<Unready> {
 /// Returns the counts of the state that this node has applied. The master is not asked, so the status works without a
 /// quorum.
 async fn summary(state: &HttpState) -> Option<Summary> {
-    let client = state.node.client().timeout(PATIENCE);
+    let client = state.node.client().timeout(TIMEOUT);
     match client.read_stale(Query::Summary).await {
         Ok(StateAnswer::Summary(summary)) => Some(summary),
         _ => None,
@@ -134,7 +134,7 @@ async fn summary(state: &HttpState) -> Option<Summary> {
 /// Returns the number of cancelled tasks. It is zero if a node of the first release answers, because that release
 /// counts them as failed.
 async fn cancelled(state: &HttpState) -> u64 {
-    match state.node.client().timeout(PATIENCE).read_stale(Query::Cancelled).await {
+    match state.node.client().timeout(TIMEOUT).read_stale(Query::Cancelled).await {
         Ok(StateAnswer::Count(count)) => count,
         _ => 0,
     }
@@ -167,7 +167,7 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
     let status = state.node.status().await.ok_or_else(not_running)?;
     // The sessions are optional here. Without a quorum they are missing, but the members from gossip are still
     // returned.
-    let client = state.node.client().timeout(PATIENCE);
+    let client = state.node.client().timeout(TIMEOUT);
     let sessions = match client.read_stale(Query::Nodes).await.and_then(admission::visible) {
         Ok(StateAnswer::Nodes(nodes)) => nodes,
         _ => Vec::new(),
@@ -268,7 +268,7 @@ pub(crate) fn not_running() -> Diagnostic {
 }
 
 /// Time limit for the roster. The master asks the voters before it answers.
-const ROSTER_PATIENCE: Duration = Duration::from_millis(1500);
+const ROSTER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Time limit for optional parts of an answer.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);

@@ -104,7 +104,7 @@ impl Readers {
         form: Form,
     ) -> impl Stream<Item = Bytes> + Send + use<> {
         let reader =
-            self.reader(Watched { right, token: admission::token(), is_stale, timeout: client.patience() }, client);
+            self.reader(Watched { right, token: admission::token(), is_stale, timeout: client.call_timeout() }, client);
         let (new, first) = oneshot::channel();
         // The reader runs as long as this sender exists.
         let _ = reader.send(new);

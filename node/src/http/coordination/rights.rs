@@ -29,7 +29,7 @@ use protocol::state::{
 use protocol::version::Version;
 use protocol::{ClaimId, Fence, Revision, SessionId};
 use sdk::client::{Client, ClientInternals as _, long};
-use sdk::coordination::claim::{ClaimHandle, ClaimRequest, Patience, forget as forget_all, release, written};
+use sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, forget as forget_all, release, written};
 use sdk::coordination::watch::{changed_page, page};
 use sdk::error::Error;
 
@@ -59,13 +59,13 @@ async fn claim(state: HttpState, headers: HeaderMap, right: RightId, body: Body<
     let new: NewClaim = parsed(body, r#"{"session": "s42", "wait_ms": 5000}"#)?;
     let session = session(&new.session)?;
     let mode = mode(right.kind, &new)?;
-    let patience = match new.wait_ms {
-        _ if new.stay => Patience::Endless,
-        0 => Patience::None,
-        ms => Patience::UpTo(Duration::from_millis(ms).min(WAIT_MAX)),
+    let timeout = match new.wait_ms {
+        _ if new.stay => WaitLimit::Endless,
+        0 => WaitLimit::None,
+        ms => WaitLimit::UpTo(Duration::from_millis(ms).min(WAIT_MAX)),
     };
     let value = bytes(new.value, new.value_encoding.as_ref())?;
-    let request = ClaimRequest { right: right.clone(), session, mode, value, patience };
+    let request = ClaimRequest { right: right.clone(), session, mode, value, timeout };
     let client = state.client(&headers);
     let (handle, claim_state) = if new.stay {
         let (handle, fence) = state.answer(ClaimHandle::enter(&client, request)).await?;

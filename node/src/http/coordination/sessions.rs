@@ -85,7 +85,7 @@ async fn end(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<E
 async fn look(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
     let (client, before) = (state.client(headers), SessionId(id.0.saturating_sub(1)));
     // A list leaves out the session of another team, which would look as if it had ended.
-    state.answer(admission::allow_session(state.node.client().timeout(client.patience()), id)).await?;
+    state.answer(admission::allow_session(state.node.client().timeout(client.call_timeout()), id)).await?;
     let found = state.answer(client.sessions(before, 1)).await?;
     found.into_iter().find(|view| view.id == id).ok_or_else(|| Error::NoSession(id).into())
 }

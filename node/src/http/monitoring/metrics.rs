@@ -14,8 +14,8 @@ use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::effects::Part;
-use protocol::replica::{Figures, Status, TaskTimes};
-use protocol::state::{LimitView, Room, StateFigures};
+use protocol::replica::{Stats, Status, TaskTimes};
+use protocol::state::{LimitView, Room, StateStats};
 
 use super::exposition::Page;
 use crate::cluster::node_access::{Member, Presence};
@@ -49,30 +49,30 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
     let mut page = Page::new(RECORDER.get().map(PrometheusHandle::render).unwrap_or_default());
-    let (status, figures) = tokio::join!(state.node.status(), state.node.figures());
+    let (status, stats) = tokio::join!(state.node.status(), state.node.stats());
     if let Some(status) = status {
         add_status(&mut page, &status);
     }
     add_members(&mut page, &state.node.members());
-    if let Some(Figures { state: figures, tasks }) = figures {
-        let figures = with_own_names(&state, figures).await;
-        add_tasks(&mut page, &figures);
+    if let Some(Stats { state: stats, tasks }) = stats {
+        let stats = with_own_names(&state, stats).await;
+        add_tasks(&mut page, &stats);
         add_times(&mut page, &tasks);
-        add_room(&mut page, &figures.room);
-        add_limits(&mut page, &figures.limits);
+        add_room(&mut page, &stats.room);
+        add_limits(&mut page, &stats.limits);
     }
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response())
 }
 
 /// Returns the figures with the first kinds and limits that the request may see.
-async fn with_own_names(state: &HttpState, figures: StateFigures) -> StateFigures {
+async fn with_own_names(state: &HttpState, stats: StateStats) -> StateStats {
     if admission::name_prefix().is_empty() {
-        return figures;
+        return stats;
     }
-    let client = admission::limited(state.node.client()).timeout(PATIENCE).stale();
+    let client = admission::limited(state.node.client()).timeout(TIMEOUT).stale();
     let (kinds, limits) =
-        tokio::join!(client.kinds(None, StateFigures::KINDS_MAX), client.limits(None, StateFigures::LIMITS_MAX));
-    StateFigures { kinds: kinds.unwrap_or_default(), limits: limits.unwrap_or_default(), ..figures }
+        tokio::join!(client.kinds(None, StateStats::KINDS_MAX), client.limits(None, StateStats::LIMITS_MAX));
+    StateStats { kinds: kinds.unwrap_or_default(), limits: limits.unwrap_or_default(), ..stats }
 }
 
 fn add_status(page: &mut Page, status: &Status) {
@@ -108,8 +108,8 @@ fn add_members(page: &mut Page, members: &[Member]) {
     }
 }
 
-fn add_tasks(page: &mut Page, figures: &StateFigures) {
-    let StateFigures { summary, cancelled, kinds, .. } = figures;
+fn add_tasks(page: &mut Page, stats: &StateStats) {
+    let StateStats { summary, cancelled, kinds, .. } = stats;
     if page.describe("tenure_tasks", "gauge", "Tasks that have not ended, by kind. `other` sums up further kinds.") {
         let mut add = |kind: &str, pending: u64, assigned: u64| {
             page.sample("tenure_tasks", &[("kind", kind), ("state", "pending")], pending);
@@ -211,7 +211,7 @@ const OTHER: &str = "other";
 const PEERS_MAX: usize = 32;
 
 /// Time limit for the kinds and limits of a client with a prefix. The other metrics are useful without them.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 

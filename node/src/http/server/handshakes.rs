@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * A handshake has [`PATIENCE`]. If there are too many at once, the oldest one is ended. So silent connections cannot
+//! * A handshake has [`TIMEOUT`]. If there are too many at once, the oldest one is ended. So silent connections cannot
 //!   keep other clients out.
 //! * A client that sends plain HTTP gets an answer that it can read.
 
@@ -38,7 +38,7 @@ impl Handshakes {
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<HttpsStream<TcpStream>> {
         let end = self.begin();
         tokio::select! {
-            done = tokio::time::timeout(PATIENCE, self.shake(stream)) => done?,
+            done = tokio::time::timeout(TIMEOUT, self.shake(stream)) => done?,
             () = end.notified() => Err(io::Error::other("there were too many handshakes at once")),
         }
     }
@@ -79,10 +79,10 @@ impl Handshakes {
 }
 
 /// Time limit of a handshake.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of handshakes at once. One takes about a millisecond of processor time, so this many take less than
-/// [`PATIENCE`].
+/// [`TIMEOUT`].
 const PENDING_MAX: usize = 256;
 
 /// The first byte of a TLS client.

@@ -77,8 +77,8 @@ async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>)
     }
     let wanted = DeadTasks { kind, since: since_ms.map(Duration::from_millis), after, before, lost };
     // The answer must be there before the client gives up.
-    let patience = SEARCH_MAX.min(client.patience() / 4);
-    let found = state.answer(find(client, &wanted, FOUND_MAX, patience)).await?;
+    let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
+    let found = state.answer(find(client, &wanted, FOUND_MAX, timeout)).await?;
     let tasks = found.tasks.iter().map(|task| task.id).collect();
     Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), is_named: false })
 }

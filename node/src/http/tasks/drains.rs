@@ -47,7 +47,7 @@ impl HttpState {
     /// Returns the orders to start no attempts, as this node knows them and the request may see them. There are none if
     /// the node cannot know them.
     pub(crate) async fn pauses(&self) -> PauseView {
-        let mut pauses = self.node.client().timeout(PATIENCE).stale().pauses().await.unwrap_or_default();
+        let mut pauses = self.node.client().timeout(TIMEOUT).stale().pauses().await.unwrap_or_default();
         pauses.kinds.retain(|kind, _| admission::covers(kind));
         pauses
     }
@@ -59,4 +59,4 @@ fn answer(state: &HttpState, Found { node, note }: Found, is_drained: bool, runn
 }
 
 /// Time limit for the orders in an answer that is useful without them.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);

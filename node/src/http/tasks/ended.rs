@@ -30,8 +30,8 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     }
     let (client, begin) = (state.client(headers), Instant::now());
     // The query lasts longer than the wait of this function, so the wait ends first.
-    let patience = if wait.is_zero() { wait } else { wait + MARGIN };
-    let look = |id| client.wait(id, patience).map(move |task| (id, task));
+    let timeout = if wait.is_zero() { wait } else { wait + MARGIN };
+    let look = |id| client.wait(id, timeout).map(move |task| (id, task));
     let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| look(id)).collect();
     let mut found = Found::default();
     if wait.is_zero() {

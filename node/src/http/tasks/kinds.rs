@@ -33,7 +33,7 @@ impl Known {
         }
         // The state of this node is nearly always sufficient, and is read at once. The master is asked only if the kind
         // is missing there.
-        let client = node.client().timeout(PATIENCE);
+        let client = node.client().timeout(TIMEOUT);
         let mut live = kinds(client.read_stale(Query::Nodes).await);
         if !live.contains(kind) {
             match client.read(Query::Nodes).await {
@@ -75,7 +75,7 @@ fn kinds(answer: Result<Answer, Error>) -> BTreeSet<String> {
 }
 
 /// Time limit for the check. It is long enough for an election.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of kinds in the error message.
 const SHOWN: usize = 20;

@@ -181,7 +181,7 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
     let members = state.node.members().into_iter().filter(|member| !member.name.is_empty());
     facts.names.extend(members.map(|member| (member.node, member.name)));
     if let Some(why) = &mut facts.unled {
-        *why = state.no_quorum(client.patience().min(explanation::PATIENCE)).await.message;
+        *why = state.no_quorum(client.call_timeout().min(explanation::TIMEOUT)).await.message;
     }
     Ok(ExplainedTask { schema: Schema, explanation: facts.explanation() })
 }
@@ -223,15 +223,15 @@ async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTas
     let client = state.client(&headers);
     let wanted = Purge { kind, since: since_ms.map(Duration::from_millis), after, before, reason };
     // The answer must be there before the client gives up.
-    let patience = SEARCH_MAX.min(client.patience() / 2);
-    let Purged { count, next } = state.answer(search::purge(&client, &wanted, patience)).await?;
+    let timeout = SEARCH_MAX.min(client.call_timeout() / 2);
+    let Purged { count, next } = state.answer(search::purge(&client, &wanted, timeout)).await?;
     Ok(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) })
 }
 
 impl HttpState {
     /// Returns a client that reads the progress of tasks. The request may read these tasks, but perhaps no such keys.
     fn progress_reader(&self, headers: &HeaderMap) -> Client {
-        let client = self.node.client().timeout(PROGRESS_PATIENCE);
+        let client = self.node.client().timeout(PROGRESS_TIMEOUT);
         if stale::is_asked(headers) { client.stale() } else { client }
     }
 
@@ -377,7 +377,7 @@ pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
 const AT_ONCE: Duration = Duration::from_millis(20);
 
 /// Time limit for reading the progress of tasks, which is only an addition to an answer.
-const PROGRESS_PATIENCE: Duration = Duration::from_secs(1);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 const LIST_MAX: u32 = 1000;
 

@@ -274,7 +274,7 @@ impl HttpState {
             if !is_open || self.node.http_workers().runs(fence) {
                 return Ok(view);
             }
-            if begin.elapsed() >= client.patience() {
+            if begin.elapsed() >= client.call_timeout() {
                 let why = format!("the result of {attempt} was not recorded in time");
                 return Err(Diagnostic::new(Code::Deadline, why).hint("send it again").maybe_applied(true));
             }

@@ -170,7 +170,7 @@ async fn metrics_show_tasks_by_kind_and_limits_by_name() {
     for _ in 0..2 {
         fixture.post("/v1/tasks", json!({ "kind": "tenure.echo", "limits": ["ceph"] })).await.unwrap();
     }
-    let numbered = (0..protocol::state::StateFigures::KINDS_MAX).map(|number| format!("k{number:03}"));
+    let numbered = (0..protocol::state::StateStats::KINDS_MAX).map(|number| format!("k{number:03}"));
     let kinds = numbered.chain(["a\"b".to_owned(), "other".to_owned()]);
     let tasks = kinds.map(|kind| protocol::state::TaskSpec::new(kind, "")).collect();
     fixture.toy.call(Work::Write(Operation::Submit(tasks)), Duration::from_secs(1)).await.unwrap();

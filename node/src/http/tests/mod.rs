@@ -36,7 +36,7 @@ use protocol::client::{Consistency, Work};
 use protocol::durable::{ConfState, GENESIS, SnapMeta};
 use protocol::effects::Role;
 use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
-use protocol::replica::{Figures, Status, TaskTimes};
+use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{
     Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, MasterCommand, NodeView, Offer, OpenSession,
     Operation, Outcome, Query, State,
@@ -300,9 +300,9 @@ impl NodeAccess for ToyNode {
         .boxed()
     }
 
-    fn figures(&self) -> BoxFuture<'_, Option<Figures>> {
-        let state = self.toy.state.lock().unwrap().0.figures();
-        std::future::ready(Some(Figures { state, tasks: TaskTimes::default() })).boxed()
+    fn stats(&self) -> BoxFuture<'_, Option<Stats>> {
+        let state = self.toy.state.lock().unwrap().0.stats();
+        std::future::ready(Some(Stats { state, tasks: TaskTimes::default() })).boxed()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -320,7 +320,7 @@ impl NodeAccess for ToyNode {
         vec![member(1, Presence::Alive), member(2, second), member(3, Presence::Unreachable)]
     }
 
-    fn forgetful(&self) -> BTreeSet<NodeId> {
+    fn ephemeral(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
     }
 
@@ -400,7 +400,7 @@ fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
         link: "127.0.0.1:7401".parse().unwrap(),
         http: None,
         kinds: BTreeSet::from(["tenure.echo".to_owned()]),
-        is_forgetful: false,
+        is_ephemeral: false,
     };
     let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None));
     let task_logs = TaskLogs::start(None, Limits::default(), actors::Fatal::default()).unwrap();

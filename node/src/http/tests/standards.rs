@@ -85,14 +85,14 @@ async fn what_a_foreign_page_embeds_is_refused() {
 async fn a_browser_asks_again_for_a_stream_that_cannot_be_served_now() {
     let fixture = fixture();
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
-    let patience = "x-timeout-ms: 10\r\n";
+    let timeout = "x-timeout-ms: 10\r\n";
     let watch = "GET /v1/kv?watch&snapshot&wait=1ms";
-    let browser = fixture.raw(asks(watch, &format!("accept: text/event-stream\r\n{patience}"))).await;
+    let browser = fixture.raw(asks(watch, &format!("accept: text/event-stream\r\n{timeout}"))).await;
     assert!(browser.starts_with("HTTP/1.1 200"), "{browser}");
     for part in ["content-type: text/event-stream", "event: problem", "retry: 2000", "no-quorum"] {
         assert!(browser.contains(part), "{part} is not in {browser}");
     }
-    let program = fixture.raw(asks(watch, patience)).await;
+    let program = fixture.raw(asks(watch, timeout)).await;
     assert!(program.starts_with("HTTP/1.1 503"), "{program}");
 }
 

@@ -1,7 +1,7 @@
 //! Tests of tasks that have failed or whose workers have died: on which workers they run next.
 
 use super::*;
-use crate::master::live_tasks::PATIENCE;
+use crate::master::live_tasks::TIMEOUT;
 use crate::state::{Failing, Limit, LimitOperation, Query, TaskLimits, TaskPlan};
 
 const NODES: [NodeId; 3] = [OWN, B, C];
@@ -97,7 +97,7 @@ fn a_retry_does_not_wait_for_ever() {
     let [first, _] = bench.submit_all(vec![eager(); 2])[..] else { panic!("two tasks") };
     bench.settle();
     bench.finish(first, failed());
-    bench.live(&[B, C], PATIENCE - MS);
+    bench.live(&[B, C], TIMEOUT - MS);
     assert!(!bench.is_granted(first));
     let wait = bench.mastership.next_deadline().since(bench.now);
     assert!(wait <= MS, "it wakes by itself, in {wait:?}");
@@ -146,10 +146,10 @@ fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
     assert_eq!((failing.kind.as_str(), failing.why.as_str()), ("echo", "no such file"));
     assert_eq!(bench.failing(C), None);
 
-    bench.live(&[B, C], PATIENCE);
+    bench.live(&[B, C], TIMEOUT);
     assert_eq!(run_tasks(&mut bench, 20, &eager(), B), 1, "one of them is a probe");
     let last_try = TaskSpec { retries: 0, ..echo() };
-    bench.live(&[B, C], PATIENCE);
+    bench.live(&[B, C], TIMEOUT);
     assert_eq!(run_tasks(&mut bench, 20, &last_try, B), 0, "no task is a probe that may not fail");
 
     bench.begin(2);
@@ -158,7 +158,7 @@ fn a_node_on_which_everything_fails_gets_only_probes_until_one_succeeds() {
     bench.settle();
     assert_eq!(run_tasks(&mut bench, 20, &last_try, B), 0, "a new master knows it");
 
-    bench.live(&[B, C], PATIENCE);
+    bench.live(&[B, C], TIMEOUT);
     let probe = bench.submit(eager());
     bench.settle();
     assert_eq!(bench.finish(probe, done()), B, "it works again");
@@ -199,7 +199,7 @@ fn of_the_tasks_that_ran_where_workers_died_only_the_culprit_fails() {
         bench.live(&[B, C], 100 * MS);
         bench.kill(worker, 4);
         deaths += 1;
-        for _ in 0..4 * PATIENCE.as_secs() {
+        for _ in 0..4 * TIMEOUT.as_secs() {
             if bench.is_granted(culprit) {
                 break;
             }
@@ -210,7 +210,7 @@ fn of_the_tasks_that_ran_where_workers_died_only_the_culprit_fails() {
     assert!(matches!(bench.state.task_state(culprit), Some(TaskState::Failed { .. })));
     assert!((3..=6).contains(&deaths), "{deaths} workers died");
     for _ in 0..20 {
-        bench.live(&[B, C], PATIENCE / 5);
+        bench.live(&[B, C], TIMEOUT / 5);
         for &task in &tasks {
             if bench.is_granted(task) {
                 bench.finish(task, done());
@@ -263,7 +263,7 @@ fn a_suspect_that_has_waited_for_a_permit_still_begins_where_nothing_else_does()
     let urgent = submit(&mut bench, 1);
     bench.kill(worker, 4);
     assert!(bench.is_granted(urgent) && !bench.is_granted(suspect));
-    bench.live(&[B, C], 4 * PATIENCE);
+    bench.live(&[B, C], 4 * TIMEOUT);
     bench.submit_all(vec![echo(); 6]);
     bench.settle();
     bench.finish(urgent, done());
@@ -278,10 +278,10 @@ fn a_worker_that_is_killed_again_and_again_fails_none_of_its_tasks() {
     let tasks = bench.submit_all(vec![echo(); 5]);
     for _ in 0..4 {
         bench.settle();
-        bench.live(&[B, C], 2 * PATIENCE);
+        bench.live(&[B, C], 2 * TIMEOUT);
         bench.kill(B, 4);
     }
-    bench.live(&[B, C], 10 * PATIENCE);
+    bench.live(&[B, C], 10 * TIMEOUT);
     assert!(tasks.iter().all(|&task| bench.is_granted(task)));
 }
 

@@ -106,7 +106,7 @@ impl Recovered {
             seed: 1,
             cluster: ClusterId(100),
             replace_after: REPLACE_AFTER,
-            is_forgetful: false,
+            is_ephemeral: false,
             speaks: Version::NEWEST,
             compaction: Compaction::default(),
         };

@@ -29,7 +29,7 @@ use crate::replica::{Compaction, Fetching};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct LocalSnapshots {
     /// The time to wait for an answer.
-    patience: Duration,
+    timeout: Duration,
     fetch: Option<Fetch>,
     /// The number of fetches so far.
     turns: u64,
@@ -70,8 +70,8 @@ struct Fetch {
 }
 
 impl LocalSnapshots {
-    pub(in crate::replica) fn new(patience: Duration) -> Self {
-        Self { patience, fetch: None, turns: 0, ready: None, installing: None, saving: None, since: (0, 0) }
+    pub(in crate::replica) fn new(timeout: Duration) -> Self {
+        Self { timeout, fetch: None, turns: 0, ready: None, installing: None, saving: None, since: (0, 0) }
     }
 
     // ---- the node's own snapshot ----
@@ -154,7 +154,7 @@ impl LocalSnapshots {
                 }
                 fetch.count = Some(count);
                 fetch.early.insert(place, chunk);
-                fetch.ask_at = now + self.patience;
+                fetch.ask_at = now + self.timeout;
                 fetch.silences = 0;
                 if let Err(why) = fetch.take(effects) {
                     self.fetch = None;
@@ -213,7 +213,7 @@ impl LocalSnapshots {
     pub(in crate::replica) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
         let Some(fetch) = self.fetch.as_mut().filter(|fetch| now >= fetch.ask_at) else { return };
         if fetch.asked == fetch.taken {
-            fetch.ask_at = now + self.patience;
+            fetch.ask_at = now + self.timeout;
             return; // The source has sent all that was requested. The disk of this node is slow.
         }
         fetch.silences += 1;
@@ -245,7 +245,7 @@ impl LocalSnapshots {
             }
         }
         fetch.asked = fetch.asked.max(end);
-        fetch.ask_at = now + self.patience;
+        fetch.ask_at = now + self.timeout;
     }
 }
 

@@ -27,7 +27,7 @@ use crate::types::{Index, LogId, Nanos, NodeId};
 pub(in crate::replica) struct SnapshotSender {
     /// The time for which a fetch counts as active after its last chunk. The peer asks for the log after the image
     /// within that time, too.
-    patience: Duration,
+    timeout: Duration,
     /// The number of chunks that the store is reading for each peer.
     reading: BTreeMap<NodeId, u32>,
     /// The image of which each peer received a chunk last, and the time.
@@ -37,8 +37,8 @@ pub(in crate::replica) struct SnapshotSender {
 }
 
 impl SnapshotSender {
-    pub(in crate::replica) fn new(patience: Duration) -> Self {
-        Self { patience, reading: BTreeMap::new(), served: BTreeMap::new(), former: None }
+    pub(in crate::replica) fn new(timeout: Duration) -> Self {
+        Self { timeout, reading: BTreeMap::new(), served: BTreeMap::new(), former: None }
     }
 
     /// Handles a peer's request for a chunk.
@@ -85,12 +85,12 @@ impl SnapshotSender {
 
     /// Returns true if any peer fetches an image of this node.
     pub(in crate::replica) fn is_busy(&self, now: Nanos) -> bool {
-        self.served.values().any(|(_, at)| now < *at + self.patience)
+        self.served.values().any(|(_, at)| now < *at + self.timeout)
     }
 
     /// Returns true if this peer fetches an image of this node.
     pub(in crate::replica) fn serves(&self, now: Nanos, peer: NodeId) -> bool {
-        self.served.get(&peer).is_some_and(|(_, at)| now < *at + self.patience)
+        self.served.get(&peer).is_some_and(|(_, at)| now < *at + self.timeout)
     }
 
     /// Records that a new snapshot is durable and that the store keeps the previous one. Returns the last entry of the
@@ -126,12 +126,12 @@ impl SnapshotSender {
     pub(in crate::replica) fn next_deadline(&self) -> Nanos {
         let Some(former) = self.former else { return Nanos::NEVER };
         let fetches = self.served.values().filter(|(last, _)| *last == former);
-        fetches.map(|(_, at)| *at + self.patience).max().unwrap_or(Nanos(0))
+        fetches.map(|(_, at)| *at + self.timeout).max().unwrap_or(Nanos(0))
     }
 
     fn forget_stale(&mut self, now: Nanos) {
-        let patience = self.patience;
-        self.served.retain(|_, (_, at)| now < *at + patience);
+        let timeout = self.timeout;
+        self.served.retain(|_, (_, at)| now < *at + timeout);
     }
 }
 

@@ -91,7 +91,7 @@ impl Fleet {
             seed: node,
             cluster: ClusterId(7),
             replace_after: REPLACE_AFTER,
-            is_forgetful: false,
+            is_ephemeral: false,
             compaction: Compaction { entries: 20, bytes: 1 << 30, trailing: 0 },
             speaks: Version(speaks),
         };
@@ -122,8 +122,8 @@ impl Fleet {
             for (at, peer) in [(node, other), (other, node)] {
                 let (peer_id, incarnation) = (NodeId(peer), self.disks[&peer].incarnation);
                 let address = SocketAddr::from(([127, 0, 0, 1], 7400 + u16::try_from(peer).unwrap()));
-                let (name, is_alive, is_forgetful) = (peer, true, false);
-                self.step(at, Input::Member { node: peer_id, address, name, is_alive, is_forgetful });
+                let (name, is_alive, is_ephemeral) = (peer, true, false);
+                self.step(at, Input::Member { node: peer_id, address, name, is_alive, is_ephemeral });
                 self.step(at, Input::LinkUp { node: peer_id, incarnation });
             }
         }

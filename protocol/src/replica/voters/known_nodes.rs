@@ -36,7 +36,7 @@ pub(in crate::replica) struct KnownNodes {
     /// The time after which a voter that does not answer or keep up is given up.
     replace_after: Duration,
     /// True if this node is ephemeral: it loses its data when it restarts.
-    is_forgetful: bool,
+    is_ephemeral: bool,
     members: BTreeMap<NodeId, GossipMember>,
     /// The time at which this node first heard of each member.
     met: BTreeMap<NodeId, Nanos>,
@@ -64,7 +64,7 @@ pub(in crate::replica) struct GossipMember {
     pub(in crate::replica) name: u64,
     pub(in crate::replica) is_alive: bool,
     /// True if the member is ephemeral: it loses its data when it restarts.
-    pub(in crate::replica) is_forgetful: bool,
+    pub(in crate::replica) is_ephemeral: bool,
 }
 
 /// All voters, learners and candidates, as the leader sees them.
@@ -90,7 +90,7 @@ impl KnownNodes {
             node: config.node,
             profile: config.profile,
             replace_after: config.replace_after,
-            is_forgetful: config.is_forgetful,
+            is_ephemeral: config.is_ephemeral,
             members: BTreeMap::new(),
             met: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -210,7 +210,7 @@ impl KnownNodes {
 
     /// Returns the node to which leadership should be transferred before this node loses its vote to `voters`. Returns
     /// a node only once per leadership.
-    pub(in crate::replica) fn heir(
+    pub(in crate::replica) fn transfer_target(
         &mut self,
         now: Nanos,
         consensus: &Consensus,
@@ -219,8 +219,8 @@ impl KnownNodes {
         if std::mem::replace(&mut self.has_offered, true) {
             return None;
         }
-        let is_heir = |follower: &Follower| follower.keeps_up && voters.contains(&follower.node);
-        consensus.followers(now).find(is_heir).map(|follower| follower.node)
+        let is_transfer_target = |follower: &Follower| follower.keeps_up && voters.contains(&follower.node);
+        consensus.followers(now).find(is_transfer_target).map(|follower| follower.node)
     }
 
     /// Returns the seats for operators and the condition that the next step waits for, on the leader. Voters and
@@ -289,9 +289,9 @@ impl KnownNodes {
     /// Returns the ephemeral nodes, or none if one of them is a voter already. If all voters keep their data, a cluster
     /// that is restarted must not depend on ephemeral nodes.
     fn unfit(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let forgetful = self.members.iter().filter(|(_, known)| known.is_forgetful).map(|(&node, _)| node);
-        let forgetful: BTreeSet<NodeId> = forgetful.collect();
-        if self.is_forgetful || !forgetful.is_disjoint(voters) { BTreeSet::new() } else { forgetful }
+        let ephemeral = self.members.iter().filter(|(_, known)| known.is_ephemeral).map(|(&node, _)| node);
+        let ephemeral: BTreeSet<NodeId> = ephemeral.collect();
+        if self.is_ephemeral || !ephemeral.is_disjoint(voters) { BTreeSet::new() } else { ephemeral }
     }
 
     /// Returns the nodes that are given up. They did not answer or keep up for too long, or another node has taken
@@ -307,8 +307,8 @@ impl KnownNodes {
             let is_worth_more = picture.voters.contains(&node) || picture.answering.contains(&node);
             let is_silent = !picture.answering.contains(&node);
             let is_short = !is_worth_more || is_silent && self.has_newcomer(node, since, picture, roster);
-            let patience = if is_short { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
-            if now >= since + patience || self.is_displaced(node, &picture.voters) {
+            let timeout = if is_short { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
+            if now >= since + timeout || self.is_displaced(node, &picture.voters) {
                 lost.insert(node);
             }
         }

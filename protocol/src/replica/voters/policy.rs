@@ -74,8 +74,8 @@ pub(in crate::replica) fn next(view: &View<'_>) -> Next {
     let moves_votes = voters != *view.voters;
     if moves_votes && has_majority(view, view.voters) && has_majority(view, &voters) {
         // If no present voter keeps its seat, there is no transfer target, and the leader leaves last.
-        let has_heir = view.voters.intersection(&voters).any(|node| view.heard.contains(node));
-        let goes = !voters.contains(&view.leader) && has_heir;
+        let has_transfer_target = view.voters.intersection(&voters).any(|node| view.heard.contains(node));
+        let goes = !voters.contains(&view.leader) && has_transfer_target;
         return if goes { Next::HandOver { voters, learners } } else { Next::Change { voters, learners } };
     }
     // The learners may change in the meantime.

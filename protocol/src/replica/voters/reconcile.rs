@@ -38,12 +38,14 @@ impl Replica {
         ) {
             Next::Nothing | Next::Wait(_) => return,
             Next::Change { voters, learners } => (voters, learners),
-            Next::HandOver { voters, learners } => match self.known_nodes.heir(now, &self.consensus, &voters) {
-                Some(to) => return self.on_transfer(now, Some(to), effects),
-                // There is no transfer target, or a transfer has failed before. This node leads until the change that
-                // removes it is committed.
-                None => (voters, learners),
-            },
+            Next::HandOver { voters, learners } => {
+                match self.known_nodes.transfer_target(now, &self.consensus, &voters) {
+                    Some(to) => return self.on_transfer(now, Some(to), effects),
+                    // There is no transfer target, or a transfer has failed before. This node leads until the change that
+                    // removes it is committed.
+                    None => (voters, learners),
+                }
+            }
         };
         effects.note(format!("the voters change to {} with {} learners", named(&voters), learners.len()));
         let target = Target { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };

@@ -42,10 +42,10 @@ impl Replica {
         if self.roll_calls.is_empty() {
             return;
         }
-        let patience = self.profile.election_timeout / 2;
+        let timeout = self.profile.election_timeout / 2;
         let oldest_answer = self.consensus.followers(now).map(|follower| follower.acked).min();
         let is_over =
-            |call: &mut RollCall| now >= call.since + patience || oldest_answer.is_none_or(|acked| acked > call.since);
+            |call: &mut RollCall| now >= call.since + timeout || oldest_answer.is_none_or(|acked| acked > call.since);
         let over: Vec<RollCall> = self.roll_calls.extract_if(.., is_over).collect();
         for RollCall { waiter, mut view, since } in over {
             // The node that asks whether a seat waits for it may be the successor of the node to which the seat was

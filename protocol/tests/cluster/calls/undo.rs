@@ -44,8 +44,8 @@ impl World {
             let undo = Operation::Undo { task, fence, by: Box::new(by) };
             // A handler that has got no answer may add the same record again.
             for _ in 0..self.dice.pick(&[1, 1, 1, 2]) {
-                let (call, work, patience) = self.history.order((at, self.time), undo.clone());
-                self.call(at, call, work, patience);
+                let (call, work, call_timeout) = self.history.order((at, self.time), undo.clone());
+                self.call(at, call, work, call_timeout);
             }
         }
     }

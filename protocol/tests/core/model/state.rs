@@ -150,8 +150,8 @@ impl State {
                 actions.extend((proposals < bounds.proposals).then_some(Action::Propose(at)));
                 actions.extend((losses < bounds.losses).then_some(Action::LoseTouch(at)));
                 actions.extend((usize::from(changes) < bounds.targets.len()).then_some(Action::Change(at)));
-                let heirs = (0..self.nodes.len()).filter(|to| *to != at && transfers < bounds.transfers);
-                actions.extend(heirs.map(|to| Action::Transfer(at, to)));
+                let transfer_targets = (0..self.nodes.len()).filter(|to| *to != at && transfers < bounds.transfers);
+                actions.extend(transfer_targets.map(|to| Action::Transfer(at, to)));
             } else if core.epoch().0 < bounds.epoch && (has_begun || at == 0) && (at as u64) < bounds.campaigners {
                 // At the start all nodes are equal, so it is enough to let the first one campaign first.
                 actions.push(Action::Campaign(at));

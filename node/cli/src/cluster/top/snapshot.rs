@@ -49,7 +49,7 @@ pub(super) struct Snapshot {
 impl Answers {
     /// Asks the cluster.
     pub(super) async fn read(cluster: &Cluster) -> Result<Self, Diagnostic> {
-        let reader = &cluster.clone().stale(true).timeout(PART_PATIENCE);
+        let reader = &cluster.clone().stale(true).timeout(PART_TIMEOUT);
         let page = PageQuery { after: None, limit: Some(1_000) };
         let running = TasksQuery { state: Some("assigned".into()), limit: Some(RUNNING_MAX), ..TasksQuery::default() };
         let (status, members, kinds, limits, running) = tokio::join!(
@@ -107,7 +107,7 @@ fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
 /// Returns the time since the epoch began. Nodes that started later know only a part of it, so this is the longest time
 /// that a node of the epoch tells.
 pub(super) async fn epoch_age(cluster: &Cluster, epoch: u64) -> Option<Duration> {
-    let reader = &cluster.clone().timeout(PART_PATIENCE);
+    let reader = &cluster.clone().timeout(PART_TIMEOUT);
     let nodes = reader.nodes().iter().take(ASKED_MAX);
     let answers = join_all(nodes.map(|node| reader.send_to(node, monitoring::METRICS.at(())))).await;
     let own = format!("tenure_epoch {epoch}");
@@ -132,4 +132,4 @@ pub(super) const RUNNING_MAX: u32 = 300;
 const ASKED_MAX: usize = 16;
 
 /// Time limit for each part of the view but the status.
-const PART_PATIENCE: Duration = Duration::from_secs(2);
+const PART_TIMEOUT: Duration = Duration::from_secs(2);

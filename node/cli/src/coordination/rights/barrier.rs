@@ -26,13 +26,13 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let session = HeldSession::open(&cluster, None, "barrier").await?;
     let claim = NewClaim { parties: Some(args.parties), value: myself(), ..NewClaim::default() };
-    let patience = frame.timeout.unwrap_or(FOREVER);
+    let wait = frame.timeout.unwrap_or(FOREVER);
     let passed = granted(
         &cluster,
         &session,
         &RightId::new(RightKind::Barrier, args.name.as_str()),
         claim,
-        Instant::now() + patience.min(FOREVER),
+        Instant::now() + wait.min(FOREVER),
     )
     .await;
     session.close().await;

@@ -94,7 +94,7 @@ pub(super) async fn run_under(
     // claim again or to give up.
     while let Some(error) = granted.as_ref().err().filter(|error| error.maybe_applied).cloned() {
         session.close().await;
-        if Instant::now() >= end + cluster.patience() {
+        if Instant::now() >= end + cluster.call_timeout() {
             return Err(error.maybe_applied(false));
         }
         session = under.open(&cluster, &label).await?.0;

@@ -128,7 +128,7 @@ impl ZooKeeper {
     async fn frame(&mut self) -> Result<Bytes, Diagnostic> {
         let Self { address, stream, received, unsent, session, .. } = self;
         let mut silence = Duration::ZERO;
-        while silence < PATIENCE {
+        while silence < TIMEOUT {
             match wire::take_frame(received, REPLY_MAX).map_err(|error| broken(address, error))? {
                 Some(frame) if frame.starts_with(&PING_XID.to_be_bytes()) => continue,
                 Some(frame) => return Ok(frame),
@@ -156,14 +156,14 @@ pub fn create(path: String, data: Option<Bytes>) -> Create {
 }
 
 async fn in_time<T>(address: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T, Diagnostic> {
-    match tokio::time::timeout(PATIENCE, work).await {
+    match tokio::time::timeout(TIMEOUT, work).await {
         Ok(result) => result.map_err(|error| broken(address, error)),
         Err(_) => Err(silent(address)),
     }
 }
 
 fn silent(address: &str) -> Diagnostic {
-    broken(address, format!("no answer within {} s", PATIENCE.as_secs()))
+    broken(address, format!("no answer within {} s", TIMEOUT.as_secs()))
 }
 
 fn broken(address: &str, why: impl std::fmt::Display) -> Diagnostic {
@@ -172,7 +172,7 @@ fn broken(address: &str, why: impl std::fmt::Display) -> Diagnostic {
     ))
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The greatest size of a reply, in bytes: the names of some million children.
 const REPLY_MAX: usize = 256 * 1024 * 1024;
@@ -217,7 +217,7 @@ mod tests {
             stream
         };
         let client = async {
-            let mut client = ZooKeeper::open(&address, PATIENCE).await.unwrap();
+            let mut client = ZooKeeper::open(&address, TIMEOUT).await.unwrap();
             client.call(&Request::Delete { path: "/a".into(), version: -1 }).await.unwrap()
         };
         assert!(tokio::join!(server, client).1.is_ok());

@@ -120,13 +120,13 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return Err(error);
     }
     let output = frame.output.clone();
-    let cluster = asked.clone().timeout(PATIENCE).patient().noting(move |note| output.note(note));
+    let cluster = asked.clone().timeout(TIMEOUT).patient().noting(move |note| output.note(note));
     let source = lines::open(args.input.as_deref())?;
     let folder = folder(args.folder.as_deref())?;
     let window = args.jobs.map_or(WINDOW, |jobs| usize::try_from(jobs.get()).unwrap_or(usize::MAX).min(WINDOW_MAX));
     let (watched, progress) = (asked.clone(), RefCell::new(None));
     let submitter = Submitter {
-        presence: Presence::new(asked, "map", PATIENCE),
+        presence: Presence::new(asked, "map", TIMEOUT),
         cluster: cluster.clone(),
         template: Template::new(args.command),
         folder: Word(folder.into()),
@@ -225,7 +225,7 @@ enum End {
 /// Cancels all tasks, because their results are no longer wanted. A second signal ends the program at once.
 async fn stop(submit: impl FusedFuture, waiter: &Waiter<'_>, output: &Output, is_told: bool) {
     let cancel = async {
-        let is_known = submit.is_terminated() || tokio::time::timeout(RECORD_PATIENCE, submit).await.is_ok();
+        let is_known = submit.is_terminated() || tokio::time::timeout(RECORD_TIMEOUT, submit).await.is_ok();
         let (ended, left) = waiter.cancel_all().await;
         (ended, left, is_known)
     };
@@ -402,10 +402,10 @@ const QUIET: Duration = Duration::from_secs(2);
 const NOTES_EVERY: Duration = Duration::from_secs(10);
 
 /// Time without a quorum after which a run gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time that an interrupted run waits for the answer to its last submission.
-const RECORD_PATIENCE: Duration = Duration::from_secs(5);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Default number of tasks in flight: enough for any number of slots, and cheap to wait for.
 const WINDOW: usize = 256;

@@ -213,7 +213,7 @@ impl Waiter<'_> {
             }
         };
         // A user who interrupts the run does not want to wait.
-        let _ = tokio::time::timeout(CANCEL_PATIENCE, all).await;
+        let _ = tokio::time::timeout(CANCEL_TIMEOUT, all).await;
         (cancelled, count - cancelled)
     }
 
@@ -264,7 +264,7 @@ const FRAME_BYTES: usize = 128;
 
 const CANCELS_AT_ONCE: usize = 32;
 
-const CANCEL_PATIENCE: Duration = Duration::from_secs(5);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,7 @@ use sdk::remote::ClientSettings;
 
 use super::super::figure::{Figure, median_and_max};
 use super::super::rig::{self, CLUSTER, Rig};
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// `tenure hold CLUSTER LINK,LINK… --lock NAME --ttl MS`: the process that is killed or frozen.
 #[derive(Debug, clap::Args)]
@@ -135,7 +135,7 @@ async fn to_the_end_of_the_session(rig: &Rig) -> Result<Duration, Diagnostic> {
     let begin = Instant::now();
     holder.signal(Signal::SIGKILL)?;
     while rig.client.sessions(before, 1).await?.iter().any(|view| view.id == session) {
-        if begin.elapsed() > PATIENCE {
+        if begin.elapsed() > TIMEOUT {
             return Err(Diagnostic::new(Code::Deadline, "the session of a killed process did not end in time"));
         }
     }
@@ -145,7 +145,7 @@ async fn to_the_end_of_the_session(rig: &Rig) -> Result<Duration, Diagnostic> {
 async fn to_the_next_holder(rig: &Rig, signal: Signal, ttl: Duration) -> Result<Duration, Diagnostic> {
     let (holder, _) = Running::start(rig, LOCK, ttl).await?;
     let client = rig.client.clone();
-    let next = tokio::spawn(async move { client.lock(LOCK).wait(PATIENCE).await });
+    let next = tokio::spawn(async move { client.lock(LOCK).wait(TIMEOUT).await });
     tokio::time::sleep(SETTLED).await;
     let begin = Instant::now();
     holder.signal(signal)?;

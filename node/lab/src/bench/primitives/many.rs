@@ -41,8 +41,8 @@ pub(super) async fn measure(length: Duration, output: &Output) -> Result<Vec<Fig
 /// at the node.
 async fn watches(rig: &Rig, nodes: &Nodes, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut clients: Vec<Client> = Vec::new();
-    for place in 0..rig.own()?.len() {
-        clients.push(rig.client_of(place).await?);
+    for index in 0..rig.own()?.len() {
+        clients.push(rig.client_of(index).await?);
     }
     let before = nodes.resident();
     let begun = stream::iter(0..MANY).map(|number| {
@@ -70,7 +70,7 @@ struct Nodes(Vec<u32>);
 impl Nodes {
     fn of(rig: &Rig) -> Result<Self, Diagnostic> {
         let processes = rig.own()?;
-        Ok(Self((0..processes.len()).filter_map(|place| processes.pid(place)).collect()))
+        Ok(Self((0..processes.len()).filter_map(|index| processes.pid(index)).collect()))
     }
 
     fn resident(&self) -> Vec<f64> {

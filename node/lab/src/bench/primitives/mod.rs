@@ -44,8 +44,8 @@ async fn transactions(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagno
     let mut figures = Vec::new();
     for width in [1, 128] {
         let name = format!("txn_{width}");
-        let once = async |place: usize| {
-            let key = |part: &str| format!("bench/{place}/{part}");
+        let once = async |index: usize| {
+            let key = |part: &str| format!("bench/{index}/{part}");
             let transaction = rig.client.kv().txn().when(rev_of(key("barred")).is_absent());
             transaction.then(put(key("one"), VALUE)).then(put(key("two"), VALUE)).await.map(drop)
         };
@@ -95,7 +95,7 @@ async fn write_and_wait(
     while is_first || begin.elapsed() < length {
         let at = Instant::now();
         writer.kv().put(WATCHED, VALUE).await?;
-        let arrival = tokio::time::timeout(PATIENCE, arrivals.recv()).await;
+        let arrival = tokio::time::timeout(TIMEOUT, arrivals.recv()).await;
         let late = || Diagnostic::new(Code::Deadline, "a watch did not report a write in time");
         let arrival = arrival.ok().flatten().ok_or_else(late)??;
         if !is_first {
@@ -108,7 +108,7 @@ async fn write_and_wait(
 
 const WATCHED: &str = "bench/watched";
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The size of a small record.
 const VALUE: &[u8] = &[b'v'; 256];

@@ -41,10 +41,10 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
         requests(servers, WARMING).await?;
     }
     for round in 0..rounds as usize {
-        for place in [round % 2, 1 - round % 2] {
-            let (servers, rows) = &mut both[place];
+        for index in [round % 2, 1 - round % 2] {
+            let (servers, rows) = &mut both[index];
             rows.extend(requests(servers, length).await?);
-            output.note(format!("zookeeper.{} {}/{rounds}", SYSTEMS[place], round + 1));
+            output.note(format!("zookeeper.{} {}/{rounds}", SYSTEMS[index], round + 1));
         }
     }
     // These come last, because a JVM that was restarted is slow again.
@@ -74,8 +74,8 @@ async fn requests(servers: &mut Servers, length: Duration) -> Result<Rows, Diagn
 /// Returns the medians of each row for both systems, and their ratio.
 fn compare(both: &[Rows; 2]) -> Vec<Figure> {
     let mut figures: Vec<Figure> = Vec::new();
-    for (place, (name, unit, _)) in both[0].iter().enumerate() {
-        if both[0][..place].iter().any(|(earlier, ..)| earlier == name) {
+    for (index, (name, unit, _)) in both[0].iter().enumerate() {
+        if both[0][..index].iter().any(|(earlier, ..)| earlier == name) {
             continue;
         }
         let of = |rows: &Rows| median(rows.iter().filter(|row| row.0 == *name).map(|row| row.2).collect());
@@ -106,6 +106,6 @@ mod tests {
         };
         let figures = compare(&[rows([1.0, 2.0, 9.0], 10.0), rows([6.0, 6.0, 6.0], 20.0)]);
         assert_eq!(figures.iter().map(|figure| figure.value).collect::<Vec<_>>(), [2.0, 6.0, 3.0, 10.0, 20.0, 0.5]);
-        assert_eq!([2, 5].map(|place| figures[place].pass()), [Some(true), Some(false)]);
+        assert_eq!([2, 5].map(|index| figures[index].pass()), [Some(true), Some(false)]);
     }
 }

@@ -23,9 +23,9 @@ impl Ensemble {
     pub(super) fn start() -> Result<Self, Diagnostic> {
         let (ports, folder) = (reserve_ports(9).map_err(failed)?, tempfile::tempdir().map_err(failed)?);
         let mut ensemble = Self { servers: [None, None, None], ports, folder };
-        for place in 0..3 {
-            ensemble.configure(place).map_err(failed)?;
-            ensemble.restart(place)?;
+        for index in 0..3 {
+            ensemble.configure(index).map_err(failed)?;
+            ensemble.restart(index)?;
         }
         Ok(ensemble)
     }
@@ -37,9 +37,9 @@ impl Ensemble {
 
     /// Fails if a server has ended by itself.
     pub(super) fn check(&mut self) -> Result<(), Diagnostic> {
-        for (place, server) in self.servers.iter_mut().enumerate() {
+        for (index, server) in self.servers.iter_mut().enumerate() {
             if let Some(Ok(Some(status))) = server.as_mut().map(Child::try_wait) {
-                let log = fs::read_to_string(self.folder.path().join(format!("{place}/log"))).unwrap_or_default();
+                let log = fs::read_to_string(self.folder.path().join(format!("{index}/log"))).unwrap_or_default();
                 let error = failed(io::Error::other(format!("a server ended with {status}")));
                 return Err(log.lines().rev().take(3).fold(error, Diagnostic::cause));
             }
@@ -47,27 +47,27 @@ impl Ensemble {
         Ok(())
     }
 
-    pub(super) fn kill(&mut self, place: usize) {
-        if let Some(mut server) = self.servers[place].take() {
+    pub(super) fn kill(&mut self, index: usize) {
+        if let Some(mut server) = self.servers[index].take() {
             // Both fail only if the process has ended already.
             let _ = server.kill().and_then(|()| server.wait());
         }
     }
 
-    pub(super) fn restart(&mut self, place: usize) -> Result<(), Diagnostic> {
-        self.servers[place] = Some(spawn(&self.folder.path().join(place.to_string())).map_err(failed)?);
+    pub(super) fn restart(&mut self, index: usize) -> Result<(), Diagnostic> {
+        self.servers[index] = Some(spawn(&self.folder.path().join(index.to_string())).map_err(failed)?);
         Ok(())
     }
 
-    fn configure(&self, place: usize) -> io::Result<()> {
-        let folder = self.folder.path().join(place.to_string());
+    fn configure(&self, index: usize) -> io::Result<()> {
+        let folder = self.folder.path().join(index.to_string());
         fs::create_dir(&folder)?;
-        fs::write(folder.join("myid"), (place + 1).to_string())?;
+        fs::write(folder.join("myid"), (index + 1).to_string())?;
         let line = |(number, ports): (u8, &[ReservedPort])| {
             format!("server.{number}={}:{}\n", ports[1].address, ports[2].address.port())
         };
         let servers: String = (1..).zip(self.ports.chunks(3)).map(line).collect();
-        let own = self.ports[3 * place].address;
+        let own = self.ports[3 * index].address;
         let (ip, port, data) = (own.ip(), own.port(), folder.display());
         fs::write(
             folder.join("zoo.cfg"),
@@ -78,7 +78,7 @@ impl Ensemble {
 
 impl Drop for Ensemble {
     fn drop(&mut self) {
-        (0..3).for_each(|place| self.kill(place));
+        (0..3).for_each(|index| self.kill(index));
     }
 }
 

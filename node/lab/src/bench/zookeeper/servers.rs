@@ -27,7 +27,7 @@ pub(super) struct Roles {
 impl Servers {
     pub(super) async fn tenure() -> Result<Self, Diagnostic> {
         let zookeeper = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-        Ok(Self::Tenure(Processes::start(Settings { zookeeper, ..Settings::new("bench", 3)? }, PATIENCE).await?))
+        Ok(Self::Tenure(Processes::start(Settings { zookeeper, ..Settings::new("bench", 3)? }, TIMEOUT).await?))
     }
 
     pub(super) fn reference() -> Result<Self, Diagnostic> {
@@ -41,11 +41,11 @@ impl Servers {
             Self::Reference(ensemble) => ensemble.addresses(),
         };
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < TIMEOUT {
             let (mut leader, mut followers) = (None, Vec::new());
-            for (place, address) in addresses.iter().enumerate() {
+            for (index, address) in addresses.iter().enumerate() {
                 match tokio::time::timeout(LOOK_MAX, summary(*address)).await {
-                    Ok(Ok(text)) if text.contains("Mode: leader") => leader = Some((place, address.to_string())),
+                    Ok(Ok(text)) if text.contains("Mode: leader") => leader = Some((index, address.to_string())),
                     Ok(Ok(text)) if text.contains("Mode: follower") => followers.push(address.to_string()),
                     _ => {}
                 }
@@ -58,20 +58,20 @@ impl Servers {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Err(Diagnostic::new(Code::NoQuorum, format!("{addresses:?} have no leader after {} s", PATIENCE.as_secs())))
+        Err(Diagnostic::new(Code::NoQuorum, format!("{addresses:?} have no leader after {} s", TIMEOUT.as_secs())))
     }
 
-    pub(super) fn kill(&mut self, place: usize) {
+    pub(super) fn kill(&mut self, index: usize) {
         match self {
-            Self::Tenure(processes) => processes.kill(place),
-            Self::Reference(ensemble) => ensemble.kill(place),
+            Self::Tenure(processes) => processes.kill(index),
+            Self::Reference(ensemble) => ensemble.kill(index),
         }
     }
 
-    pub(super) fn restart(&mut self, place: usize) -> Result<(), Diagnostic> {
+    pub(super) fn restart(&mut self, index: usize) -> Result<(), Diagnostic> {
         match self {
-            Self::Tenure(processes) => Ok(processes.restart(place)?),
-            Self::Reference(ensemble) => ensemble.restart(place),
+            Self::Tenure(processes) => Ok(processes.restart(index)?),
+            Self::Reference(ensemble) => ensemble.restart(index),
         }
     }
 }
@@ -83,6 +83,6 @@ async fn summary(address: SocketAddr) -> std::io::Result<String> {
     stream.take(4096).read_to_string(&mut text).await.map(|_| text)
 }
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOOK_MAX: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use sdk::handler::exec::Exec;
 
 use super::journal::{BEGINS, ENDS, LOCKS, Line, SCRIPT, UNDER_LOCK, UNLOCKS};
 use super::{Story, Way, counted, failed};
-use crate::demo::job::{self, PATIENCE};
+use crate::demo::job::{self, TIMEOUT};
 use crate::demo::screen::Screen;
 use crate::processes::Processes;
 
@@ -30,7 +30,7 @@ pub(super) struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     pub(super) fn new(processes: &'a mut Processes, output: &'a Output, is_shown: bool) -> Self {
-        let cluster = Cluster::new(processes.https()).timeout(PATIENCE).patient();
+        let cluster = Cluster::new(processes.https()).timeout(TIMEOUT).patient();
         Self { processes, cluster, screen: Screen::new(output, is_shown), shown: 0 }
     }
 
@@ -116,22 +116,22 @@ impl<'a> Stage<'a> {
     /// Waits until this attempt of a task is granted, and returns the index of its worker.
     async fn granted(&self, task: &str, number: usize) -> Result<usize, Diagnostic> {
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < TIMEOUT {
             if let Some(label) = self.workers(task).await?.get(number - 1) {
                 self.screen.event(Paint::Odd, "→", &format!("attempt {task}#{number} is assigned to {label}"));
-                let place = (0..self.processes.len()).find(|place| self.processes.label(*place) == label);
-                return place.ok_or_else(|| failed(format!("{label} is not a node of this cluster")));
+                let index = (0..self.processes.len()).find(|index| self.processes.label(*index) == label);
+                return index.ok_or_else(|| failed(format!("{label} is not a node of this cluster")));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Err(failed(format!("{task}#{number} was not granted within {} s", PATIENCE.as_secs())))
+        Err(failed(format!("{task}#{number} was not granted within {} s", TIMEOUT.as_secs())))
     }
 
     /// Waits until the journal shows that an attempt has reached this point. Prints the new lines of the journal.
     async fn until(&mut self, task: &str, number: usize, what: &str, way: &Way) -> Result<(), Diagnostic> {
         let begin = Instant::now();
         let attempt = format!("{task}#{number}");
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < TIMEOUT {
             let journal = self.journal(way);
             for line in &journal[self.shown..] {
                 self.screen.event(Paint::Dim, "·", &line.words());
@@ -143,7 +143,7 @@ impl<'a> Stage<'a> {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         let view = self.cluster.fetch(task::GET.document().at(task)).await?;
-        let seconds = PATIENCE.as_secs();
+        let seconds = TIMEOUT.as_secs();
         Err(failed(format!("{attempt} did not reach the step `{what}` within {seconds} s: {}", view.json)))
     }
 
@@ -158,46 +158,50 @@ impl<'a> Stage<'a> {
     }
 
     /// Makes another node the master, if this one is.
-    async fn spare_master(&self, place: usize) -> Result<(), Diagnostic> {
-        let status = self.processes.status(place).await;
+    async fn spare_master(&self, index: usize) -> Result<(), Diagnostic> {
+        let status = self.processes.status(index).await;
         if status.is_none_or(|status| status.role != Role::Leader) {
             return Ok(());
         }
-        let heir = self.processes.label((place + 1) % self.processes.len());
-        let target = TransferTarget { to: Some(heir.to_owned()) };
-        let request = roster::TRANSFER.request((), &target).waits(PATIENCE);
+        let transfer_target = self.processes.label((index + 1) % self.processes.len());
+        let target = TransferTarget { to: Some(transfer_target.to_owned()) };
+        let request = roster::TRANSFER.request((), &target).waits(TIMEOUT);
         Cluster::new(self.processes.https()).send(request).await?;
-        self.screen.event(Paint::Dim, "★", &format!("{heir} becomes master first, so that only a worker is frozen"));
+        self.screen.event(
+            Paint::Dim,
+            "★",
+            &format!("{transfer_target} becomes master first, so that only a worker is frozen"),
+        );
         Ok(())
     }
 
-    fn freeze(&mut self, place: usize, when: &str) {
-        let words = format!("{} is frozen {when} — on purpose", self.processes.label(place));
+    fn freeze(&mut self, index: usize, when: &str) {
+        let words = format!("{} is frozen {when} — on purpose", self.processes.label(index));
         self.screen.event(Paint::Bad, "✕", &words);
-        self.processes.pause(place);
-        let others = (0..self.processes.len()).filter(|other| *other != place);
+        self.processes.pause(index);
+        let others = (0..self.processes.len()).filter(|other| *other != index);
         let others: Vec<String> = others.map(|other| self.processes.http(other).to_string()).collect();
-        self.cluster = Cluster::new(others).timeout(PATIENCE).patient();
+        self.cluster = Cluster::new(others).timeout(TIMEOUT).patient();
     }
 
     /// Waits until the cluster no longer counts a frozen node as a worker.
-    async fn taken_for_dead(&self, place: usize) -> Result<(), Diagnostic> {
+    async fn taken_for_dead(&self, index: usize) -> Result<(), Diagnostic> {
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < TIMEOUT {
             let answer = self.cluster.fetch(status::MEMBERS.at(())).await?;
-            let works = |member: &Member| member.label == self.processes.label(place) && member.session.is_some();
+            let works = |member: &Member| member.label == self.processes.label(index) && member.session.is_some();
             if !answer.members.iter().any(works) {
                 return Ok(());
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Err(failed(format!("{} is still a worker after {} s", self.processes.label(place), PATIENCE.as_secs())))
+        Err(failed(format!("{} is still a worker after {} s", self.processes.label(index), TIMEOUT.as_secs())))
     }
 
-    async fn wake(&mut self, place: usize) -> Result<(), Diagnostic> {
-        self.processes.resume(place);
-        self.processes.ready(PATIENCE).await?;
-        self.cluster = Cluster::new(self.processes.https()).timeout(PATIENCE).patient();
+    async fn wake(&mut self, index: usize) -> Result<(), Diagnostic> {
+        self.processes.resume(index);
+        self.processes.ready(TIMEOUT).await?;
+        self.cluster = Cluster::new(self.processes.https()).timeout(TIMEOUT).patient();
         Ok(())
     }
 

@@ -188,7 +188,7 @@ pub(super) async fn attend(
     (mut command, name, janitor): (Command, &str, Option<Arc<Janitor>>),
     input: Vec<u8>,
     log: &AttemptLog,
-    patience: Duration,
+    timeout: Duration,
     stopped: oneshot::Receiver<Duration>,
 ) -> Result<(Report, Cause), TaskError> {
     let child = command.spawn().map_err(|error| TaskError::retry(format!("cannot start `{name}`: {error}")))?;
@@ -197,7 +197,7 @@ pub(super) async fn attend(
         tokio::select! {
             // If the sender was dropped, there is no grace.
             grace = stopped => (Cause::Stopped, grace.unwrap_or_default()),
-            () = tokio::time::sleep(patience) => (Cause::TimedOut(patience), LAST_WORDS / 2),
+            () = tokio::time::sleep(timeout) => (Cause::TimedOut(timeout), LAST_WORDS / 2),
         }
     };
     group.work(input, log, stop).await

@@ -162,13 +162,13 @@ impl ExecHandler {
         log: AttemptLog,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<Report, TaskError> {
-        let patience = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
+        let timeout = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
         let (sender, mut receiver) = oneshot::channel();
         let (stopping, stopped) = oneshot::channel();
         let name = order.command[0].0.to_string_lossy().into_owned();
         let (folder, janitor) = (order.folder.clone(), self.janitor());
         let work = self.thread.spawn(async move {
-            let ended = attend((command, &name, janitor), stdin, &log, patience, stopped).await;
+            let ended = attend((command, &name, janitor), stdin, &log, timeout, stopped).await;
             let _ = sender.send(ended.map_err(|error| folder.as_ref().and_then(unusable).unwrap_or(error)));
         });
         // If this future is dropped, the work on the thread is aborted, and the group is killed.

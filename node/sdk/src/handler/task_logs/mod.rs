@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * A slow or full disk fails no attempt and delays none for longer than `PATIENCE` at a time. The output that could
+//! * A slow or full disk fails no attempt and delays none for longer than `TIMEOUT` at a time. The output that could
 //!   not be stored is replaced by a line with its length.
 //! * Output that waits for the disk is limited to `WAITING_MAX` for the whole node.
 //! * When an attempt is reported to have ended, all of its output can be read.
@@ -215,14 +215,14 @@ impl State {
 }
 
 impl AttemptLog {
-    /// Stores output. Waits for a slow disk, at most for `PATIENCE`.
+    /// Stores output. Waits for a slow disk, at most for `TIMEOUT`.
     pub(crate) async fn write(&self, bytes: &[u8]) {
         let Some((logs, source)) = &self.0 else { return };
         for chunk in bytes.chunks(CHUNK_MAX) {
             let room = match logs.room(chunk) {
                 None if !source.is_slow.load(Ordering::Relaxed) => {
                     let room = Arc::clone(&logs.store.room).acquire_many_owned(cost(chunk));
-                    tokio::time::timeout(PATIENCE, room).await.ok().and_then(Result::ok)
+                    tokio::time::timeout(TIMEOUT, room).await.ok().and_then(Result::ok)
                 }
                 room => room,
             };
@@ -308,7 +308,7 @@ const PART_MAX: usize = 256 << 10;
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Time for which a command waits until the disk takes its output.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {

@@ -62,7 +62,7 @@ pub struct AttemptSpan(Option<(TaskId, Context)>);
 impl AttemptSpan {
     /// Reads the label of the task, because a grant does not contain it, and begins the span.
     pub async fn begin(client: &Client, run: &Run) -> Self {
-        let (grant, client) = (&run.grant, client.clone().timeout(LABEL_PATIENCE));
+        let (grant, client) = (&run.grant, client.clone().timeout(LABEL_TIMEOUT));
         let id = grant.attempt.task;
         let described = match client.require(Version::V3).await {
             Ok(()) => client.describe(&[id]).await.ok().and_then(|mut found| found.pop()?),
@@ -108,7 +108,7 @@ impl AttemptSpan {
 
 /// Ends the span of a result when its task has ended.
 async fn until_recorded(client: Client, id: TaskId, context: Context) {
-    let view = client.wait(id, RESULT_PATIENCE).await;
+    let view = client.wait(id, RESULT_TIMEOUT).await;
     if !view.is_ok_and(|view| matches!(view.state, TaskState::Done { .. })) {
         context.span().set_status(Status::error("the task is not known to be done"));
     }
@@ -152,7 +152,7 @@ fn number(name: &'static str, value: u64) -> KeyValue {
 }
 
 /// The longest time for which an attempt waits for its label.
-const LABEL_PATIENCE: Duration = Duration::from_secs(2);
+const LABEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest span of a result. It outlasts a failover.
-const RESULT_PATIENCE: Duration = Duration::from_secs(30);
+const RESULT_TIMEOUT: Duration = Duration::from_secs(30);

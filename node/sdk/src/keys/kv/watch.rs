@@ -270,7 +270,7 @@ impl Watcher {
 
     /// Waits for the changes after the last reported revision.
     async fn ask(&mut self) -> Result<(), Error> {
-        match self.client.changes(&self.prefix, self.after, PATIENCE).await {
+        match self.client.changes(&self.prefix, self.after, TIMEOUT).await {
             Ok(Changes { changes, next }) => {
                 self.after = next;
                 let has_told = !changes.is_empty();
@@ -318,7 +318,7 @@ async fn newest(client: &Client) -> Result<Revision, Error> {
 const END: &str = "";
 
 /// Time limit of one query. It is longer than the time after which a node answers without a change.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Pause before a failed query is repeated.
 const PAUSE: Duration = Duration::from_millis(100);

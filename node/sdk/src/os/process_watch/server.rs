@@ -148,7 +148,7 @@ async fn testify(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) 
         return;
     }
     tracing::info!(process, sessions = sessions.len(), "a client process has ended");
-    let client = &client.clone().timeout(PATIENCE);
+    let client = &client.clone().timeout(TIMEOUT);
     let sessions: Vec<SessionId> = sessions.iter().copied().collect();
     for some in sessions.chunks(AT_ONCE) {
         let ends = some.iter().map(|&session| async move {
@@ -282,7 +282,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const LINGER: Duration = Duration::from_secs(10);
 
 /// Time limit for a request to end a session.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Number of sessions that are ended at the same time.
 const AT_ONCE: usize = 64;

@@ -19,7 +19,7 @@ pub(super) async fn read(client: &Client, key: &str, present: &Value) -> Result<
     let mut after = Revision(0);
     // No query waits, because the write of the present value is still ahead, or the node reports that it has dropped it.
     while after < present.modified {
-        match client.changes(key, after, client.patience()).await {
+        match client.changes(key, after, client.call_timeout()).await {
             Ok(page) => {
                 let own =
                     page.changes.iter().filter(|change| &*change.key == key && change.revision < present.modified);

@@ -116,10 +116,11 @@ impl Bench {
                 }
                 Next::HandOver { .. } => {
                     self.steps.push("hand over".into());
-                    let is_heir =
+                    let is_transfer_target =
                         |node: &&NodeId| self.here.contains(node) && !self.state.roster().excluded.contains(node);
-                    let heir = self.voters.iter().find(|node| is_heir(node) && !self.lost.contains(node));
-                    self.leader = *heir.expect("somebody stays");
+                    let transfer_target =
+                        self.voters.iter().find(|node| is_transfer_target(node) && !self.lost.contains(node));
+                    self.leader = *transfer_target.expect("somebody stays");
                 }
                 _ if !self.meanwhile.is_empty() => self.ask_what_waits(),
                 last => return (self.steps.clone(), last),

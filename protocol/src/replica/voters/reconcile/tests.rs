@@ -22,7 +22,7 @@ struct Town {
     /// Nodes whose disks do not answer.
     stuck: BTreeSet<u64>,
     /// Ephemeral nodes, which lose their data when they restart.
-    forgetful: BTreeSet<u64>,
+    ephemeral: BTreeSet<u64>,
     /// Names of nodes that differ from their numbers.
     names: BTreeMap<u64, u64>,
     wires: VecDeque<(u64, u64, Body)>,
@@ -40,13 +40,13 @@ impl Town {
     }
 
     /// Does the same with some ephemeral nodes.
-    fn with(count: u64, forgetful: &[u64]) -> Self {
+    fn with(count: u64, ephemeral: &[u64]) -> Self {
         let mut town = Self {
             now: Nanos(1),
             nodes: BTreeMap::new(),
             dead: BTreeSet::new(),
             stuck: BTreeSet::new(),
-            forgetful: forgetful.iter().copied().collect(),
+            ephemeral: ephemeral.iter().copied().collect(),
             names: BTreeMap::new(),
             wires: VecDeque::new(),
             responses: Vec::new(),
@@ -80,7 +80,7 @@ impl Town {
             seed: node,
             cluster: ClusterId(u128::from(node)),
             replace_after: Duration::from_secs(20),
-            is_forgetful: self.forgetful.contains(&node),
+            is_ephemeral: self.ephemeral.contains(&node),
             compaction: Compaction::default(),
             speaks: Version::NEWEST,
         };
@@ -89,14 +89,14 @@ impl Town {
         let address = SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap()));
         for other in self.living().into_iter().filter(|other| *other != node) {
             let there = SocketAddr::from(([127, 0, 0, 1], u16::try_from(7400 + other).unwrap()));
-            let forgets = |node| self.forgetful.contains(&node);
+            let forgets = |node| self.ephemeral.contains(&node);
             let (is_here, is_there) = (forgets(node), forgets(other));
-            let member = |node, address, is_forgetful| Input::Member {
+            let member = |node, address, is_ephemeral| Input::Member {
                 node: NodeId(node),
                 address,
                 name: self.names.get(&node).copied().unwrap_or(node),
                 is_alive: true,
-                is_forgetful,
+                is_ephemeral,
             };
             let (newcomer, old) = (member(node, address, is_here), member(other, there, is_there));
             self.step(other, newcomer);
@@ -329,13 +329,13 @@ fn f27_a_voter_whose_disk_hangs_is_replaced_like_a_silent_one() {
 
 #[test]
 fn d4_a_node_that_forgets_takes_a_seat_by_itself_only_among_its_like() {
-    for (forgetful, is_called) in [(&[4][..], false), (&[1, 2, 3, 4], true), (&[3, 4], true)] {
-        let mut town = Town::with(3, forgetful);
+    for (ephemeral, is_called) in [(&[4][..], false), (&[1, 2, 3, 4], true), (&[3, 4], true)] {
+        let mut town = Town::with(3, ephemeral);
         town.start(4, 7404, vec!["host1:7400".into()]);
         let victim = if town.leader() == 3 { 2 } else { 3 };
         town.kill(victim);
         town.run(Duration::from_secs(30));
-        assert_eq!(town.voters().contains(&4), is_called, "{forgetful:?}");
+        assert_eq!(town.voters().contains(&4), is_called, "{ephemeral:?}");
     }
 }
 
@@ -415,7 +415,7 @@ fn f27_a_voter_that_moved_to_the_address_of_another_does_not_cost_that_one_its_s
     let (late, moved) = (others.next().unwrap(), others.next().unwrap());
     town.kill(late);
     let address = SocketAddr::from(([127, 0, 0, 1], u16::try_from(7400 + late).unwrap()));
-    let member = Input::Member { node: NodeId(moved), address, name: moved, is_alive: true, is_forgetful: false };
+    let member = Input::Member { node: NodeId(moved), address, name: moved, is_alive: true, is_ephemeral: false };
     town.step(leader, member);
     town.run(Duration::from_secs(5));
     assert_eq!(town.voters(), [1, 2, 3]);

@@ -42,7 +42,7 @@ impl Bench {
             seed: 1,
             cluster: ClusterId(7),
             replace_after: REPLACE_AFTER,
-            is_forgetful: false,
+            is_ephemeral: false,
             speaks: Version::NEWEST,
             compaction: Compaction { entries: 5, bytes: 1 << 30, trailing: 1 },
         };
@@ -236,7 +236,7 @@ impl Bench {
     }
 
     /// Returns the nodes that were told to start an election since the last call.
-    pub(super) fn heirs(&mut self) -> Vec<NodeId> {
+    pub(super) fn transfer_targets(&mut self) -> Vec<NodeId> {
         let is_order = |body: &Body| matches!(body, Body::Consensus(consensus::Message::TimeoutNow { .. }));
         std::mem::take(&mut self.sent).into_iter().filter(|(_, body)| is_order(body)).map(|(to, _)| to).collect()
     }

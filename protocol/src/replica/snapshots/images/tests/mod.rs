@@ -161,12 +161,12 @@ fn a_master_that_is_to_hand_over_stops_first_and_goes_on_if_that_fails() {
     assert_eq!(bench.masters(), ["begin"]);
     bench.transfer(NodeId(2));
     assert_eq!(
-        (bench.masters(), bench.heirs()),
+        (bench.masters(), bench.transfer_targets()),
         (vec!["surrender"], vec![]),
         "nothing is sent before the master has stopped"
     );
     bench.surrendered();
-    assert_eq!(bench.heirs(), [NodeId(2)]);
+    assert_eq!(bench.transfer_targets(), [NodeId(2)]);
     // The transfer target does nothing, and all nodes answer. So the transfer is given up after an election timeout.
     for _ in 0..12 {
         bench.pass(Duration::from_millis(50));

@@ -7,20 +7,20 @@ use crate::types::{ClusterTime, TaskId};
 
 /// Numbers of the whole state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StateFigures {
+pub struct StateStats {
     /// The numbers of tasks, keys, rights and sessions.
     pub summary: Summary,
     /// Cancelled tasks whose records still exist. [`Summary::failed`] includes them.
     pub cancelled: u64,
     /// The sizes of the backlog and of all data, with their limits.
     pub room: Room,
-    /// The first [`StateFigures::KINDS_MAX`] kinds of task, by name.
+    /// The first [`StateStats::KINDS_MAX`] kinds of task, by name.
     pub kinds: Vec<KindView>,
-    /// The first [`StateFigures::LIMITS_MAX`] limits, by name.
+    /// The first [`StateStats::LIMITS_MAX`] limits, by name.
     pub limits: Vec<LimitView>,
 }
 
-impl StateFigures {
+impl StateStats {
     /// The number of kinds that are listed.
     pub const KINDS_MAX: u32 = 50;
 
@@ -31,13 +31,13 @@ impl StateFigures {
 impl State {
     /// Returns the numbers that operators watch.
     #[must_use]
-    pub fn figures(&self) -> StateFigures {
-        StateFigures {
+    pub fn stats(&self) -> StateStats {
+        StateStats {
             summary: self.summary(),
             cancelled: self.tasks.cancelled(),
             room: self.room(),
-            kinds: self.tasks.kinds(&self.pauses, None, StateFigures::KINDS_MAX),
-            limits: self.tasks.limits(None, StateFigures::LIMITS_MAX, self.time),
+            kinds: self.tasks.kinds(&self.pauses, None, StateStats::KINDS_MAX),
+            limits: self.tasks.limits(None, StateStats::LIMITS_MAX, self.time),
         }
     }
 

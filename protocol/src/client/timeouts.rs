@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Time after which a client repeats a request that waits for an event. The event may be far off, so a missing answer
 /// is no failure. The repeated request replaces the earlier one at the node.
-pub(crate) const AWAIT_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const AWAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time for which a node keeps a request that waits for an event or for the answer of another node. It is several times
 /// as long as a client takes to repeat the request.
@@ -14,8 +14,8 @@ pub(crate) const HOLD: Duration = Duration::from_secs(6);
 pub(crate) const SWEEP: Duration = Duration::from_millis(1_500);
 
 /// Time within which a node that serves a watch reports, even if nothing has changed. A longer silence is a failure.
-pub(crate) const WATCH_PATIENCE: Duration = Duration::from_secs(9);
+pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The report that nothing has changed has one second for its way.
-const _: () = assert!(HOLD.as_millis() + SWEEP.as_millis() + 1_000 <= WATCH_PATIENCE.as_millis());
-const _: () = assert!(2 * AWAIT_PATIENCE.as_millis() < HOLD.as_millis());
+const _: () = assert!(HOLD.as_millis() + SWEEP.as_millis() + 1_000 <= WATCH_TIMEOUT.as_millis());
+const _: () = assert!(2 * AWAIT_TIMEOUT.as_millis() < HOLD.as_millis());
