@@ -16,7 +16,6 @@ mod download;
 mod exchange;
 mod failover;
 mod local;
-pub mod pages;
 mod reply;
 mod silence;
 mod trust;
@@ -191,16 +190,6 @@ impl Cluster {
     /// See [`Cluster::send`].
     pub async fn get<T: DeserializeOwned>(&self, path: impl Into<String>) -> Result<T, Diagnostic> {
         self.send(Request::get(path)).await?.json()
-    }
-
-    /// Reads JSON from a path whose answer may take as long as `wait`, because the node waits for something. The
-    /// timeout of this client does not include that time.
-    ///
-    /// # Errors
-    ///
-    /// See [`Cluster::send`].
-    pub async fn wait<T: DeserializeOwned>(&self, path: impl Into<String>, wait: Duration) -> Result<T, Diagnostic> {
-        self.waiting(wait).send(Request::get(path).waits(wait)).await?.json()
     }
 
     /// Posts JSON that carries once keys, so that the request can be sent again.
