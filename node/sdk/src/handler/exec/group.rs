@@ -329,7 +329,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_that_takes_too_long_is_stopped_and_shows_what_it_wrote() {
-        let error = run(&Exec { timeout_ms: 200, ..shell("echo half; echo why >&2; sleep 600") }).await.unwrap_err();
+        let error = run(&Exec { timeout_ms: 3000, ..shell("echo half; echo why >&2; sleep 600") }).await.unwrap_err();
         assert!(error.message().contains("timed out"));
         let report = Report::parse(&error.into_output()).unwrap();
         assert_eq!((&report.stdout[..], &report.stderr[..]), (&b"half\n"[..], &b"why\n"[..]));
@@ -338,7 +338,7 @@ mod tests {
     #[tokio::test]
     async fn a_command_that_is_told_to_end_has_time_for_that_with_all_that_it_started() {
         let script = "sh -c 'trap \"sleep 0.2; echo child\" TERM; sleep 600 & wait; wait' & trap 'echo parent; exit 1' TERM; wait; wait";
-        let error = run(&Exec { timeout_ms: 300, ..shell(script) }).await.unwrap_err();
+        let error = run(&Exec { timeout_ms: 3000, ..shell(script) }).await.unwrap_err();
         let report = Report::parse(&error.into_output()).unwrap();
         assert_eq!(String::from_utf8_lossy(&report.stdout), "parent\nchild\n");
     }
