@@ -352,6 +352,15 @@ pub fn check_tasks(tasks: &[TaskSpec]) -> Result<(), Refused> {
     tasks.iter().try_for_each(check_spec)
 }
 
+/// Refuses limits that no task may name.
+///
+/// # Errors
+///
+/// [`Refused::TooLarge`], or [`Refused::Invalid`] for an empty name or key.
+pub fn check_limits(limits: &super::TaskLimits) -> Result<(), Refused> {
+    limits.check()
+}
+
 /// Returns the number of these tasks, counted from the first, that fit into one submission in this cluster version. It
 /// is at least one if there are any tasks.
 #[must_use]

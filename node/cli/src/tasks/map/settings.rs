@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use api::types::{NewTask, millis};
-use protocol::state::TaskSpec;
-use protocol::state::bounds::check_tasks;
+use protocol::state::bounds::{check_limits, check_tasks};
+use protocol::state::{TaskLimits, TaskSpec};
 use sdk::error::Error;
 use sdk::handler::exec::KIND;
 
@@ -26,8 +26,12 @@ pub(super) fn settings(options: &TaskOptions, output: &Output) -> Result<NewTask
 /// Refuses the settings that a node would refuse for every line, because the input may be endless.
 fn check(task: &NewTask) -> Result<(), Diagnostic> {
     let [keep, timeout] = [task.keep_ms, task.timeout_ms].map(|ms| Duration::from_millis(ms.unwrap_or_default()));
-    let spec = TaskSpec { keep, timeout, needs: task.needs.clone(), ..TaskSpec::new(KIND, "") };
-    check_tasks(&[spec]).map_err(|why| Error::from(why).into())
+    let mut spec = TaskSpec { keep, timeout, needs: task.needs.clone(), ..TaskSpec::new(KIND, "") };
+    if let Some(tenant) = &task.tenant {
+        spec.set_tenant(tenant.clone());
+    }
+    let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
+    check_tasks(&[spec]).and_then(|()| check_limits(&limits)).map_err(|why| Error::from(why).into())
 }
 
 /// Wait before the first retry of a command, in milliseconds.
@@ -55,6 +59,19 @@ mod tests {
     #[test]
     fn a_line_has_two_retries_unless_the_user_chooses() {
         assert_eq!([of(&[]).retries, of(&["--retries", "0"]).retries], [Some(2), Some(0)]);
+    }
+
+    #[test]
+    fn settings_that_every_line_would_fail_with_are_refused() {
+        let long = Some("a".repeat(2000));
+        for task in [
+            NewTask { one_per: Some(String::new()), ..NewTask::default() },
+            NewTask { one_per: long.clone(), ..NewTask::default() },
+            NewTask { limits: vec![String::new()], ..NewTask::default() },
+            NewTask { tenant: long, ..NewTask::default() },
+        ] {
+            assert!(check(&task).is_err(), "{task:?}");
+        }
     }
 
     #[test]
