@@ -285,11 +285,11 @@ async fn serve_two_pages(listener: TcpListener, is_shown: watch::Receiver<bool>)
         page
     };
     let first = (1..1_000).map(|number| row(&number.to_string())).chain([row("last")]).collect();
-    let (first, second) = (page(first, Some("last")), page(vec![row("final")], None));
+    let (first, second) = (page(first, Some("t1000")), page(vec![row("final")], None));
     let answer = move |RawQuery(query): RawQuery| {
         let (mut is_shown, first, second) = (is_shown.clone(), first.clone(), second.clone());
         async move {
-            if !query.unwrap_or_default().contains("=last") {
+            if !query.is_some_and(|query| query.contains("=last") || query.contains("=t1000")) {
                 return Json(first);
             }
             let _ = is_shown.wait_for(|is_shown| *is_shown).await;
