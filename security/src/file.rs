@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 use crate::secret::{BadSecret, Secret};
-use crate::{join_token, secret, token};
+use crate::{join_token, redaction, secret, token};
 
 /// The reason why a file with secrets or certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -164,9 +164,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Secret>, FileError> {
 pub fn is_secret_text(path: &Path) -> bool {
     // In a configuration file, a path is relative to the folder of the file.
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    // Names that people choose are short, or have no capital letters.
-    let is_code =
-        |code: &str| code.contains('@') || code.len() >= CODE_MIN && code.bytes().any(|byte| byte.is_ascii_uppercase());
+    let is_code = |code: &str| code.contains('@') || redaction::looks_random(code);
     [secret::PREFIX, token::PREFIX, join_token::PREFIX]
         .into_iter()
         .any(|prefix| name.strip_prefix(prefix).is_some_and(is_code))
@@ -174,9 +172,6 @@ pub fn is_secret_text(path: &Path) -> bool {
 
 /// Maximum length of a file in bytes.
 const FILE_MAX: usize = 16 * 1024;
-
-/// Minimum length of the random part of a damaged secret, in characters.
-const CODE_MIN: usize = 20;
 
 /// Maximum number of secrets in a file. A rotation needs two.
 const SECRETS_MAX: usize = 8;

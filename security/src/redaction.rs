@@ -12,14 +12,19 @@ fn redacted(text: String, prefix: &str) -> String {
     let Some((first, others)) = text.split_once(prefix) else { return text };
     others.split(prefix).fold(first.to_owned(), |shown, part| {
         let rest = part.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter));
-        if is_random(&part[..part.len() - rest.len()]) { shown + prefix + "..." + rest } else { shown + prefix + part }
+        let word = &part[..part.len() - rest.len()];
+        if word.len() >= WHOLE_MIN || looks_random(word) {
+            shown + prefix + "..." + rest
+        } else {
+            shown + prefix + part
+        }
     })
 }
 
 /// Returns true if a word may be the random part of a credential, or most of it. Names that people choose, for example
 /// those of files, are short or have no capital letters.
-fn is_random(word: &str) -> bool {
-    word.len() >= WHOLE_MIN || word.len() >= DAMAGED_MIN && word.bytes().any(|byte| byte.is_ascii_uppercase())
+pub(crate) fn looks_random(word: &str) -> bool {
+    word.len() >= DAMAGED_MIN && word.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 /// Minimum length of the random part of a credential, in characters.
