@@ -9,8 +9,7 @@
 //! * The names of times contain the unit. Node ids have 16 hexadecimal digits. Ids of tasks, sessions and claims look
 //!   like `t42`, `s42` and `c42`.
 
-// The modules also have endpoints, such as `LIST`, which callers name together with their module.
-#![allow(ambiguous_glob_reexports)]
+#![allow(ambiguous_glob_reexports, reason = "callers name an endpoint, such as `LIST`, together with its module")]
 
 pub use crate::access::join_tokens::*;
 pub use crate::access::tokens::*;

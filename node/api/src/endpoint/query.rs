@@ -51,7 +51,7 @@ macro_rules! query {
         #[cfg(test)]
         impl $crate::openapi::Described for $name {
             fn describe(operation: &mut $crate::openapi::Operation<'_>) {
-                #[allow(unused_imports)]
+                #[allow(unused_imports, reason = "only some parameters name a form")]
                 use $crate::openapi::Form::{Id, Word};
                 $(operation.query(
                     query!(@or $($renamed,)? stringify!($field)),
