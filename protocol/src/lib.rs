@@ -27,6 +27,8 @@ pub mod profile;
 pub mod replica;
 pub mod route;
 pub mod state;
+#[cfg(test)]
+mod test_size;
 pub mod text;
 pub mod types;
 pub mod version;

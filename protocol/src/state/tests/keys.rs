@@ -204,7 +204,11 @@ fn a_session_owns_a_bounded_number_of_keys() {
     written(world.client(Operation::Put(of(session, "0"))));
     written(world.client(delete("1", Expect::Any)));
     written(world.client(Operation::Put(of(session, "more"))));
+}
 
+#[test]
+fn the_keys_that_a_session_owns_have_a_bounded_length_in_all() {
+    let mut world = World::new();
     let long = world.register(LONG);
     let key = |number: usize| format!("{number:0>width$}", width = bounds::MAX_KEY);
     let fit = bounds::MAX_OWNED_BYTES / bounds::MAX_KEY;

@@ -307,7 +307,8 @@ fn limits_that_make_no_sense_are_refused() {
 
 #[test]
 fn no_limit_is_exceeded_and_no_task_is_forgotten() {
-    for seed in 0..15 {
+    let seeds = if crate::test_size::is_long() { 15 } else { 3 };
+    for seed in 0..seeds {
         let mut run = Run::new(seed);
         (0..150).for_each(|_| run.step());
         run.finish_all();
