@@ -66,14 +66,14 @@ execute_all() {
     done
 }
 
-# Runs one step, and records its exit status and its seconds. Bash ignores `set -e` in all that a condition calls, so
-# no caller may use this in `if`, `&&` or `||`.
+# Runs one step, and records its exit status, its seconds, and its processor seconds as user and in the system. Bash
+# ignores `set -e` in all that a condition calls, so no caller may use this in `if`, `&&` or `||`.
 execute() {
-    local began=$SECONDS scratch=$work/$1
+    local scratch=$work/$1 TIMEFORMAT='%0R %0U %0S'
     mkdir -p "$scratch"
     set +e
-    (set -e; "step_$1") >"$work/$1.log" 2>&1
-    echo "$? $((SECONDS - began))" >"$work/$1.draft"
+    { time { (set -e; "step_$1") >"$work/$1.log" 2>&1; }; } 2>"$work/$1.time"
+    echo "$? $(tail --lines 1 "$work/$1.time")" >"$work/$1.draft"
     mv "$work/$1.draft" "$work/$1.result"
     set -e
 }
@@ -87,10 +87,10 @@ leave_out() {
 has_passed() { grep --quiet --no-messages '^0 ' "$work/$1.result"; }
 
 outcome() {
-    local status=killed seconds=0 verdict=passed
-    [[ ! -f $work/$1.result ]] || read -r status seconds <"$work/$1.result"
+    local status=killed seconds=0 user=0 system=0 verdict=passed
+    [[ ! -f $work/$1.result ]] || read -r status seconds user system <"$work/$1.result"
     [[ $status = 0 ]] || verdict="FAILED ($status)"
-    printf '%-14s %5d s  %s\n' "$1" "$seconds" "$verdict"
+    printf '%-14s %5d s  %5d processor s  %s\n' "$1" "$seconds" $((user + system)) "$verdict"
 }
 
 # Prints the output of the background steps that have ended since the last call.
