@@ -7,6 +7,8 @@
 pub mod access;
 pub mod client;
 pub mod consensus;
+#[doc(hidden)]
+pub mod coverage;
 #[cfg(test)]
 mod dice;
 pub mod durable;
@@ -27,8 +29,6 @@ pub mod profile;
 pub mod replica;
 pub mod route;
 pub mod state;
-#[cfg(test)]
-mod test_size;
 pub mod text;
 pub mod types;
 pub mod version;

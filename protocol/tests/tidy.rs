@@ -98,7 +98,7 @@ fn the_state_machines_are_pure() {
     let impure =
         ["HashMap", "HashSet", "Instant", "SystemTime", "std::net", "std::fs", "std::env", "std::thread", "println!"];
     // These files are used only by tests, which may read files.
-    let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs", "src/forms.rs", "src/test_size.rs"];
+    let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs", "src/forms.rs", "src/coverage.rs"];
     let mut found = lines_with(&["protocol/src", "zookeeper/src"], &impure, &tests);
     found.retain(|line| !line.contains("net::SocketAddr"));
     assert_eq!(found, NONE);

@@ -6,14 +6,12 @@ mod files;
 mod first_release;
 mod ledger;
 mod lockers;
-mod size;
 pub mod sockets;
 mod submitters;
 mod turn;
 mod writer;
 
 use std::future::Future;
-use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -35,7 +33,7 @@ pub use files::{Terminal, write_script};
 pub use first_release::FirstRelease;
 pub use ledger::Ledger;
 pub use lockers::Lockers;
-pub use size::{is_long, number_from, sized};
+pub use protocol::coverage::{is_long, sized, skipped};
 pub use submitters::Submitters;
 pub use turn::Turn;
 pub use writer::Writer;
@@ -322,11 +320,10 @@ pub fn comes_true(mut is_so: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// Reports that a test or a part of it is left out. The test harness hides `println!` of tests that pass, but not this.
-pub fn skipped(why: &str) {
-    let thread = std::thread::current();
-    // If stderr is closed, there is no place to report that.
-    let _ = writeln!(std::io::stderr(), "left out: {}: {why}", thread.name().unwrap_or("a test"));
+/// Returns the number in an environment variable, or the default if the variable is not set.
+pub fn number_from(variable: &str, default: u64) -> u64 {
+    let parse = |text: String| text.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {text}"));
+    std::env::var(variable).map_or(default, parse)
 }
 
 pub fn put(key: &str, value: &str) -> Request {

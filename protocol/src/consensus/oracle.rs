@@ -1,7 +1,8 @@
 //! The location of the test data from etcd-io/raft (Apache-2.0). Tests compare the results of this crate with it.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
+
+use crate::coverage::skipped;
 
 /// Returns the folder `name` of the test data. It is below `TENURE_ORACLES` if that variable is set, and the folder
 /// must then exist. Otherwise it is searched beside the repository. If there is none, the test is reported as left
@@ -16,10 +17,7 @@ pub(super) fn folder(name: &str) -> Option<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let found = root.ancestors().map(|above| above.join("shared/oracles/etcd-raft").join(name)).find(|it| it.is_dir());
     if found.is_none() {
-        let thread = std::thread::current();
-        let why = "it needs the test data of etcd-io/raft, in the folder that TENURE_ORACLES names";
-        // The test harness hides `println!` of tests that pass, but not this.
-        let _ = writeln!(std::io::stderr(), "left out: {}: {why}", thread.name().unwrap_or("a test"));
+        skipped("it needs the test data of etcd-io/raft, in the folder that TENURE_ORACLES names");
     }
     found
 }

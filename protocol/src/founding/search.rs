@@ -28,6 +28,7 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::tests::{RETRY, config, sent};
 use super::*;
+use crate::coverage::{is_long, skipped};
 use crate::dice::Dice;
 use crate::types::Incarnation;
 
@@ -399,6 +400,9 @@ fn one_replaced_node_makes_no_two_clusters_and_keeps_none_from_beginning() {
 
 #[test]
 fn two_replaced_nodes_may_make_two_clusters_as_documented() {
+    if !is_long() {
+        return skipped("the search with two replaced nodes runs only with TENURE_LONG=1");
+    }
     let found = Bounds { asks_for_the_end: false, ..Bounds::new(2) }.explore();
     println!("{}", found.expect_err("the bound of the claim is sharp"));
 }

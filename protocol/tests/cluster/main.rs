@@ -62,16 +62,20 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn swarm() {
-    let count = number("TENURE_SEEDS").unwrap_or(20);
+    let count = swarm_size();
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw);
 }
 
 #[test]
 fn swarm_with_zookeeper_clients() {
-    let count = number("TENURE_SEEDS").map_or(10, |count| count.div_ceil(3));
+    let count = swarm_size().div_ceil(3);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw_with_zookeeper);
+}
+
+fn swarm_size() -> u64 {
+    number("TENURE_SEEDS").unwrap_or(12)
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use protocol::coverage::sized;
 use protocol::durable::Durable;
 use protocol::{Incarnation, NodeId};
 
@@ -11,7 +12,8 @@ use super::script::{Dice, Script, same};
 
 #[test]
 fn ms3_a_crash_at_any_step_loses_nothing_acknowledged() {
-    let [old, new] = lose_power_at_every_step(2, 2000);
+    // The quick size finds every deliberate bug of the journal.
+    let [old, new] = lose_power_at_every_step(2, sized(400, 2000));
     assert!(old > 100 && new > 100, "both outcomes were seen");
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::random::Chance;
 use super::*;
+use crate::coverage::sized;
 use crate::types::Fence;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -307,8 +308,7 @@ fn limits_that_make_no_sense_are_refused() {
 
 #[test]
 fn no_limit_is_exceeded_and_no_task_is_forgotten() {
-    let seeds = if crate::test_size::is_long() { 15 } else { 3 };
-    for seed in 0..seeds {
+    for seed in 0..sized(3, 15) {
         let mut run = Run::new(seed);
         (0..150).for_each(|_| run.step());
         run.finish_all();
