@@ -74,11 +74,10 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
 }
 
 async fn cluster(count: usize) -> (Hub, Vec<NodeRuntime>) {
-    cluster_of(count, Echo).await
+    cluster_of(Hub::new(), count, Echo).await
 }
 
-async fn cluster_of<E: Executor + Clone>(count: usize, executor: E) -> (Hub, Vec<NodeRuntime>) {
-    let hub = Hub::new();
+async fn cluster_of<E: Executor + Clone>(hub: Hub, count: usize, executor: E) -> (Hub, Vec<NodeRuntime>) {
     let mut nodes = Vec::new();
     for place in 0..count {
         let node = NodeRuntime::start(settings(&hub, place, count), Arc::new(executor.clone())).await;
@@ -123,7 +122,7 @@ async fn one_node_alone_runs_a_task() {
 #[tokio::test]
 async fn a_node_that_has_no_time_to_drain_gives_back_what_runs_and_nobody_takes_it_for_dead() {
     let endless = Endless::default();
-    let (_hub, mut nodes) = cluster_of(3, endless.clone()).await;
+    let (_hub, mut nodes) = cluster_of(Hub::new(), 3, endless.clone()).await;
     let submit = Work::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
     let Ok(Answer::Submitted(tasks)) = nodes[0].client().call(submit, TIMEOUT).await else { panic!("not submitted") };
     let first = granted(&nodes[0], tasks[0].task, 1).await;
@@ -177,7 +176,8 @@ async fn three_nodes_survive_the_death_of_their_master() {
 
 #[tokio::test]
 async fn a_node_that_was_cut_off_for_long_is_sent_the_state() {
-    let (hub, nodes) = cluster(3).await;
+    // A link that outlives the cut would deliver the missed entries afterwards, and the node would need no snapshot.
+    let (hub, nodes) = cluster_of(Hub::with_idle(Duration::from_millis(1)), 3, Echo).await;
     put(&nodes[0], "k", "before").await;
     let away = (master(&nodes).await + 1) % 3;
     let held = status(&nodes[away]).await.applied;
