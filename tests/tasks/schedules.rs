@@ -1,12 +1,13 @@
 //! Tests of schedules, and of tasks that start later, with real processes.
 
 use std::collections::BTreeSet;
+use std::process::Stdio;
 
 use api::types::{Task, Tasks};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::command_line::{ask, err, out};
-use crate::support::TestCluster;
+use crate::support::{Running, TestCluster, Turn, comes_true, command, has_context, tenure};
 
 #[test]
 fn each_date_submits_one_task_although_the_master_dies() {
@@ -32,6 +33,20 @@ fn each_date_submits_one_task_although_the_master_dies() {
     assert!(dates.windows(2).all(|pair| pair[1] == pair[0] + 1_000), "no date is missing: {dates:?}");
     let removed = ask(&cluster, &["schedule", "rm", "tick"]);
     assert!(removed.status.success(), "{}", err(&removed));
+}
+
+#[test]
+fn a_node_knows_the_zones_that_its_machine_lacks() {
+    let (_turn, home) = (Turn::take(), tempfile::tempdir().expect("a temporary folder"));
+    // A folder without any zone would be ignored.
+    let zones = home.path().join("zones");
+    std::fs::create_dir(&zones).and_then(|()| std::fs::write(zones.join("Other"), "TZif")).expect("there is room");
+    let dev = command(&["dev", "-n", "1"], home.path()).env("TZDIR", zones).stdout(Stdio::null()).spawn();
+    let _dev = Running(dev.expect("the binary is there"));
+    assert!(comes_true(|| has_context(home.path())), "it does not become ready");
+    let add = ["schedule", "add", "new-year", "--cron", "@yearly", "--tz", "US/Eastern", "-o", "json", "--", "true"];
+    let added = tenure(&add, home.path());
+    assert!(out(&added).contains("-01-01T00:00:00-05:00"), "{}{}", out(&added), err(&added));
 }
 
 #[test]

@@ -11,6 +11,8 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _, Zoned};
 use protocol::UnixTime;
 
+use crate::zones;
+
 /// The times that match an expression. Each number has one bit for each of its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cron {
@@ -209,7 +211,7 @@ impl Cron {
 pub fn next(expression: &str, zone: &str, after: UnixTime) -> Option<UnixTime> {
     let cron: Cron = expression.parse().ok()?;
     let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
-    let next = cron.next(&after.to_zoned(TimeZone::get(zone).ok()?))?;
+    let next = cron.next(&after.to_zoned(zones::find(zone)?))?;
     u64::try_from(next.timestamp().as_millisecond()).ok().map(UnixTime)
 }
 

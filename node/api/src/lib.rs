@@ -32,3 +32,4 @@ pub mod signpost;
 pub mod tasks;
 pub mod trace_context;
 pub mod types;
+pub mod zones;

@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 use api::cron;
 use api::cron::Cron;
-use jiff::tz::TimeZone;
 use protocol::state::{Answer, Operation, Query, Schedule, ScheduleOperation, ScheduleView, Timing};
 use protocol::version::Version;
 use protocol::{TaskId, UnixTime};
@@ -117,7 +116,7 @@ pub fn next_ticks(schedule: &ScheduleView, count: usize) -> Vec<UnixTime> {
 fn first_tick(timing: &Timing) -> Result<UnixTime, Error> {
     if let Timing::Cron { expression, zone } = timing {
         expression.parse::<Cron>().map_err(Error::Invalid)?;
-        TimeZone::get(zone).map_err(|_| {
+        api::zones::find(zone).ok_or_else(|| {
             Error::Invalid(format!("there is no time zone `{}`; use for example Europe/Berlin", zone.escape_debug()))
         })?;
     }

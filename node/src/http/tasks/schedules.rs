@@ -135,7 +135,7 @@ fn answer(view: &ScheduleView, count: usize) -> Schedule {
         Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
         Timing::Every(span) => (None, None, Some(millis(*span))),
     };
-    let time_zone = zone.as_deref().and_then(|zone| TimeZone::get(zone).ok()).unwrap_or(TimeZone::UTC);
+    let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
     let date = |date: UnixTime| in_words(date, &time_zone);
     Schedule {
         schema: Schema,

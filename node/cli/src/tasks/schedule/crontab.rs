@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use api::parse;
-use jiff::tz::TimeZone;
 use sdk::handler::exec::Exec;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -115,7 +114,7 @@ fn command(text: &str) -> (String, Option<String>) {
 }
 
 fn check_zone(zone: &str) -> Result<(), String> {
-    TimeZone::get(zone).map(drop).map_err(|_| format!("`CRON_TZ={}` is not a time zone", zone.escape_debug()))
+    api::zones::find(zone).map(drop).ok_or_else(|| format!("`CRON_TZ={}` is not a time zone", zone.escape_debug()))
 }
 
 /// Returns the name for the schedule of a job: that of its program, and a hash of the job. So another job with the same
