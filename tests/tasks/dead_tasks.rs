@@ -1,4 +1,4 @@
-//! Tests of `tenure task dead` and `tenure explain`.
+//! Tests of `tenure task get`, `tenure task dead` and `tenure explain`.
 
 use api::types::{NewTask, TaskState};
 
@@ -34,4 +34,22 @@ fn a_task_that_failed_is_explained_and_succeeds_when_it_is_replayed() {
     assert_eq!(out(&ask(&cluster, &["task", "dead", "replay", &dead, "-o", "name"])), replay);
     assert_eq!(out(&ask(&cluster, &["task", "dead", "ls", "-o", "name"])), "");
     assert_eq!(out(&ask(&cluster, &["task", "dead", "drop", &dead, &waiting, "-o", "name"])), "1");
+}
+
+#[test]
+fn a_task_is_shown_with_its_options_and_its_input() {
+    let cluster = TestCluster::of_any_size();
+    let input = format!("order A-1234 \x1b]0;title\x07\n{}end", "line\n".repeat(30));
+    let flags = ["--queue", "--priority", "5", "--attempt-timeout", "90s", "--needs", "gpu=1", "--tenant", "acme"];
+    let task = out(&ask(&cluster, &[&["submit", "charge", &input], &flags[..]].concat()));
+    let get = |format| out(&ask(&cluster, &["task", "get", &task, "-o", format]));
+
+    let table = get("table");
+    for part in ["attempt timeout 1m 30s, priority 5, needs gpu=1, tenant acme", "\norder A-1234", "`-o wide`"] {
+        assert!(table.contains(part), "`{part}` is not in {table}");
+    }
+    assert!(!table.contains(['\x1b', '\x07']), "{table:?}");
+    assert!(get("wide").ends_with("line\nend"));
+    let document: serde_json::Value = serde_json::from_str(&get("json")).expect("one document");
+    assert_eq!(document["input"], input);
 }

@@ -5,7 +5,7 @@ use crate::cluster::{events, monitoring, roster, status};
 use crate::coordination::{rights, sessions};
 use crate::endpoint::Route;
 use crate::keys::{kv, tree};
-use crate::tasks::{dead_tasks, kinds, limits, schedules, task, workers};
+use crate::tasks::{dead_tasks, description, kinds, limits, schedules, task, workers};
 
 /// Returns the routes of all endpoints.
 pub fn all() -> impl Iterator<Item = &'static Route> {
@@ -15,6 +15,7 @@ pub fn all() -> impl Iterator<Item = &'static Route> {
 /// The routes of each module that declares endpoints.
 const MODULES: &[&[Route]] = &[
     task::ROUTES,
+    description::ROUTES,
     dead_tasks::ROUTES,
     workers::ROUTES,
     schedules::ROUTES,

@@ -25,6 +25,7 @@ pub use crate::keys::kv::*;
 pub use crate::keys::tree::*;
 pub use crate::pages::PageQuery;
 pub use crate::tasks::dead_tasks::*;
+pub use crate::tasks::description::*;
 pub use crate::tasks::explanation::*;
 pub use crate::tasks::kinds::*;
 pub use crate::tasks::limits::*;

@@ -1,6 +1,7 @@
 //! Tasks: their submission, their rules and their workers.
 
 pub mod dead_tasks;
+pub mod description;
 pub mod explanation;
 pub mod kinds;
 pub mod limits;

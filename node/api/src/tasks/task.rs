@@ -13,7 +13,7 @@ use crate::endpoint::query::Parameter;
 use crate::endpoint::{Body, Endpoint, Name};
 use crate::pages::Paged;
 use crate::request::Raw;
-use crate::types::{Budget, Encoding, ExplainedTask, Schema, TaskProgress, decoded};
+use crate::types::{Budget, Encoding, ExplainedTask, Schema, TaskOptions, TaskProgress, decoded};
 
 endpoints! {
     group "tasks";
@@ -397,6 +397,9 @@ pub struct Task {
     /// The limits on further attempts. In the same answers as `replay`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub budget: Option<Budget>,
+    /// The options of the task. In the same answers as `replay`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub options: Option<TaskOptions>,
     /// The history of the task, oldest event first. If it is too long, the oldest events are missing.
     pub history: Vec<TaskEvent>,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::tasks::{dead_tasks, task};
+use api::tasks::dead_tasks;
 use api::types::{DroppedTasks, ReplayedTask, WantedDeadTasks, millis};
 use protocol::TaskId;
 use serde_json::json;
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
-use crate::tasks::task::{Conditions, Filter, list, show};
+use crate::tasks::task::{Conditions, Filter, get, list};
 
 /// The verbs under `task dead`.
 #[derive(Debug, clap::Subcommand)]
@@ -86,7 +86,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Ls(Listed { state, kind, since, before, after, limit }) => {
             list(Filter { state, kind, since, before, after, limit, is_dead: true }, frame).await?;
         }
-        Verb::Show { task } => show(&frame.cluster()?.fetch(task::GET.document().at(&task)).await?, &frame.output),
+        Verb::Show { task } => get(task, frame).await?,
         Verb::Replay(chosen) => replay(chosen, frame).await?,
         Verb::Drop(chosen) => drop_tasks(chosen, frame).await?,
     }

@@ -2,6 +2,7 @@
 
 pub mod attached;
 pub mod dead_tasks;
+mod description;
 pub mod drain;
 pub mod explain;
 pub mod kind;

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task;
-use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Task, TaskQuery, TaskState, TasksQuery, millis};
+use api::types::{
+    Budget, Document, PurgeTasks, PurgedTasks, Task, TaskInput, TaskQuery, TaskState, TasksQuery, millis,
+};
 use protocol::TaskId;
 use sdk::handler::exec;
 use serde_json::json;
@@ -14,6 +16,7 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::value::quoted;
+use crate::tasks::description;
 
 /// Conditions by which operators choose tasks that they change together.
 #[derive(Debug, clap::Args)]
@@ -232,9 +235,18 @@ impl Filter {
     }
 }
 
-pub(crate) fn show(task: &Document<Task>, output: &Output) {
+/// Shows a task with its input.
+pub(crate) async fn get(id: TaskId, frame: &Frame) -> Result<(), Diagnostic> {
+    let cluster = frame.cluster()?;
+    let task = cluster.fetch(task::GET.document().at(&id)).await?;
+    let input = description::read_input(&cluster, &task, &frame.output).await?;
+    show(&task, input.as_ref(), &frame.output);
+    Ok(())
+}
+
+pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Output) {
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(task),
+        Format::Json | Format::Jsonl => output.json(description::with_input(task, input)),
         Format::Name => output.line(&task.id),
         Format::Table | Format::Wide => {
             output.line(format!("{}  {}  {}", task.id, task.kind, painted(&task.state, output)));
@@ -258,6 +270,12 @@ pub(crate) fn show(task: &Document<Task>, output: &Output) {
             }
             if let Some(replay) = &task.replay {
                 output.line(format!("  it was replayed as {replay}"));
+            }
+            if let Some(options) = &task.options {
+                output.line(format!("  options: {}", description::options_in_words(task, options)));
+            }
+            if let Some(input) = input {
+                description::print_input(input, output);
             }
             if task.output.as_ref().is_some_and(|text| !text.is_empty()) {
                 output.line(output.paint(Paint::Dim, "output"));

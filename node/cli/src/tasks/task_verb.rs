@@ -9,13 +9,13 @@ use protocol::TaskId;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
-use crate::tasks::task::{Filter, Purge, list, purge, show, wait};
+use crate::tasks::task::{Filter, Purge, get, list, purge, show, wait};
 use crate::tasks::{dead_tasks, task_logs};
 
 /// The verbs under `task`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Show one task with its history
+    /// Show one task with its history, options and input
     ///
     /// The times are cluster time: milliseconds since the cluster was created, without those in which it had no leader.
     #[command(alias = "show")]
@@ -61,7 +61,7 @@ pub enum Verb {
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     match verb {
-        Verb::Get { task } => show(&frame.cluster()?.fetch(task::GET.document().at(&task)).await?, output),
+        Verb::Get { task } => get(task, frame).await?,
         Verb::Ls(filter) => list(filter, frame).await?,
         Verb::Logs(args) => {
             return tokio::select! {
@@ -76,7 +76,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             };
         }
         Verb::Cancel { task, reason } => {
-            show(&frame.cluster()?.call(task::CANCEL.document(), &task, &CancelTask { reason }).await?, output);
+            show(&frame.cluster()?.call(task::CANCEL.document(), &task, &CancelTask { reason }).await?, None, output);
         }
         Verb::Purge(conditions) => purge(conditions, frame).await?,
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,

@@ -10,6 +10,7 @@ pub(crate) mod payloads;
 pub(crate) mod schedules;
 pub(crate) mod task;
 pub(crate) mod task_answer;
+pub(crate) mod task_input;
 pub(crate) mod task_logs;
 pub(crate) mod workers;
 
@@ -17,6 +18,7 @@ use super::server::routes::Routes;
 
 pub(super) fn routes(routes: &mut Routes) {
     task::routes(routes);
+    task_input::routes(routes);
     task_logs::routes(routes);
     dead_tasks::routes(routes);
     workers::routes(routes);

@@ -8,7 +8,7 @@ use api::endpoint::{Body, Name};
 use api::tasks::task::{self, TaskQuery, TasksQuery};
 use api::types::{
     Budget, CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask,
-    RecordedTasks, Schema, Task, TaskState, Tasks, encoded, from_base64,
+    RecordedTasks, Schema, Task, TaskOptions, TaskState, Tasks, encoded, from_base64,
 };
 use api::{parse, trace_context, types};
 use axum::http::{HeaderMap, StatusCode};
@@ -152,6 +152,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
         if wait.is_zero() {
             let known = client.describe(&[id]).await.ok().and_then(|mut known| known.pop()?);
             task.budget = known.as_ref().map(Budget::from);
+            task.options = known.as_ref().map(TaskOptions::from);
             task.tenant = known.as_ref().and_then(|known| known.spec.tenant()).map(str::to_owned);
             task.replay = known.and_then(|known| known.replay).map(|replay| replay.to_string());
         }

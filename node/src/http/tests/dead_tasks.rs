@@ -61,6 +61,40 @@ async fn dead_tasks_are_listed_replayed_once_and_dropped() {
 }
 
 #[tokio::test]
+async fn the_input_of_a_task_is_shown_until_it_is_done() {
+    let fixture = fixture();
+    let worker = fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    let input = async |id: &str| fixture.cluster.get::<Value>(format!("/v1/tasks/{id}/input")).await;
+    let dead = input(&failed(&fixture, worker, "render").await).await.unwrap();
+    assert_eq!((&dead["input"], &dead["input_encoding"]), (&json!("in"), &json!("utf-8")));
+
+    let binary = fixture.post("/v1/tasks", json!({ "kind": "render", "payload_base64": "/wA=" })).await.unwrap();
+    let id = binary["id"].as_str().unwrap();
+    let waiting = input(id).await.unwrap();
+    assert_eq!((&waiting["input"], &waiting["input_encoding"]), (&json!("/wA="), &json!("base64")));
+    let done = Outcome::Done { output: "".into(), effects: Vec::new() };
+    fixture.toy.finish(worker, api::parse::task(id).unwrap(), done);
+    assert_eq!(input(id).await.unwrap_err().code, Code::Ended);
+    assert_eq!(input("t99").await.unwrap_err().code, Code::NotFound);
+}
+
+#[tokio::test]
+async fn a_task_shows_the_options_that_it_was_submitted_with() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let options = json!({
+        "delivery": "at-least-once", "retries": 7, "backoff_ms": 250, "timeout_ms": 9_000, "priority": -2,
+        "keep_ms": 7_200_000, "needs": { "gpu": "1" }, "limits": ["db"], "one_per": "customer-17",
+    });
+    let mut task = json!({ "kind": "render", "queue": true, "tenant": "acme" });
+    task.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
+    let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();
+    let shown = fixture.get(&format!("/v1/tasks/{id}")).await;
+    assert_eq!((&shown["options"], &shown["tenant"]), (&options, &json!("acme")));
+}
+
+#[tokio::test]
 async fn the_library_replays_many_dead_tasks_in_their_order() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("render");

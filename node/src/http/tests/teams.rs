@@ -38,6 +38,7 @@ const REQUESTS: &[(May, &str)] = &[
     (READ, "GET /v1/tasks?kind=$pjob"),
     (READ, "GET /v1/tasks?ended=$dead"),
     (READ, "GET /v1/tasks/$dead"),
+    (WRITE, "GET /v1/tasks/$dead/input"),
     (READ, "GET /v1/tasks/$waiting/explain"),
     (WRITE, "POST /v1/tasks/$running/cancel"),
     (READ, "GET /v1/tasks/$running/logs"),

@@ -1,6 +1,6 @@
 // The list of tasks, and one task with its attempts and its output.
 
-import { ask, change, enc, may, read } from "./api.js";
+import { Refused, ask, change, enc, may, read } from "./api.js";
 import { badge, button, field, h, section, span, table } from "./dom.js";
 
 const FIELDS = ["Task", "Kind", "State", "Submitted", "Attempts", "Node", "About"];
@@ -10,6 +10,9 @@ const OUTPUT_MAX = 200_000;
 
 /** The output that is shown, and the attempt that wrote it. */
 let output = fresh("", 0);
+
+/** The input that is shown. It never changes, so it is read once. */
+let input = { task: "", text: "", isBinary: false };
 
 /** @param {string} task @param {number} attempt */
 function fresh(task, attempt) {
@@ -75,6 +78,7 @@ async function one({ query, now, act }, id) {
   const [task, why] = await Promise.all([read(path), explained]);
   const attempt = Math.min(Number(query.get("attempt")) || task.attempts, task.attempts);
   const note = attempt ? await follow(id, attempt) : "It has not run yet.";
+  const inputParts = await inputOf(task);
   const isDead = ["failed", "lost"].includes(task.state) && !task.replay;
   const cancel = () => confirm(`Cancel ${id}?`) && act(`${id} is cancelled`, () =>
     change("POST", `${path}/cancel`, { reason: "cancelled on the page" }));
@@ -95,6 +99,8 @@ async function one({ query, now, act }, id) {
     section("Explanation", reasons.length ? h("ul", {}, reasons) : h("p", { class: "dim" }, "There is none.")),
     section("Attempts", table(["When", "Attempt", "Event"], task.history.map((/** @type {any} */ event) =>
       [`${span(now - event.at_ms)} ago`, event.attempt || "–", event.text]), "There was no attempt yet.")),
+    task.options && section("Options", table(["Option", "Value"], optionsOf(task))),
+    task.options && section("Input", inputParts),
     section("Output",
       numbers.length > 1 && h("div", { class: "row" }, numbers.map((number) => h("a", {
         class: "chip", href: `#/tasks/${id}?attempt=${number}`, "aria-current": number === attempt && "true",
@@ -103,6 +109,45 @@ async function one({ query, now, act }, id) {
       output.text && h("pre", { tabindex: 0, "aria-label": "Output" }, output.text)),
     task.output !== undefined && section(`Result${task.output_encoding === "base64" ? " (base64)" : ""}`,
       h("pre", { tabindex: 0, "aria-label": "Result" }, task.output.slice(0, OUTPUT_MAX))),
+  ];
+}
+
+/** Returns the options of a task that are set, each with its name. @param {any} task */
+function optionsOf({ options, tenant, once_key }) {
+  return [
+    ["Delivery", options.delivery],
+    ["Retries", options.retries],
+    ["Backoff", options.retries && span(options.backoff_ms)],
+    ["Attempt timeout", options.timeout_ms && span(options.timeout_ms)],
+    ["Priority", options.priority],
+    ["Needs", Object.entries(options.needs).map((label) => label.join("=")).join(", ")],
+    ["Limits", options.limits.join(", ")],
+    ["One per", options.one_per],
+    ["Tenant", tenant],
+    ["Once key", once_key],
+    ["Keep", span(options.keep_ms)],
+  ].filter(([, value]) => value);
+}
+
+/** Returns the input of a task, or the reason why it is not shown. @param {any} task */
+async function inputOf(task) {
+  const remark = (/** @type {string} */ text) => h("p", { class: "dim" }, text);
+  if (!task.options) return [];
+  if (task.state === "done") return [remark("The input of a task is removed when the task is done.")];
+  if (!may("submitter")) return [remark("The input is shown only to a token with the role submitter or a higher one.")];
+  try {
+    if (input.task !== task.id) {
+      const found = await read(`/v1/tasks/${enc(task.id)}/input`);
+      input = { task: task.id, text: found.input, isBinary: found.input_encoding === "base64" };
+    }
+  } catch (error) {
+    if (error instanceof Refused) return [remark(error.message)];
+    throw error;
+  }
+  return [
+    input.isBinary && remark("It is not text, so it is shown as base64."),
+    input.text ? h("pre", { tabindex: 0, "aria-label": "Input" }, input.text.slice(0, OUTPUT_MAX)) : remark("It is empty."),
+    input.text.length > OUTPUT_MAX && remark(`This is its beginning. See all with: tenure task get ${task.id} -o wide`),
   ];
 }
 

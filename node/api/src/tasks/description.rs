@@ -1,0 +1,100 @@
+//! The input and the options that a task was submitted with.
+
+use std::collections::BTreeMap;
+
+use protocol::state::{self, Description, encodings};
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::Name;
+use crate::types::{Delivery, Encoding, Schema, decoded, encoded, millis};
+
+endpoints! {
+    group "tasks";
+
+    /// Read the input of a task that is not done.
+    INPUT: Endpoint<Name, (), TaskInput> = GET "/v1/tasks/{id}/input", "getTaskInput";
+}
+
+/// The input of a task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TaskInput {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the task, such as `t42`.
+    pub id: String,
+    /// The input, as the handler of the task gets it.
+    pub input: Option<String>,
+    /// The encoding of `input`.
+    pub input_encoding: Option<Encoding>,
+}
+
+impl TaskInput {
+    /// Returns the bytes of the input.
+    #[must_use]
+    pub fn bytes(&self) -> Option<Vec<u8>> {
+        decoded(self.input.as_deref(), self.input_encoding.as_ref())
+    }
+}
+
+impl From<&Description> for TaskInput {
+    fn from(task: &Description) -> Self {
+        let (input, input_encoding) = encoded(&task.spec.payload);
+        Self { schema: Schema, id: task.task.to_string(), input, input_encoding }
+    }
+}
+
+/// The options of a task, with the defaults for those that its submission left out.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TaskOptions {
+    /// The guarantee about the number of runs.
+    pub delivery: Delivery,
+    /// The number of retries after failed attempts.
+    pub retries: u32,
+    /// The wait before the first retry.
+    pub backoff_ms: u64,
+    /// The time limit for one attempt. 0 means no limit.
+    pub timeout_ms: u64,
+    /// Tasks with a higher priority are assigned first.
+    pub priority: i32,
+    /// The time for which the record is kept after the task has ended.
+    pub keep_ms: u64,
+    /// The labels that a node must have to run the task.
+    pub needs: BTreeMap<String, String>,
+    /// The names of the limits under which the task runs. Empty if it is done or cancelled.
+    pub limits: Vec<String>,
+    /// Of all tasks with the same value, one runs at a time. Null if the task is done or cancelled.
+    pub one_per: Option<String>,
+}
+
+impl From<&Description> for TaskOptions {
+    fn from(Description { spec, limits, .. }: &Description) -> Self {
+        Self {
+            delivery: match spec.delivery {
+                state::Delivery::AtLeastOnce => Delivery::AtLeastOnce,
+                state::Delivery::AtMostOnce => Delivery::AtMostOnce,
+            },
+            retries: spec.retries,
+            backoff_ms: millis(spec.backoff),
+            timeout_ms: millis(spec.timeout),
+            priority: spec.priority,
+            keep_ms: millis(spec.keep),
+            needs: needed_labels(spec),
+            limits: limits.names.iter().cloned().collect(),
+            one_per: limits.one_per.clone(),
+        }
+    }
+}
+
+/// Returns the labels that a worker must have.
+fn needed_labels(spec: &state::TaskSpec) -> BTreeMap<String, String> {
+    let mut spec = spec.clone();
+    spec.set_tenant("");
+    encodings::take_trace(&mut spec);
+    spec.needs
+}

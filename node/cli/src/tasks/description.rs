@@ -1,0 +1,103 @@
+//! The input and the options of a task, as `tenure task get` shows them.
+
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::description;
+use api::types::{Document, Encoding, Task, TaskInput, TaskOptions, TaskState};
+use jiff::SignedDuration;
+
+use crate::shell::output::{Format, Output, Paint};
+
+/// Reads the input of a task. Returns `None` if it is no longer stored, or if the client may not read it.
+pub(super) async fn read_input(
+    cluster: &Cluster,
+    task: &Task,
+    output: &Output,
+) -> Result<Option<TaskInput>, Diagnostic> {
+    // A node that shows no options has no route for inputs.
+    if task.state == TaskState::Done || task.options.is_none() || output.format() == Format::Name {
+        return Ok(None);
+    }
+    match cluster.fetch(description::INPUT.at(&task.id)).await {
+        Ok(input) => Ok(Some(input)),
+        // The task has ended or expired since it was read, or a node of an earlier release has answered.
+        Err(error) if matches!(error.code, Code::Ended | Code::NotFound) => Ok(None),
+        Err(error) if error.code == Code::Forbidden => {
+            output.note("the input is shown only to a token with the role `submitter` or a higher one");
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the document of a task with the fields of its input.
+pub(super) fn with_input(task: &Document<Task>, input: Option<&TaskInput>) -> serde_json::Value {
+    let mut json = task.json.clone();
+    if let (Some(fields), Some(input)) = (json.as_object_mut(), input) {
+        fields.insert("input".into(), serde_json::json!(input.input));
+        fields.insert("input_encoding".into(), serde_json::json!(input.input_encoding));
+    }
+    json
+}
+
+/// Prints an input line by line. Only the format `wide` prints all of a long one.
+pub(super) fn print_input(input: &TaskInput, output: &Output) {
+    let Some(text) = input.input.as_deref().filter(|text| !text.is_empty()) else { return };
+    let is_binary = input.input_encoding == Some(Encoding::Base64);
+    output.line(output.paint(Paint::Dim, if is_binary { "input (base64)" } else { "input" }));
+    let shown = if output.format() == Format::Wide { text } else { beginning(text) };
+    shown.lines().for_each(|line| output.line(line.replace('\t', "    ")));
+    if shown.len() < text.len() {
+        let more = format!("... {} more bytes; `-o wide` shows them", text.len() - shown.len());
+        output.line(output.paint(Paint::Dim, &more));
+    }
+}
+
+/// Returns as much of a text as fits on a screen beside the rest of a task.
+fn beginning(text: &str) -> &str {
+    let lines: usize = text.split_inclusive('\n').take(LINES_MAX).map(str::len).sum();
+    &text[..text.floor_char_boundary(lines.min(BYTES_MAX))]
+}
+
+/// Returns the options of a task on one line, without those that are not set.
+pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
+    let TaskOptions { delivery, retries, backoff_ms, timeout_ms, priority, keep_ms, needs, limits, one_per, .. } =
+        options;
+    let mut words = vec![delivery.to_string()];
+    if *retries > 0 {
+        words.extend([format!("retries {retries}"), format!("backoff {}", duration(*backoff_ms))]);
+    }
+    words.extend((*timeout_ms > 0).then(|| format!("attempt timeout {}", duration(*timeout_ms))));
+    words.extend((*priority != 0).then(|| format!("priority {priority}")));
+    words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
+    words.extend(limits.iter().map(|name| format!("limit {name}")));
+    words.extend(one_per.iter().map(|key| format!("one per {key}")));
+    words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
+    words.extend(task.once_key.iter().map(|key| format!("once key {key}")));
+    words.push(format!("keep {}", duration(*keep_ms)));
+    words.join(", ")
+}
+
+fn duration(ms: u64) -> String {
+    format!("{:#}", SignedDuration::try_from(Duration::from_millis(ms)).unwrap_or(SignedDuration::MAX))
+}
+
+/// Maximum number of lines of an input in the format `table`.
+const LINES_MAX: usize = 20;
+
+/// Maximum length of an input in the format `table`, in bytes.
+const BYTES_MAX: usize = 2_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_input_is_cut_between_characters() {
+        assert_eq!(beginning("a\nb"), "a\nb");
+        assert_eq!(beginning(&"a\n".repeat(100)), "a\n".repeat(LINES_MAX));
+        assert_eq!(beginning(&"€".repeat(BYTES_MAX)), "€".repeat(BYTES_MAX / 3));
+    }
+}

@@ -1,0 +1,40 @@
+//! `GET /v1/tasks/{id}/input`: the input of a task.
+//!
+//! An input may have a mebibyte, and only clients that may submit its task may read it. So it is no part of the answer
+//! about the task.
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Name;
+use api::tasks::description;
+use api::types::TaskInput;
+use axum::http::HeaderMap;
+use protocol::TaskId;
+use protocol::state::{Description, Query, TaskStage};
+use protocol::version::Version;
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+
+use super::task::{about, task_id};
+use crate::http::HttpState;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(description::INPUT, input);
+}
+
+async fn input(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<TaskInput> {
+    let id = task_id(&id)?;
+    let client = state.client(&headers);
+    let task = state.answer(with_input(&client, id)).await.map_err(|error| about(id, error))?;
+    if task.stage == TaskStage::Done {
+        return Err(Diagnostic::new(Code::Ended, format!("{id} is done, so its input is no longer stored")));
+    }
+    Ok(TaskInput::from(&task))
+}
+
+async fn with_input(client: &Client, task: TaskId) -> Result<Description, Error> {
+    client.require(Version::V3).await?;
+    let mut found: Vec<Option<Description>> =
+        client.read(Query::Describe { tasks: vec![task], with_input: true }).await?.try_into()?;
+    found.pop().flatten().ok_or(Error::NotFound)
+}
