@@ -41,8 +41,9 @@ fn a_node_knows_the_zones_that_its_machine_lacks() {
     // A folder without any zone would be ignored.
     let zones = home.path().join("zones");
     std::fs::create_dir(&zones).and_then(|()| std::fs::write(zones.join("Other"), "TZif")).expect("there is room");
-    let dev = command(&["dev", "-n", "1"], home.path()).env("TZDIR", zones).stdout(Stdio::null()).spawn();
-    let _dev = Running(dev.expect("the binary is there"));
+    let mut dev = command(&["dev", "-n", "1"], home.path());
+    dev.env("TZDIR", zones).stdout(Stdio::null()).stderr(Stdio::null());
+    let _dev = Running(dev.spawn().expect("the binary is there"));
     assert!(comes_true(|| has_context(home.path())), "it does not become ready");
     let add = ["schedule", "add", "new-year", "--cron", "@yearly", "--tz", "US/Eastern", "-o", "json", "--", "true"];
     let added = tenure(&add, home.path());
