@@ -204,6 +204,10 @@ fn a_session_owns_a_bounded_number_of_keys() {
     written(world.client(Operation::Put(of(session, "0"))));
     written(world.client(delete("1", Expect::Any)));
     written(world.client(Operation::Put(of(session, "more"))));
+
+    // The limit is one per session.
+    let other = world.register(LONG);
+    written(world.client(Operation::Put(of(other, "other"))));
 }
 
 #[test]
