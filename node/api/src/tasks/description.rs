@@ -6,7 +6,7 @@ use protocol::state::{self, Description, encodings};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Name;
-use crate::types::{Delivery, Encoding, Schema, decoded, encoded, millis};
+use crate::types::{Delivery, Encoding, Schema, encoded, millis};
 
 endpoints! {
     group "tasks";
@@ -29,14 +29,6 @@ pub struct TaskInput {
     pub input: Option<String>,
     /// The encoding of `input`.
     pub input_encoding: Option<Encoding>,
-}
-
-impl TaskInput {
-    /// Returns the bytes of the input.
-    #[must_use]
-    pub fn bytes(&self) -> Option<Vec<u8>> {
-        decoded(self.input.as_deref(), self.input_encoding.as_ref())
-    }
 }
 
 impl From<&Description> for TaskInput {
