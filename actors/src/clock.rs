@@ -74,7 +74,7 @@ pub fn now() -> Nanos {
     Nanos(u64::try_from(platform::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))
 }
 
-/// Returns the milliseconds since 1970 by the wall clock. Only for incarnations and for people.
+/// Returns the milliseconds since 1970 by the wall clock. No lease or fence may depend on it.
 #[must_use]
 pub fn unix_ms() -> u64 {
     std::time::SystemTime::now()

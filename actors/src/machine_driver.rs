@@ -14,7 +14,7 @@ use std::io;
 
 use protocol::effects::{Effects, Event, Local};
 use protocol::gate::Gate;
-use protocol::{Nanos, client, master, replica, worker};
+use protocol::{Nanos, UnixTime, client, master, replica, worker};
 
 use crate::deadline_timer::DeadlineTimer;
 use crate::outbound::Outbound;
@@ -101,14 +101,15 @@ impl<M: Machine> MachineDriver<M> {
 }
 
 /// Implements [`Machine`] for a state machine of `protocol`. All of them have these two functions and a `Tick` of their
-/// own.
+/// own. `$before` is called before each step.
 macro_rules! machine {
-    ($machine:ty, $input:ty, $local:ident) => {
+    ($machine:ty, $input:ty, $local:ident $(, $before:ident)?) => {
         impl Machine for $machine {
             type Input = $input;
             const TICK: fn() -> Local = || Local::$local(<$input>::Tick);
 
             fn step(&mut self, now: Nanos, input: Self::Input, effects: &mut Effects) {
+                $($before(self);)?
                 Self::step(self, now, input, effects);
             }
 
@@ -119,7 +120,11 @@ macro_rules! machine {
     };
 }
 
-machine!(replica::Replica, replica::Input, Replica);
+machine!(replica::Replica, replica::Input, Replica, tell_date);
 machine!(master::Mastership, master::Input, Master);
 machine!(worker::Worker, worker::Input, Worker);
 machine!(client::Client, client::Input, Client);
+
+fn tell_date(replica: &mut replica::Replica) {
+    replica.set_date(UnixTime(crate::unix_ms()));
+}

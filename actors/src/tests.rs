@@ -67,6 +67,7 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
             ..Offer::default()
         },
         replace_after: protocol::replica::REPLACE_AFTER,
+        cron: |_, _, _| None,
         compaction: Compaction::every(20),
         build: Build { speaks: Version::NEWEST, release: "test".into() },
         clock: Clock::default(),

@@ -8,8 +8,8 @@ use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::client::Work;
-use protocol::state::{Answer, OpenSession};
-use protocol::{Profile, SessionId};
+use protocol::state::{Answer, OpenSession, Query};
+use protocol::{Profile, Revision, SessionId};
 use sdk::client::{Backend, Client};
 use sdk::error::Error;
 use security::Keyring;
@@ -23,7 +23,7 @@ pub(crate) fn keyring(cluster: &str) -> Arc<Keyring> {
     api::secret_files::open(cluster, Some(path), None).unwrap().unwrap()
 }
 
-/// Returns a client for tests that send no calls.
+/// Returns a client that finds no key, and whose other calls are refused.
 pub(crate) fn idle_client() -> Client {
     Client::new(Arc::new(Nowhere), Profile::DEV)
 }
@@ -31,8 +31,12 @@ pub(crate) fn idle_client() -> Client {
 struct Nowhere;
 
 impl Backend for Nowhere {
-    fn call(&self, _: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-        std::future::ready(Err(Error::Busy)).boxed()
+    fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        let answer = match work {
+            Work::Read(Query::Get(_), _) => Ok(Answer::Value { found: None, at: Revision(0) }),
+            _ => Err(Error::Busy),
+        };
+        std::future::ready(answer).boxed()
     }
 
     fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {

@@ -251,7 +251,7 @@ impl Judge<'_> {
                 // The end of a task shows if it was successful.
                 plans.values().flat_map(|plan| &plan.after).try_for_each(|task| self.task(Observer, *task))
             }
-            Operation::Cancel { task, .. } => self.task(Submitter, *task),
+            Operation::Cancel { task, .. } | Operation::Report { task, .. } => self.task(Submitter, *task),
             Operation::Undo { task, by, .. } => {
                 self.task(Submitter, *task)?;
                 self.task_spec(by)
@@ -285,7 +285,7 @@ impl Judge<'_> {
             Operation::Roster(RosterChange::Promote(_) | RosterChange::Demote(_) | RosterChange::Remove(_)) => {
                 self.need(Operator, Scope::Everything)
             }
-            Operation::Purge(purge) => {
+            Operation::Purge(purge) | Operation::RemoveEnded(purge) => {
                 self.need(Operator, purge.filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
             Operation::SetQuota(_)
@@ -323,7 +323,7 @@ impl Judge<'_> {
     fn query(&mut self, query: &Query) -> Result<(), Forbidden> {
         use ClientRole::{Admin, Observer};
         match query {
-            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) => {
+            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) | Query::Unmet(task) | Query::Stopping(task) => {
                 self.task(Observer, *task)
             }
             Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
@@ -340,6 +340,10 @@ impl Judge<'_> {
                 self.need(Observer, Scope::Key(&read.key))
             }
             Query::Schedule(name) | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
+            Query::Skips(names) => {
+ self.need(Observer, Scope::Common)?;
+ names.iter().try_for_each(|name| self.need(Observer, Scope::Name(name)))
+}
             Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
                 self.need(Observer, Scope::Everything)
             }
@@ -363,6 +367,7 @@ impl Judge<'_> {
             | Query::Workers
             | Query::Pauses
             | Query::Room
+            | Query::Calendar
             // The hash proves that its sender knows the token.
             | Query::Tokens { with: Some(_) } => self.need(Observer, Scope::Common),
             Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::Tokens { with: None } => {

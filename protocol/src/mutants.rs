@@ -217,4 +217,22 @@ deliberate_bugs! {
     ReadsOldTree,
     /// Lets the ZooKeeper gateway reply although the session may end before its client gives up (K7).
     RepliesWithoutLease,
+    /// Frees permits, keys and followers when the grant of an attempt ends, although its process still runs (D14).
+    FreesBeforeTheStop,
+    /// Frees the permits of an attempt on evidence that its worker is dead (D14).
+    EvidenceFreesPermits,
+    /// Lets a worker confirm a stop before the handler has returned (D14).
+    ConfirmsStopEarly,
+    /// Stores the checkpoint of an attempt that was replaced (D15).
+    ReportsWithoutFence,
+    /// Leaves the date out of the entries, so that decisions use an old one or none (D16).
+    TellsNoDate,
+    /// Ignores a date before the one that the state has, so that a wrong date stays (D16).
+    KeepsWrongDate,
+    /// Grants an attempt after the deadline of its task (D10).
+    StartsAfterDeadline,
+    /// Does not count the dates of a schedule that submit no task (D11).
+    DropsDatesSilently,
+    /// Skips missed dates while a task of the schedule runs, although the schedule makes up for all (D11).
+    SkipsMissedDates,
 }

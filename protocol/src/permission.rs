@@ -44,6 +44,7 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
             | ToMaster::Renew { .. }
             | ToMaster::Finish { .. }
             | ToMaster::HandBack { .. }
+            | ToMaster::Stopped { .. }
             | ToMaster::Goodbye { .. } => true,
         },
         // A worker passes on no requests of other processes.
@@ -82,6 +83,7 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
             | master::ToWorker::Refused { .. }
             | master::ToWorker::Dispatch { .. }
             | master::ToWorker::Cancel { .. }
+            | master::ToWorker::Stop { .. }
             | master::ToWorker::FinishAck { .. } => false,
         },
         Body::Response(_) => false,

@@ -12,7 +12,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Command, Offer, Operation, TaskSpec};
+use crate::state::{Command, MasterCommand, Offer, Operation, TaskSpec};
 use crate::wire;
 
 /// The version of a cluster, counted from 1.
@@ -33,8 +33,12 @@ impl Version {
     /// The first version in which keys form a tree.
     pub const TREE: Self = Self(3);
 
+    /// The first version in which each entry has the date, and the state decides about the dates of schedules. Permits
+    /// wait until an attempt has stopped, tenants take turns under a limit, and checkpoints are checked by their fence.
+    pub const V4: Self = Self(4);
+
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
 
     /// Returns the next version.
     #[must_use]
@@ -67,6 +71,10 @@ impl Command {
     pub fn since(&self) -> Version {
         match self {
             Self::Raise { version } => *version,
+            Self::Date(_)
+            | Self::Ticks(_)
+            | Self::Master(MasterCommand::Stopped { .. })
+            | Self::Client { operation: Operation::Report { .. } | Operation::RemoveEnded(_), .. } => Version::V4,
             Self::Client {
                 operation:
                     Operation::Purge(_)

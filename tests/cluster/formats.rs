@@ -33,7 +33,19 @@ fn data_of_format_7_opens_whole() {
 
 #[test]
 fn data_of_format_8_opens_whole() {
-    let Opened { cluster, .. } = &Opened::from("format-8.tar.gz");
+    check_format_8(&Opened::from("format-8.tar.gz").cluster);
+}
+
+#[test]
+fn data_of_format_9_opens_whole() {
+    let Opened { cluster, .. } = &Opened::from("format-9.tar.gz");
+    check_format_8(cluster);
+    let written = cluster.task("t1").submitted_at.expect("the log has its date");
+    assert!(written.starts_with("2026-12-26T"), "{written}");
+}
+
+/// Checks what the data folders since format 8 hold.
+fn check_format_8(cluster: &TestCluster) {
     check(cluster);
     let quota: Quota = cluster.wait(cluster.client.get("/v1/quota")).expect("it has one");
     assert_eq!(quota.quota_bytes, 300 << 20);

@@ -13,8 +13,15 @@ import busy_machine
 import group
 import overwrites
 import quiet_watches
+import schedules
 
-LOADS = {"busy-machine": busy_machine, "overwrites": overwrites, "quiet-watches": quiet_watches, "group": group}
+LOADS = {
+    "busy-machine": busy_machine,
+    "overwrites": overwrites,
+    "quiet-watches": quiet_watches,
+    "group": group,
+    "schedules": schedules,
+}
 
 
 def parse_arguments() -> argparse.Namespace:

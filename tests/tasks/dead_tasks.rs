@@ -37,6 +37,44 @@ fn a_task_that_failed_is_explained_and_succeeds_when_it_is_replayed() {
 }
 
 #[test]
+fn replays_keep_the_order_of_the_dead_tasks() {
+    let cluster = TestCluster::of_any_size();
+    let [mended, passed] = ["mended", "passed"].map(|name| cluster.processes.folder().join(name));
+    let once = |script: String| NewTask { retries: Some(0), ..shell(&script) };
+    let test =
+        cluster.submit(once(format!("[ -e '{}' ] && sleep 0.3 && touch '{}'", mended.display(), passed.display())));
+    let deployment =
+        cluster.submit(NewTask { after: vec![test.clone()], ..once(format!("[ -e '{}' ]", passed.display())) });
+    assert_eq!(cluster.ended(&deployment).state, TaskState::Failed);
+
+    let alone = ask(&cluster, &["task", "dead", "replay", "--after", &test, "-o", "name"]);
+    assert_eq!(out(&alone), "");
+    assert!(err(&alone).contains(&format!("{deployment} is left out: it needs {test}")), "{}", err(&alone));
+
+    let replay_all = || {
+        let replays = out(&ask(&cluster, &["task", "dead", "replay", "--all", "-o", "name"]));
+        let ended = replays.lines().map(|replay| cluster.ended(replay));
+        ended.map(|task| (task.state, task.attempts)).collect::<Vec<_>>()
+    };
+    assert_eq!(replay_all(), [(TaskState::Failed, 1), (TaskState::Failed, 0)]);
+    std::fs::write(&mended, "").expect("the folder is writable");
+    assert_eq!(replay_all(), [(TaskState::Done, 1), (TaskState::Done, 1)]);
+}
+
+#[test]
+fn replaying_all_takes_each_dead_task_once_and_ended_tasks_can_be_removed() {
+    let cluster = TestCluster::of_any_size();
+    let library = cluster.library();
+    let tasks: Vec<_> = (0..120).map(|_| cluster.submit(NewTask { retries: Some(0), ..shell("false") })).collect();
+    let done = cluster.submit_script("true");
+    tasks.iter().chain([&done]).for_each(|task| drop(cluster.ended(task)));
+    assert_eq!(out(&ask(&cluster, &["task", "dead", "replay", "--all", "-o", "name"])).lines().count(), tasks.len());
+
+    assert_eq!(out(&ask(&cluster, &["task", "purge", "--ended", "--all", "-o", "name"])), "1");
+    assert_eq!(cluster.wait(library.status()).expect("the cluster answers").done, 0);
+}
+
+#[test]
 fn a_task_is_shown_with_its_options_and_its_input() {
     let cluster = TestCluster::of_any_size();
     let input = format!("order A-1234 \x1b]0;title\x07\n{}end", "line\n".repeat(30));

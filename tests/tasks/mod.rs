@@ -1,12 +1,14 @@
 //! Tests of tasks: their submission, their order, their workers and their output.
 
 mod backlog;
+mod dates;
 mod dead_tasks;
 mod life;
 mod limits;
 mod map;
 mod pauses;
 mod schedules;
+mod stops;
 mod task_logs;
 #[cfg(feature = "otel")]
 mod traces;

@@ -108,6 +108,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         profile,
         mut offer,
         replace_after,
+        cron,
         compaction,
         build,
         ..
@@ -137,7 +138,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         },
         durable,
         now,
-    );
+    )
+    .with_cron(cron);
     if is_left_behind {
         tracing::warn!(
             target: "actors::host",

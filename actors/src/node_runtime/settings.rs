@@ -43,6 +43,8 @@ pub struct Settings {
     pub offer: Offer,
     /// Time that a voter may be unreachable before another member replaces it.
     pub replace_after: Duration,
+    /// The function that computes the dates of cron expressions.
+    pub cron: protocol::state::NextDate,
     /// Rules for snapshots: when to write one, and how many older log entries to keep.
     pub compaction: replica::Compaction,
     /// The build of this node, which the other nodes learn.

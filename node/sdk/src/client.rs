@@ -341,8 +341,15 @@ mod tests {
     }
 
     impl Backend for Nowhere {
-        fn call(&self, _: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-            std::future::ready(Err(Error::Busy)).boxed()
+        fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+            // A later attempt of a task does not begin before it knows that there is no checkpoint.
+            let answer = match work {
+                Work::Read(protocol::state::Query::Get(_), _) => {
+                    Ok(Answer::Value { found: None, at: protocol::Revision(0) })
+                }
+                _ => Err(Error::Busy),
+            };
+            std::future::ready(answer).boxed()
         }
 
         fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {

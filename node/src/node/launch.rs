@@ -144,6 +144,7 @@ impl Node {
             profile: plan.profile,
             offer: plan.offer.clone(),
             replace_after: plan.replace_after,
+            cron: api::cron::next,
             compaction: plan.compaction,
             build: plan.build,
             clock: Clock::default(),

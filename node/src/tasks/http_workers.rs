@@ -34,6 +34,7 @@ use protocol::master::Grant;
 use protocol::state::bounds::MAX_LABELS;
 use protocol::state::{Delivery, Offer, TokenHash};
 use protocol::worker::{Input, Share};
+use sdk::handler::lost_attempt::LostAttempt;
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
@@ -100,6 +101,8 @@ pub(crate) struct Outside {
     pub(crate) delivery: Delivery,
     /// Time limit of the attempt. Zero means no limit.
     pub(crate) timeout: Duration,
+    /// The attempt before this one, with the checkpoint.
+    pub(crate) previous: Option<LostAttempt>,
     /// The number of bytes of output that the worker has sent.
     pub(crate) output: Arc<Mutex<u64>>,
 }
@@ -510,10 +513,12 @@ struct Relay {
 impl RawHandler for Relay {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
+            let previous = cx.previous().await;
             cx.need_time();
             let (reply, result) = oneshot::channel();
             let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
-            let attempt = Outside { cx: cx.clone(), kind, payload, delivery, timeout, output: Arc::default() };
+            let attempt =
+                Outside { cx: cx.clone(), kind, payload, delivery, timeout, previous, output: Arc::default() };
             let _entry = self.workers.add(attempt, reply);
             result.await.unwrap_or_else(|_| Err(TaskError::retry("the HTTP worker was lost")))
         }

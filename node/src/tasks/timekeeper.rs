@@ -1,7 +1,7 @@
-//! Dates for the cluster: the node of the master tells the state which date it is, and proposes the ticks of schedules.
+//! Dates for a cluster of version 3: the node of the master tells the date, and proposes the ticks of schedules.
 //!
-//! The clock of the cluster counts only while there is a master, so it does not know the date. This node knows it from its
-//! wall clock, and tells it if a task waits for a date.
+//! This works only while a node of release 0.3.0 is in the cluster. From version 4 on, the log has the date, and the
+//! state decides about schedules.
 //!
 //! # Invariants
 //!
@@ -20,7 +20,7 @@ use sdk::error::Error;
 use sdk::tasks::schedules::unix_time;
 use tokio::sync::watch;
 
-/// Does this work while `node` is the master's, until the node has ended.
+/// Does this work while `node` is the master's, until the node has ended or the cluster has version 4.
 pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Receiver<Mastership>) {
     while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
         let mut keeper = Timekeeper { client: client.clone(), told: None, refused: HashMap::new() };
@@ -28,6 +28,9 @@ pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Re
         let epoch = mastership.borrow().epoch;
         let is_same_term = |now: &Mastership| now.epoch == epoch && now.is_master(node);
         while is_same_term(&mastership.borrow()) {
+            if client.has_reached(Version::V4).await {
+                return;
+            }
             let pause = keeper.work().await.unwrap_or(LOOK);
             tokio::time::sleep(pause).await;
         }

@@ -267,6 +267,7 @@ impl TestCluster {
             profile: *profile,
             offer,
             replace_after: REPLACE_AFTER,
+            cron: api::cron::next,
             compaction: Compaction::default(),
             build: builder::build(),
             clock: clock.clone(),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::state::{
-    About, Answer, Command, Failing, Limit, LimitOperation, List, Missed, NodeView, Offer, Overlap, State, TaskFilter,
-    TaskPlan, TaskRange, Timing,
+    About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, NodeView, Offer, Overlap,
+    State, TaskFilter, TaskPlan, TaskRange, Timing,
 };
 use crate::types::{ClusterTime, Incarnation, NodeId, Seq};
 use crate::version::Version;
@@ -19,6 +19,9 @@ fn team(prefix: &str) -> Access {
 fn state_after(operations: impl IntoIterator<Item = Operation>) -> State {
     let mut state = State::default();
     let mut apply = |command: Command| state.apply(ClusterTime(1), &command, &mut Vec::new());
+    // Tasks of this kind line up for their permits, because a worker runs them.
+    let offer = Offer { slots: 1, kinds: ["a/x".to_owned()].into(), ..Offer::default() };
+    apply(Command::Master(MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer, ttl: HOUR }));
     let mut version = Version::FIRST;
     while version < Version::NEWEST {
         version = version.next();

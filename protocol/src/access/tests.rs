@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 72] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 78] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -50,6 +50,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 72] = [
     ("RequestBody::Write::Counter", Submitter, Refused),
     ("RequestBody::Write::Roster", Operator, Refused),
     ("RequestBody::Write::Purge", Operator, Refused),
+    ("RequestBody::Write::RemoveEnded", Operator, Refused),
+    ("RequestBody::Write::Report", Submitter, LookedUp),
     ("RequestBody::Write::SetQuota", Operator, Refused),
     ("RequestBody::Write::CreateJoinToken", Admin, Refused),
     ("RequestBody::Write::Join", Admin, Refused),
@@ -71,6 +73,10 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 72] = [
     ("RequestBody::Read::Limits", Observer, Refused),
     ("RequestBody::Read::Limit", Observer, Refused),
     ("RequestBody::Read::LimitWait", Observer, LookedUp),
+    ("RequestBody::Read::Unmet", Observer, LookedUp),
+    ("RequestBody::Read::Stopping", Observer, LookedUp),
+    ("RequestBody::Read::Skips", Observer, Refused),
+    ("RequestBody::Read::Calendar", Observer, Allowed),
     ("RequestBody::Read::Kinds", Observer, Refused),
     ("RequestBody::Read::Pauses", Observer, Allowed),
     ("RequestBody::Read::Tasks", Observer, Refused),

@@ -55,6 +55,9 @@ impl Access {
             | Answer::Renewed { .. }
             | Answer::Submitted(_)
             | Answer::Plan(_)
+            | Answer::Calendar(_)
+            | Answer::Skips(_)
+            | Answer::Stopping(_)
             | Answer::Purged { .. }
             | Answer::Written(_)
             | Answer::Claimed(_)

@@ -98,6 +98,7 @@ impl Master {
     /// no `seen`, the dispatch waits for the welcome.
     pub(super) fn reconcile(&mut self, report: &Report, seen: Option<Fence>, effects: &mut Effects) {
         let node = report.node;
+        self.repeat_stops(node, effects);
         let held: BTreeMap<Fence, Attempt> = report.held.iter().map(|held| (held.fence, held.attempt)).collect();
         let grants = self.grants_of(node);
         for &(fence, task) in &grants {

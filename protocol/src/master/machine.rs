@@ -26,8 +26,8 @@ use crate::profile::Profile;
 use crate::replica;
 use crate::state::bounds::COMMAND_BYTES;
 use crate::state::{
-    Begun, ClusterChange, Command, Failing, Host, MasterCommand, MasterView, Outcome, ReleaseCause, Ticket,
-    WaitingTasks,
+    Begun, ClusterChange, Command, Failing, Host, MasterCommand, MasterView, Outcome, ReleaseCause, StoppingAttempt,
+    Ticket, WaitingTasks,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::wire::MAX_COMMAND;
@@ -50,6 +50,10 @@ pub(super) struct Master {
     pub(super) releases: Decisions<(TaskId, Fence), ReleaseCause>,
     /// Results to be judged, and the nodes that reported them.
     pub(super) finishes: Decisions<(TaskId, Fence), (NodeId, Outcome)>,
+    /// Attempts that have lost their grant and may still run.
+    pub(super) stopping: BTreeMap<Fence, StoppingAttempt>,
+    /// Those of them whose workers have confirmed the end.
+    pub(super) stops: Decisions<(TaskId, Fence), ()>,
     /// Sessions of workers that have left, and the attempts that may have started under them.
     pub(super) endings: Decisions<SessionId, Begun>,
     /// Processes that seem to be dead. Their client sessions may have to end.
@@ -97,6 +101,8 @@ impl Master {
             openings: Decisions::default(),
             releases: Decisions::default(),
             finishes: Decisions::default(),
+            stopping: view.stopping.iter().map(|stopping| (stopping.fence, *stopping)).collect(),
+            stops: Decisions::default(),
             endings: Decisions::default(),
             releasing: Decisions::default(),
             tickets: BTreeMap::new(),
@@ -160,6 +166,7 @@ impl Master {
                 }
             }
             ToMaster::HandBack { task, fence, never_started } => self.on_hand_back(node, task, fence, never_started),
+            ToMaster::Stopped { task, fence } => self.on_confirmed(node, task, fence),
             ToMaster::Goodbye { session, begun } => self.on_goodbye(node, session, begun),
         }
     }
@@ -208,6 +215,7 @@ impl Master {
         self.openings.forget_proposals();
         self.releases.forget_proposals();
         self.finishes.forget_proposals();
+        self.stops.forget_proposals();
         self.endings.forget_proposals();
         self.releasing.forget_proposals();
         self.expire_after = now;
@@ -314,6 +322,8 @@ impl Master {
                     self.say(node, ToWorker::FinishAck { epoch: self.epoch, task, fence, recorded }, effects);
                 }
             }
+            ClusterChange::Stopping(stopping) => self.on_stopping(stopping, effects),
+            ClusterChange::Stopped { task, fence } => self.on_stopped(task, fence),
             ClusterChange::Void { task } => self.on_void(now, task),
             ClusterChange::Redeemed { ticket } => {
                 if let Some(node) = self.tickets.remove(&ticket)
@@ -361,6 +371,8 @@ impl Master {
                 .take_fresh()
                 .map(|((task, fence), &cause)| Command::Master(MasterCommand::Release { task, fence, cause })),
         );
+        let stops = self.stops.take_fresh();
+        commands.extend(stops.map(|((task, fence), ())| Command::Master(MasterCommand::Stopped { task, fence })));
         commands.extend(
             self.endings
                 .take_fresh()
@@ -476,6 +488,7 @@ impl Master {
             || self.openings.has_fresh()
             || self.releases.has_fresh()
             || self.finishes.has_fresh()
+            || self.stops.has_fresh()
             || self.endings.has_fresh()
             || self.releasing.has_fresh()
     }

@@ -189,6 +189,16 @@ pub enum ToWorker {
         /// True if the log has recorded this result.
         recorded: bool,
     },
+    /// Orders the worker to stop an attempt, and to answer with `Stopped` when its handler has returned. Only sent
+    /// since version 4. Lost: sent again after each report of the worker. Repeated: answered again.
+    Stop {
+        /// The epoch.
+        epoch: Epoch,
+        /// The attempt.
+        attempt: Attempt,
+        /// The fence of its grant.
+        fence: Fence,
+    },
 }
 
 impl ToWorker {
@@ -202,6 +212,7 @@ impl ToWorker {
             | Self::Refused { epoch, .. }
             | Self::Dispatch { epoch, .. }
             | Self::Cancel { epoch, .. }
+            | Self::Stop { epoch, .. }
             | Self::FinishAck { epoch, .. } => epoch,
         }
     }

@@ -26,6 +26,7 @@ mod message;
 mod order;
 mod placement;
 mod sessions;
+mod stops;
 #[cfg(test)]
 mod tests;
 mod turns;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::client::Origin;
 use crate::state::bounds::COMMAND_BYTES;
-use crate::state::{Command, MasterCommand};
+use crate::state::{Command, DueDates, MasterCommand};
 use crate::types::NodeId;
 use crate::version::Version;
 use crate::wire::{self, WireError};
@@ -102,16 +102,17 @@ impl Batch {
         commands > 0 && (!is_store_busy || bytes >= ENTRY_SIZE)
     }
 
-    /// Takes the commands for one entry. While the log has no room, it takes only urgent ones.
-    pub(super) fn take(&mut self, has_room: bool) -> Taken {
-        let mut commands = Vec::new();
+    /// Takes the commands for one entry, which begins with `date`. While the log has no room, it takes only urgent ones.
+    pub(super) fn take(&mut self, date: Option<Command>, has_room: bool) -> Taken {
+        let mut commands = Vec::from_iter(date);
         let mut proposed = Proposed { waiters: Vec::new(), has_decisions: false };
         let mut taken = 0;
         for lane in [Some(&mut self.urgent), has_room.then_some(&mut self.asked)].into_iter().flatten() {
             while let Some((command, size, waiter)) = lane.pop_within(ENTRY_SIZE, taken) {
                 taken += size;
                 proposed.waiters.extend(waiter.map(|waiter| Placed { place: commands.len(), waiter }));
-                proposed.has_decisions |= waiter.is_none() && !matches!(command, Command::Heard { .. });
+                proposed.has_decisions |=
+                    waiter.is_none() && !matches!(command, Command::Heard { .. } | Command::Ticks(_));
                 commands.push(command);
             }
         }
@@ -148,7 +149,7 @@ fn is_urgent(command: &Command) -> bool {
         Command::Renew { .. } | Command::Heard { .. } | Command::Expire { .. } => true,
         // It refers to a task that an earlier command must record first.
         Command::Master(MasterCommand::AssignSubmitted { .. }) => false,
-        Command::Master(_) | Command::Raise { .. } => true,
+        Command::Master(_) | Command::Raise { .. } | Command::Date(_) | Command::Ticks(_) => true,
         Command::Register { .. } | Command::RegisterWorker { .. } | Command::Client { .. } => false,
     }
 }
@@ -166,7 +167,9 @@ fn size_of(command: &Command) -> usize {
             | Command::RegisterWorker { .. }
             | Command::Heard { .. }
             | Command::Expire { .. }
-            | Command::Raise { .. } => 0,
+            | Command::Raise { .. }
+            | Command::Date(_) => 0,
+            Command::Ticks(due) => due.iter().map(DueDates::size).sum(),
             Command::Renew { sessions } => sessions.len() * 10,
             Command::Client { operation, .. } => operation.size(),
             Command::Master(decision) => size_of_decision(decision),
@@ -181,6 +184,7 @@ fn size_of_decision(decision: &MasterCommand) -> usize {
         MasterCommand::EndReleased(_)
         | MasterCommand::Assign { .. }
         | MasterCommand::AssignSubmitted { .. }
+        | MasterCommand::Stopped { .. }
         | MasterCommand::Release { .. } => 0,
     }
 }
@@ -229,7 +233,7 @@ mod tests {
         for number in 0..4 {
             batch.push(put(ENTRY_SIZE - 1000), Some(waiter(number)), Version::NEWEST).unwrap();
         }
-        let Taken { payload, proposed } = batch.take(true);
+        let Taken { payload, proposed } = batch.take(None, true);
         assert_eq!(decode(&payload).unwrap().len(), 1);
         assert_eq!(proposed.waiters, [Placed { place: 0, waiter: waiter(0) }]);
         assert_eq!(batch.clear(), [waiter(1), waiter(2), waiter(3)]);
@@ -247,11 +251,11 @@ mod tests {
         batch.push(grant, None, Version::NEWEST).unwrap();
         batch.push(renew(), Some(waiter(2)), Version::NEWEST).unwrap();
         assert!(batch.is_ready(false, false));
-        let Taken { payload, proposed } = batch.take(false);
+        let Taken { payload, proposed } = batch.take(None, false);
         assert_eq!(decode(&payload).unwrap(), [renew()]);
         assert_eq!(proposed, Proposed { waiters: vec![Placed { place: 0, waiter: waiter(2) }], has_decisions: false });
         batch.push(renew(), None, Version::NEWEST).unwrap();
-        let Taken { payload, proposed } = batch.take(true);
+        let Taken { payload, proposed } = batch.take(None, true);
         assert_eq!(decode(&payload).unwrap(), [renew()], "a large one goes alone");
         assert!(proposed.has_decisions);
     }

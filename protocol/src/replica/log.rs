@@ -22,10 +22,13 @@ use crate::state::{ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
 
 impl Replica {
-    /// Hands the gathered commands to consensus. It waits in three cases: no disk has the last entry yet and there is
-    /// room to gather more, too much waits for its commit or for this node's disk, or the master is being asked about
-    /// submitted tasks.
+    /// Hands the gathered commands to consensus. It waits in four cases: no disk has the last entry yet and there is
+    /// room to gather more, too much waits for its commit or for this node's disk, the master is being asked about
+    /// submitted tasks, or this new leader does not know yet if entries have dates.
     pub(super) fn propose_batch(&mut self, now: Nanos, effects: &mut Effects) {
+        if self.may_need_dates() {
+            return;
+        }
         loop {
             let has_room = self.consensus.has_room();
             if !self.batch.is_ready(self.consensus.last().index > self.consensus.durable_anywhere(), has_room) {
@@ -40,7 +43,7 @@ impl Replica {
                     return;
                 }
             }
-            let Taken { payload, proposed } = self.batch.take(has_room);
+            let Taken { payload, proposed } = self.batch.take(self.date_command(), has_room);
             let context = self.context();
             self.proposed.insert(context, proposed);
             let epoch = self.consensus.epoch();
@@ -151,6 +154,7 @@ impl Replica {
             let (known, before) = (changes.len(), (self.state.revision(), self.state.version()));
             let answer = self.state.apply(entry.time, command, changes);
             self.note_command(entry, command, &answer, &changes[known..], before);
+            self.note_dates(entry.id.epoch, command, &answer, effects);
             if matches!(command, Command::Client { operation: Operation::Roster(_), .. }) {
                 self.known_nodes.stir();
             }

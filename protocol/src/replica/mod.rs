@@ -30,6 +30,7 @@ mod stats;
 mod task_times;
 mod upgrade;
 mod voters;
+mod wall_clock;
 
 pub use self::batch::WAITING_MAX;
 pub use history::tree_news::TreeNews;
@@ -74,6 +75,7 @@ use voters::catch_up::CatchUp;
 use voters::known_nodes::{GossipMember, KnownNodes};
 use voters::reconcile::KnownMaster;
 use voters::roll_call::RollCall;
+use wall_clock::WallClock;
 
 /// Settings of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -225,6 +227,7 @@ pub struct Replica {
     stored_version: Version,
     /// The steps of this node, as leader, to the next cluster version.
     raising: Raising,
+    wall_clock: WallClock,
     /// The reason why the node's own snapshot cannot be read, until it is published.
     unreadable: Option<String>,
     /// Consensus effects of the current step; kept for its capacity.
@@ -305,6 +308,7 @@ impl Replica {
             speaks: config.speaks,
             stored_version: Version::FIRST,
             raising: Raising::default(),
+            wall_clock: WallClock::default(),
             unreadable,
             scratch: Vec::new(),
         }
@@ -395,6 +399,7 @@ impl Replica {
             }
         }
         self.install(now, effects);
+        self.propose_ticks(now);
         self.propose_batch(now, effects);
         let is_followed = self.untold.as_ref().is_some_and(|untold| untold.is_eager);
         self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed);
@@ -419,6 +424,7 @@ impl Replica {
             .min(self.local_snapshots.next_deadline())
             .min(self.snapshot_sender.next_deadline())
             .min(self.frozen_states.next_deadline())
+            .min(self.wall_clock.next_deadline())
     }
 
     /// Returns what this node knows of the cluster.

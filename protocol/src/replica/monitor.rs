@@ -193,7 +193,9 @@ impl Monitor {
                 | ClusterChange::Due(_)
                 | ClusterChange::Undone(_)
                 | ClusterChange::HeldBack(_)
-                | ClusterChange::Readmitted(_) => {}
+                | ClusterChange::Readmitted(_)
+                | ClusterChange::Stopping(_)
+                | ClusterChange::Stopped { .. } => {}
             }
         }
     }

@@ -203,6 +203,7 @@ impl Replica {
         match query {
             Query::Watch(watch) => return self.answer_watch(waiter, watch, effects),
             Query::Events(events) => return self.answer_events(waiter, events, effects),
+            Query::Tokens { with } => return self.respond(waiter, Ok(self.tokens(with.as_ref())), effects),
             Query::Freeze { number } => return self.frozen_states.ask(waiter, *number),
             Query::FrozenChunk { of, place } => {
                 let chunk = self.frozen_states.read(self.now, *of, *place);

@@ -27,14 +27,14 @@ pub(super) struct Raising {
     epoch: Epoch,
     /// The time of the next check.
     look_at: Nanos,
-    /// The time since which all nodes speak the next version, as far as this leader knows.
-    since: Option<Nanos>,
+    /// The time since which all nodes speak this newer version, as far as this leader knows.
+    since: Option<(Nanos, Version)>,
     /// The last version that this leader has proposed.
     proposed: Version,
 }
 
 impl Replica {
-    /// Raises the cluster version by one, if this node leads and every node speaks the next version.
+    /// Raises the cluster version to the newest one that every node speaks, if this node leads.
     pub(super) fn raise_version(&mut self, now: Nanos, effects: &mut Effects) {
         let (epoch, next) = (self.consensus.epoch(), self.state.version().next());
         if self.raising.epoch != epoch {
@@ -45,16 +45,23 @@ impl Replica {
         }
         // Each step needs the answer to a heartbeat. A new cluster refuses many requests until its version has risen.
         self.raising.look_at = now + self.profile.heartbeat;
-        if !self.all_speak(next) {
+        let spoken = (next.0..=self.speaks.0).map(Version).take_while(|version| self.all_speak(*version));
+        let Some(last) = spoken.last() else {
             self.raising.since = None;
             return;
+        };
+        if self.raising.since.is_none_or(|(_, version)| version != last) {
+            self.raising.since = Some((now, last));
         }
-        let since = *self.raising.since.get_or_insert(now);
+        let since = self.raising.since.map_or(now, |(since, _)| since);
         if self.consensus.followers(now).all(|follower| follower.acked > since) || is_on(Bug::RaisesWithoutTheSilent) {
-            (self.raising.proposed, self.raising.since) = (next, None);
-            effects.note(format!("the cluster version rises to {next}, because all nodes speak it"));
-            // If there is no room for the command, a later check proposes it again.
-            let _ = self.batch.push(Command::Raise { version: next }, None, self.state.version());
+            (self.raising.proposed, self.raising.since) = (last, None);
+            effects.note(format!("the cluster version rises to {last}, because all nodes speak it"));
+            // The steps share an entry, so no client meets a version in between. If there is no room for them, a later
+            // check proposes them again.
+            for version in (next.0..=last.0).map(Version) {
+                let _ = self.batch.push(Command::Raise { version }, None, self.state.version());
+            }
         }
     }
 

@@ -13,9 +13,9 @@ use super::Offer;
 use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
-    Agenda, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker, KeyPage,
-    KindView, LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, Roster, ScheduleView,
-    SessionView, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
+    Agenda, Calendar, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker,
+    KeyPage, KindView, LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, Roster, ScheduleView,
+    SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 
@@ -141,6 +141,12 @@ pub enum Answer {
     TreeChanged(TreeResults),
     /// One path of the tree.
     Path(Box<PathView>),
+    /// The dates of cluster times.
+    Calendar(Box<Calendar>),
+    /// The skipped dates of schedules, in the order of the query.
+    Skips(Vec<Skips>),
+    /// The stopping attempt of a task, if it has one.
+    Stopping(Option<StoppingAttempt>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -8,14 +8,16 @@ use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares, storable};
 use super::clients::Admission;
 use super::keys::WriteContext;
 use super::tasks::effects::Metadata;
-use super::tasks::schedules::Submitter;
+use super::tasks::schedules::{Schedules, Submitter};
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, Offer, OpenSession, Operation,
-    Outcome, Refused, ReleaseCause, RightOperation, RosterChange, State, Step, Submitted, Ticket, TreeChange,
+    Outcome, PauseOperation, Refused, ReleaseCause, RightOperation, RosterChange, ScheduleOperation, State, Step,
+    Submitted, Ticket, TreeChange,
 };
 use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Revision, SessionId, TaskId};
+use crate::version::Version;
 
 impl State {
     /// Applies a configuration entry of the log and updates the roster from it.
@@ -28,6 +30,7 @@ impl State {
 
     /// Applies one command of an entry written at `time`. Adds the changes that the master must know to `changes`.
     pub fn apply(&mut self, time: ClusterTime, command: &Command, changes: &mut Vec<ClusterChange>) -> Answer {
+        let (previous, known) = (self.time, changes.len());
         self.time = self.time.max(time);
         let before = (self.revision, self.content());
         let answer = match command {
@@ -55,9 +58,22 @@ impl State {
             Command::Master(command) => self.decide(command, changes),
             Command::Raise { version } => self.raise(*version),
             &Command::RegisterWorker { ttl, worker } => self.register_worker(ttl, worker),
+            Command::Date(date) => {
+                self.observe_date(*date, previous);
+                Ok(Answer::Ok)
+            }
+            Command::Ticks(due) => Ok(Answer::Count(self.tick(due, changes))),
         };
-        // The command may have ended a task that had permits, or submitted one that needs them.
-        self.tasks.admit(&mut Step { time: self.time, revision: &mut self.revision, changes });
+        for change in &changes[known..] {
+            if let ClusterChange::Ended { task, .. } = change {
+                self.schedules.on_end(*task);
+            }
+        }
+        // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
+        // commands, so each does only as much of this work as it has caused, and `Expire` does the rest.
+        let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
+        let steps = rest + 2 * (changes.len() - known);
+        self.tasks.admit(steps, &mut Step { time: self.time, revision: &mut self.revision, changes });
         self.settle(before, changes);
         answer.unwrap_or_else(Answer::Refused)
     }
@@ -142,7 +158,7 @@ impl State {
     }
 
     fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let room = self.quota.left(self.bytes());
+        let (room, now) = (self.quota.left(self.bytes()), self.now());
         let shares = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes());
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match operation {
@@ -154,7 +170,13 @@ impl State {
                 self.pauses.check_submission(tasks, &self.tasks)?;
                 self.tasks.submit(tasks, plans, room, shares.tasks, step).map(Answer::Submitted)
             }
+            // The leader tells the date and lists the ticks itself. These requests were sent before the version rose.
+            Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
+            Operation::Schedule(ScheduleOperation::Tick { .. }) if self.version >= Version::V4 => {
+                Err(Refused::Conflict { current: Revision(0) })
+            }
             Operation::Schedule(operation) => {
+                Schedules::check_clock(operation, now.date)?;
                 let (tasks, pauses) = (&mut self.tasks, &self.pauses);
                 let submitter = &mut Submitter { tasks, pauses, room, share: shares.tasks, step };
                 self.schedules.execute(operation, submitter)
@@ -167,6 +189,11 @@ impl State {
             Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
             Operation::Undo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
             Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => self.change_keys(operation, changes),
+            Operation::Report { task, fence, report } => {
+                self.tasks.check_report(*task, *fence)?;
+                self.change_keys(&Operation::Put(report.to_put(*task)), changes)
+            }
+            Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),
             Operation::Tree(operation) => self.change_tree(operation, changes),
             Operation::OpenSession(opening) => self.register(opening),
             Operation::EndSession { session, cause } => self.end_named(*session, *cause, changes),
@@ -188,20 +215,36 @@ impl State {
                 Ok(Answer::Ok)
             }
             Operation::CreateJoinToken(token) => {
-                self.joins.create(*token, self.time)?;
+                self.joins.create(*token, now)?;
                 Ok(Answer::Ok)
             }
-            Operation::Join(join) => self.joins.admit(join, self.time).map(|since| Answer::Joined { since }),
-            Operation::Token(operation) => self.tokens.execute(operation, self.time),
+            Operation::Join(join) => self.joins.admit(join, now).map(|since| Answer::Joined { since }),
+            Operation::Token(operation) => self.tokens.execute(operation, now),
             Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
             Operation::Pause(operation) => {
                 let answer = self.pauses.execute(operation, |node| self.nodes.of_node(node).is_some())?;
                 if let Some(kind) = operation.kind() {
                     self.tasks.pause_kind(kind, self.pauses.is_paused(kind));
                 }
+                if let PauseOperation::DrainWorker(node) | PauseOperation::ResumeWorker(node) = operation {
+                    self.review_offer(*node);
+                }
                 Ok(answer)
             }
         }
+    }
+
+    /// Tells the tasks which of them the worker on a node can run, after its session or its drain has changed.
+    fn review_offer(&mut self, node: NodeId) {
+        let session = self.nodes.of_node(node).and_then(|(session, _)| self.nodes.sessions().get(session));
+        let offer = session.map(|session| &session.holder.offer);
+        self.tasks.set_offer(node, offer.filter(|offer| offer.slots > 0 && !self.pauses.is_drained(node)));
+    }
+
+    /// Does the same for all nodes with a session.
+    pub(super) fn review_offers(&mut self) {
+        let nodes: Vec<NodeId> = self.nodes.sessions().iter().map(|(_, session)| session.holder.node).collect();
+        nodes.into_iter().for_each(|node| self.review_offer(node));
     }
 
     /// Applies an operator's change of a node's role. The roster is about nodes with the secret of the cluster. A
@@ -277,6 +320,7 @@ impl State {
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.counters.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.joins.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.schedules.retry_one(time)).for_each(drop);
         let most = changes.len() + MAX_ENDED_AT_ONCE;
         for _ in 0..MAX_EXPIRED_AT_ONCE {
             if changes.len() > most {
@@ -325,6 +369,10 @@ impl State {
             }
             MasterCommand::Release { task, fence, cause } => {
                 (Some(*task), self.tasks.release(*task, *fence, *cause, step).map(|()| Answer::Ok))
+            }
+            MasterCommand::Stopped { task, fence } => {
+                self.tasks.confirm_stop(*task, *fence, step);
+                return Ok(Answer::Ok);
             }
             MasterCommand::Finish { task, fence, outcome } => {
                 return Ok(self.finish(*task, *fence, outcome, changes));
@@ -396,6 +444,7 @@ impl State {
                 self.nodes.open(self.revision, self.time, run, offer, ttl)
             }
         };
+        self.review_offer(node);
         let opened = self.nodes.sessions().get(session).expect("it was opened above").for_master(session);
         changes.push(ClusterChange::NodeOpened(Box::new(opened)));
         Ok(Answer::Registered(session))
@@ -422,6 +471,7 @@ impl State {
     ) {
         let Some(node) = self.nodes.close(session) else { return };
         changes.push(ClusterChange::NodeEnded { session, node });
+        self.review_offer(node);
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.end_session(session, cause, step);
     }
@@ -444,6 +494,17 @@ impl State {
     pub(super) fn upcoming(&self) -> Option<ClusterTime> {
         let sessions = [self.clients.sessions().next_expiry(), self.nodes.sessions().next_expiry()];
         let records = [self.tasks.next_expiry(), self.keys.next_expiry(), self.counters.next_expiry()];
-        sessions.into_iter().chain(records).chain([self.joins.next_expiry()]).flatten().min()
+        sessions
+            .into_iter()
+            .chain(records)
+            .chain([self.joins.next_expiry(), self.schedules.next_retry()])
+            .flatten()
+            .min()
     }
 }
+
+/// The number of tasks that wait for permits and are handled by any command, beside those that it has caused.
+const ADMITTED_BY_ANY: usize = 2;
+
+/// The same number for `Expire`, of which the master has one in flight. It takes a few milliseconds.
+const ADMITTED_BY_EXPIRE: usize = 512;

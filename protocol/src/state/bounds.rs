@@ -465,10 +465,16 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Claim { right, .. } => check_size(right.name.len(), MAX_KEY),
         Query::Rights { after, .. } => check_size(after.as_ref().map_or(0, |right| right.name.len()), MAX_KEY),
         Query::AwaitEnd { claims, .. } => check_claims(claims.len()),
+        Query::Skips(names) => {
+            check_size(names.len(), MAX_PAGE).and(names.iter().try_for_each(|name| check_size(name.len(), MAX_KIND)))
+        }
         Query::Describe { tasks, .. } => check_size(tasks.len(), MAX_PAGE),
         Query::FindTasks { filter, .. } => check_size(filter.stages.len(), STAGES)
             .and(check_size(filter.kind.as_ref().map_or(0, String::len), MAX_KIND)),
         Query::Task(_)
+        | Query::Calendar
+        | Query::Unmet(_)
+        | Query::Stopping(_)
         | Query::Await(_)
         | Query::Tasks { .. }
         | Query::NewestTasks { .. }

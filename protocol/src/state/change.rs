@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::state::{
-    ClientEnd, Host, KeyChange, Offer, Refused, ReturnedTasks, RightChange, Setbacks, TaskSpec, Ticket, TreeChange,
-    WaitingTasks,
+    ClientEnd, Host, KeyChange, Offer, Refused, ReturnedTasks, RightChange, Setbacks, StoppingAttempt, TaskSpec,
+    Ticket, TreeChange, WaitingTasks,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, SessionId, TaskId};
 
@@ -22,6 +22,8 @@ pub struct MasterView {
     pub returned: ReturnedTasks,
     /// The tasks that wait for their first attempt.
     pub waiting: WaitingTasks,
+    /// The attempts that have lost their grant and may still run.
+    pub stopping: Vec<StoppingAttempt>,
     /// All node sessions.
     pub nodes: Vec<NodeSession>,
     /// The earliest time at which a session or record expires unless it is renewed.
@@ -166,10 +168,19 @@ pub enum ClusterChange {
     NextExpiry(ClusterTime),
     /// A task that was held back by its plan or by a limit waits for a worker from now on.
     Due(TaskId),
-    /// The undo tasks of an attempt have ended, so the next attempt of this task may follow.
+    /// An attempt has stopped, or its undo tasks have ended. The time of the task's next attempt has changed.
     Undone(Box<LiveTask>),
     /// A limit holds back a task that is pending again. It must not be placed until it is readmitted.
     HeldBack(TaskId),
     /// A task that a limit held back after an attempt may be placed again.
     Readmitted(Box<LiveTask>),
+    /// An attempt loses its grant and may still run. `Pending` or `Ended` follows.
+    Stopping(StoppingAttempt),
+    /// The attempt with this fence is not stopping any more.
+    Stopped {
+        /// The task.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+    },
 }

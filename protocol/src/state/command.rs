@@ -16,9 +16,9 @@ use super::bounds::{MAX_BEGUN, MAX_KIND, Quota, cut};
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    CounterOperation, Delete, Host, Join, LimitOperation, NewJoinToken, OpenSession, Outcome, PauseOperation, Purge,
-    Put, ReleaseCause, RightOperation, ScheduleOperation, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction,
-    TreeOperation,
+    AttemptReport, CounterOperation, Delete, DueDates, Host, Join, LimitOperation, NewJoinToken, OpenSession, Outcome,
+    PauseOperation, Purge, Put, ReleaseCause, RightOperation, ScheduleOperation, TaskPlan, TaskSpec, Ticket,
+    TokenOperation, Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -77,6 +77,11 @@ pub enum Command {
         /// The worker.
         worker: NodeId,
     },
+    /// The date by the leader's wall clock. It is the first command of each entry. Since [`Version::V4`].
+    Date(UnixTime),
+    /// Decides about dates of schedules that are due. Answered with [`Answer::Count`]: the number of schedules that
+    /// could not go on. Since [`Version::V4`].
+    Ticks(Vec<DueDates>),
 }
 
 /// An operation that a client can request.
@@ -138,7 +143,7 @@ pub enum Operation {
         /// The plans, by the places of their tasks, counted from zero.
         plans: BTreeMap<u32, TaskPlan>,
     },
-    /// Tells the date. Answered with [`Answer::Ok`]. Since [`Version::V3`].
+    /// Tells the date. Answered with [`Answer::Ok`]. It has an effect only in [`Version::V3`].
     SetDate(UnixTime),
     /// Changes a schedule, or submits its tasks. Since [`Version::V3`].
     Schedule(ScheduleOperation),
@@ -159,6 +164,19 @@ pub enum Operation {
     Pause(PauseOperation),
     /// Changes keys as a tree, or connects a session for that. Since [`Version::TREE`].
     Tree(TreeOperation),
+    /// Stores the checkpoint or the progress of an attempt. Answered with [`Answer::Written`], or with
+    /// [`Refused::NotHeld`] if the attempt has ended and stopped. Since [`Version::V4`].
+    Report {
+        /// The task of the attempt.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The report.
+        report: AttemptReport,
+    },
+    /// Removes the records of done and cancelled tasks, a limited number at a time. The reason is not used. Answered
+    /// with [`Answer::Purged`]. Since [`Version::V4`].
+    RemoveEnded(Purge),
 }
 
 impl Operation {
@@ -174,7 +192,9 @@ impl Operation {
             Self::OpenSession(opening) => opening.about.label.len(),
             Self::Right(operation) => operation.size(),
             Self::Counter(operation) => operation.size(),
-            Self::Purge(purge) => 40 + purge.reason.len() + purge.filter.kind.as_ref().map_or(0, String::len),
+            Self::Purge(purge) | Self::RemoveEnded(purge) => {
+                40 + purge.reason.len() + purge.filter.kind.as_ref().map_or(0, String::len)
+            }
             Self::Join(join) => 100 + join.name.len(),
             Self::CreateJoinToken(_) => 50,
             Self::Token(operation) => operation.size(),
@@ -188,6 +208,7 @@ impl Operation {
             Self::Limit(operation) => 50 + operation.name().len(),
             Self::Pause(operation) => operation.size(),
             Self::Tree(operation) => operation.size(),
+            Self::Report { report, .. } => 20 + report.size(),
             Self::Close | Self::EndSession { .. } | Self::Roster(_) | Self::SetQuota(_) => 0,
         }
     }
@@ -267,6 +288,13 @@ pub enum MasterCommand {
         ticket: Ticket,
         /// The worker's session.
         session: SessionId,
+    },
+    /// Records that a stopping attempt no longer runs, as its worker has confirmed. Since [`Version::V4`].
+    Stopped {
+        /// The task.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
     },
 }
 

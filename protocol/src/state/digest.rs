@@ -113,6 +113,20 @@ pub(super) enum Tag {
     TreeDate,
     /// The password and the connection of a session.
     Password,
+    /// The dates of cluster times.
+    Calendar,
+    /// The date at which a token expires.
+    ExpiryDate,
+    /// The skipped dates of a schedule, and what it waits for.
+    Tally,
+    /// An attempt that has lost its grant and may still run.
+    Stopping,
+    /// The place of a task in the lines of its limits.
+    Seat,
+    /// The tasks that a dead task still waited for.
+    Unmet,
+    /// The choice of the admissions that let an old task move up. This is not content.
+    Aging,
 }
 
 /// Returns the hash of the canonical encoding of a value.

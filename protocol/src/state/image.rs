@@ -3,15 +3,16 @@
 //! An image is a sequence of records, each after its length. The order is:
 //!
 //! 1. the head, with all counters and the digest;
-//! 2. the roster, the cluster version unless it is the first one, and the quota unless it is the standard one;
+//! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, and the
+//!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
-//! 4. node sessions, tasks, the date, the plans and undo records of tasks, limits, the tasks that name limits, the
-//!    date of the tree, and keys;
+//! 4. node sessions, tasks, stopping attempts, the date, the plans, undo records and unmet needs of tasks, limits, the
+//!    tasks that name limits, the date of the tree, and keys;
 //! 5. rights, each with its items and claims;
 //! 6. counters and their marks;
-//! 7. join tokens, and the workers that have joined with one;
-//! 8. tokens of clients;
-//! 9. schedules;
+//! 7. join tokens, their dates, and the workers that have joined with one;
+//! 8. tokens of clients, and their dates;
+//! 9. schedules, each with its tally;
 //! 10. paused kinds of task, and drained workers;
 //! 11. passwords of sessions.
 //!
@@ -36,14 +37,16 @@ use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
-use super::tasks::schedules::ScheduleRecord;
-use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Totals, Undoing, Window};
+use super::tasks::schedules::{ScheduleRecord, Tally};
+use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
 use super::tokens::Token;
 use super::tree::Password;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
-use crate::state::{About, Answer, KindPause, Limit, MAX_VOTERS, Offer, Roster, TaskSpec, TokenHash, Value};
-use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::state::{
+    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Roster, StoppingAttempt, TaskSpec, TokenHash, Value,
+};
+use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
 use crate::wire::{self, WireError};
 
@@ -57,6 +60,7 @@ impl State {
     fn entries(&self) -> impl Iterator<Item = Entry> + use<> {
         let Self {
             time,
+            calendar,
             revision,
             clients,
             nodes,
@@ -79,6 +83,7 @@ impl State {
             .into_iter()
             .chain((version > Version::FIRST && !is_on(Bug::ForgetsVersion)).then_some(Item::Version(version)))
             .chain((quota != Quota::default() && !is_on(Bug::ForgetsQuota)).then_some(Item::Quota(quota)))
+            .chain((!calendar.is_empty()).then_some(Item::Calendar(calendar)))
             .chain(clients.into_items())
             .chain(nodes.into_items());
         let after_tasks = keys
@@ -199,6 +204,20 @@ pub(super) enum Item {
     TreeKey(Arc<str>, Value, Arc<Attributes>),
     /// The password of a client session.
     Password(SessionId, Password),
+    /// The dates of cluster times.
+    Calendar(Calendar),
+    /// The date at which a token expires. The tokens come before.
+    TokenDate(TokenHash, UnixTime),
+    /// The date at which a join token expires. The join tokens come before.
+    JoinTokenDate(TokenHash, UnixTime),
+    /// The skipped dates of the preceding schedule, and what it waits for.
+    Tally(Arc<str>, Tally),
+    /// An attempt that has lost its grant and may still run. The tasks come before, and their plans after.
+    Stopping(StoppingAttempt),
+    /// Like [`Item::LimitedTask`], for a task with a seat.
+    SeatedTask(TaskId, LimitedTask, Seat),
+    /// The tasks that a dead task still waited for. The tasks come before.
+    Unmet(TaskId, Unmet),
 }
 
 /// A record on its way into an image.
@@ -246,6 +265,7 @@ impl Restore {
         if self.payload.is_some() {
             return Err(ImageError::Misplaced("an input without its task"));
         }
+        self.state.review_offers();
         self.state.next_expiry = self.state.upcoming();
         match self.state.digest() {
             found if found == head.digest || is_on(Bug::ForgetsReplies) => Ok(self.state),
@@ -284,7 +304,7 @@ impl Restore {
             }
             Item::Version(version) => {
                 state.version = version;
-                state.tasks.weigh_for(version);
+                state.tasks.begin_version(version);
                 version > Version::FIRST
             }
             Item::Quota(quota) => {
@@ -344,7 +364,14 @@ impl Restore {
             Item::Undo(task, number, spec) => state.tasks.restore_undo(task, number, spec),
             Item::Schedule(name, schedule) => state.schedules.restore(name, schedule),
             Item::Limit(name, limit, window) => state.tasks.restore_limit(&name, limit, window),
-            Item::LimitedTask(task, limited) => state.tasks.restore_limited(task, limited),
+            Item::LimitedTask(task, limited) => state.tasks.restore_limited(task, limited, None),
+            Item::SeatedTask(task, limited, seat) => state.tasks.restore_limited(task, limited, Some(seat)),
+            Item::Calendar(calendar) => state.calendar.restore(calendar),
+            Item::TokenDate(hash, date) => state.tokens.restore_date(hash, date),
+            Item::JoinTokenDate(hash, date) => state.joins.restore_date(hash, date),
+            Item::Tally(name, tally) => state.schedules.restore_tally(&name, tally),
+            Item::Stopping(stopping) => state.tasks.restore_stopping(stopping),
+            Item::Unmet(task, unmet) => state.tasks.restore_unmet(task, unmet),
             Item::Owner(worker) => {
                 let client = self.client.ok_or(ImageError::Misplaced("an owner without its client"))?;
                 state.clients.set_worker(client, worker)

@@ -19,10 +19,12 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_JOIN_TOKENS, MAX_KIND, MAX_WORKERS, check_size};
+use super::calendar::Now;
 use super::digest::{Sum, Tag, fingerprint};
+use super::expiry_dates::ExpiryDates;
 use super::image::Item;
 use crate::state::Refused;
-use crate::types::{ClusterTime, NodeId};
+use crate::types::{ClusterTime, NodeId, UnixTime};
 
 /// The SHA-256 hash of a join token, or of a client's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -82,6 +84,7 @@ pub struct WorkerList {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Joins {
     tokens: OrdMap<TokenHash, TokenRecord>,
+    dates: ExpiryDates,
     workers: OrdMap<NodeId, WorkerRecord>,
     deadlines: OrdSet<(ClusterTime, RecordId)>,
     /// The same workers and tokens, for the links of this node. Shared until it changes.
@@ -116,7 +119,7 @@ enum RecordId {
 
 impl Joins {
     /// Records a new token. A repetition changes nothing.
-    pub(super) fn create(&mut self, token: NewJoinToken, now: ClusterTime) -> Result<(), Refused> {
+    pub(super) fn create(&mut self, token: NewJoinToken, now: Now) -> Result<(), Refused> {
         if self.tokens.contains_key(&token.hash) {
             return Ok(());
         }
@@ -127,19 +130,27 @@ impl Joins {
         if self.tokens.len() >= MAX_JOIN_TOKENS {
             return Err(Refused::Quota(format!("{MAX_JOIN_TOKENS} join tokens are valid: wait until some expire")));
         }
-        self.set_token(token.hash, TokenRecord { until: now + token.ttl, used_by: None });
+        let until = now.time + token.ttl;
+        self.set_token(token.hash, TokenRecord { until, used_by: None });
+        self.dates.set(token.hash, until, now);
         Ok(())
+    }
+
+    /// Gives a date to the tokens that were created before the cluster knew the date.
+    pub(super) fn set_dates(&mut self, now: Now) {
+        self.tokens.iter().for_each(|(hash, token)| self.dates.set(*hash, token.until, now));
     }
 
     /// Admits a worker with an unused token, or renews its admission. Returns the time at which its certificate begins,
     /// in seconds since 1970.
-    pub(super) fn admit(&mut self, join: &Join, now: ClusterTime) -> Result<u64, Refused> {
+    pub(super) fn admit(&mut self, join: &Join, now: Now) -> Result<u64, Refused> {
         check_size(join.name.len(), MAX_KIND)?;
         let Some(hash) = join.token else {
             self.joined(join)?;
-            return Ok(self.set_joined(join, now));
+            return Ok(self.set_joined(join, now.time));
         };
-        let Some(token) = self.tokens.get(&hash).copied().filter(|token| token.until > now) else {
+        let is_valid = |token: &TokenRecord| !self.dates.left(&hash, token.until, now).is_zero();
+        let Some(token) = self.tokens.get(&hash).copied().filter(is_valid) else {
             return Err(Refused::Invalid("the join token has expired, or was never valid".into()));
         };
         match token.used_by {
@@ -153,7 +164,7 @@ impl Joins {
             None => {
                 self.make_room(join.node)?;
                 self.set_token(hash, TokenRecord { used_by: Some(join.node), ..token });
-                Ok(self.set_joined(join, now))
+                Ok(self.set_joined(join, now.time))
             }
         }
     }
@@ -224,7 +235,10 @@ impl Joins {
         match self.deadlines.get_min().copied() {
             Some((until, id)) if until <= time => {
                 match id {
-                    RecordId::Token(hash) => self.forget_token(hash),
+                    RecordId::Token(hash) => {
+                        self.forget_token(hash);
+                        self.dates.remove(&hash);
+                    }
                     RecordId::Worker(node) => self.forget_worker(node),
                 }
                 true
@@ -240,13 +254,19 @@ impl Joins {
 
     /// Returns the hash of all records. It is zero if there are none, as in builds that know none.
     pub(super) fn digest(&self) -> u64 {
-        self.digest.value()
+        self.digest.value().wrapping_add(self.dates.digest())
     }
 
     /// Returns all records for a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let tokens = self.tokens.into_iter().map(|(hash, token)| Item::JoinToken(hash, token));
-        tokens.chain(self.workers.into_iter().map(|(node, worker)| Item::Worker(node, worker)))
+        let dates = self.dates.into_dates().map(|(hash, date)| Item::JoinTokenDate(hash, date));
+        tokens.chain(dates).chain(self.workers.into_iter().map(|(node, worker)| Item::Worker(node, worker)))
+    }
+
+    /// Adds the date of a token from a snapshot image. Returns false if it is a duplicate or has no token.
+    pub(super) fn restore_date(&mut self, hash: TokenHash, date: UnixTime) -> bool {
+        self.tokens.contains_key(&hash) && self.dates.insert(hash, date)
     }
 
     /// Adds a token from a snapshot image. Returns false if it is a duplicate, or if there are too many.
@@ -326,6 +346,7 @@ impl Joins {
         for (node, worker) in &self.workers {
             assert!(fresh.restore_worker(*node, worker.clone()));
         }
+        assert!(self.dates.clone().into_dates().all(|(hash, date)| fresh.restore_date(hash, date)));
         assert_eq!(&fresh, self, "an index or hash of the joined workers drifted");
     }
 }

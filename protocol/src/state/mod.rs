@@ -16,11 +16,14 @@
 mod answer;
 mod apply;
 pub mod bounds;
+mod calendar;
 mod change;
 mod clients;
 mod command;
 mod counters;
+mod dates;
 mod digest;
+mod expiry_dates;
 mod frozen;
 mod image;
 mod joins;
@@ -45,6 +48,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 pub use answer::*;
+pub use calendar::Calendar;
 pub use change::*;
 pub use command::*;
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
@@ -63,7 +67,8 @@ pub use tasks::effects::TaskEffect;
 pub(crate) use tasks::effects::check_result;
 pub use tasks::pauses::{KindPause, PauseOperation, PauseView, Pauses};
 pub use tasks::schedules::{
-    Agenda, MAX_TICKS, Missed, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView, Timing,
+    Agenda, DueDates, MAX_TICKS, Missed, NextDate, NextTick, Overlap, Schedule, ScheduleOperation, ScheduleView, Skips,
+    Timing,
 };
 pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{
@@ -89,10 +94,10 @@ use self::tasks::Tasks;
 pub use self::tasks::encodings;
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
-    Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView, LimitWait, Need,
-    Outcome, Place, PlanView, Purge, Rate, ReleaseCause, ReturnedTasks, Setbacks, Submitted, TaskFilter, TaskLimits,
-    TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When, replay_key,
-    replayed_task,
+    AttemptReport, Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView,
+    LimitWait, Need, Outcome, Place, PlanView, Purge, Rate, ReleaseCause, ReturnedTasks, Setbacks, StoppingAttempt,
+    Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket,
+    WaitingTasks, When, replay_key, replayed_task,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
@@ -104,6 +109,7 @@ use crate::version::Version;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     time: ClusterTime,
+    calendar: Calendar,
     revision: Revision,
     clients: Clients,
     nodes: Nodes,
@@ -145,6 +151,7 @@ impl State {
             tasks: self.tasks.assigned(),
             returned: self.tasks.returned(),
             waiting: self.waiting_tasks(),
+            stopping: self.tasks.all_stopping(),
             nodes: self.nodes.sessions().iter().map(|(id, session)| session.for_master(id)).collect(),
             next_expiry: self.next_expiry(),
         }
@@ -198,7 +205,7 @@ impl State {
             }
             Query::AwaitEnd { session, claims } => Answer::Ended(self.rights.ended(*session, claims)),
             Query::Counter(counter) => Answer::Counted(self.counters.get(counter)),
-            Query::Tokens { with } => Answer::Tokens(self.tokens.list(with.as_ref(), self.time)),
+            Query::Tokens { with } => Answer::Tokens(self.tokens.list(with.as_ref(), self.now())),
             Query::Roster => {
                 Answer::Roster(Box::new(RosterView { roster: self.roster.clone(), ..RosterView::default() }))
             }
@@ -215,6 +222,10 @@ impl State {
             Query::Limits { after, limit } => Answer::Limits(self.tasks.limits(after.as_deref(), *limit, self.time)),
             Query::Limit(name) => Answer::Limits(self.tasks.limit(name, self.time).into_iter().collect()),
             Query::LimitWait(task) => Answer::LimitWait(self.tasks.limit_wait(*task, self.time)),
+            Query::Calendar => Answer::Calendar(Box::new(self.calendar.clone())),
+            Query::Skips(names) => Answer::Skips(names.iter().map(|name| self.schedules.skips(name)).collect()),
+            Query::Unmet(task) => Answer::Plan(self.tasks.unmet_of(*task)),
+            Query::Stopping(task) => Answer::Stopping(self.tasks.stopping_of(*task)),
         }
     }
 
@@ -383,6 +394,7 @@ impl State {
             self.schedules.digest(),
             self.pauses.digest(),
             self.passwords.digest(),
+            self.calendar.digest(),
         ]
         .into_iter()
         .fold(0, u64::wrapping_add)

@@ -195,6 +195,15 @@ pub enum Query {
     Waiters(RightId),
     /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::TREE`].
     Path(ReadPath),
+    /// The dates of cluster times. Answered with [`Answer::Calendar`]. Since [`Version::V4`].
+    Calendar,
+    /// The skipped dates of the schedules with these names. Answered with [`Answer::Skips`]. Since [`Version::V4`].
+    Skips(Vec<String>),
+    /// The tasks that a dead task still waited for. Answered with [`Answer::Plan`]. Since [`Version::V4`].
+    Unmet(TaskId),
+    /// The attempt of a task that has lost its grant and may still run. Answered with [`Answer::Stopping`]. Since
+    /// [`Version::V4`].
+    Stopping(TaskId),
 }
 
 impl Query {

@@ -32,6 +32,7 @@ impl State {
         // Nodes of the lost cluster cannot be in the new one with their old data.
         self.joins = Joins::default();
         self.pauses.forget_workers();
+        self.review_offers();
         self.next_expiry = self.upcoming();
     }
 

@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! * No two valid tokens have the same name.
-//! * A token that has expired counts like a revoked one. Its record is removed when another token is created.
+//! * A token that has expired counts like a revoked one. Its record is removed when another token is created. If
+//!   only its date has passed, the record stays until its name or its place is needed, because the date may be wrong.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +13,13 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_KEY, MAX_KIND, MAX_TOKENS, check_size};
+use super::calendar::Now;
 use super::digest::{Sum, Tag, fingerprint};
+use super::expiry_dates::ExpiryDates;
 use super::image::Item;
 use crate::access::Access;
 use crate::state::{Answer, Refused, TokenHash};
-use crate::types::ClusterTime;
+use crate::types::{ClusterTime, UnixTime};
 
 /// A new token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -27,7 +30,7 @@ pub struct NewToken {
     pub hash: TokenHash,
     /// The permissions of clients with this token.
     pub access: Access,
-    /// Time after which the token expires, in cluster time. Without it, the token does not expire.
+    /// Time after which the token expires. Without it, the token does not expire.
     pub ttl: Option<Duration>,
 }
 
@@ -55,6 +58,7 @@ pub struct TokenView {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tokens {
     tokens: OrdMap<TokenHash, Arc<Token>>,
+    dates: ExpiryDates,
     digest: Sum,
 }
 
@@ -81,11 +85,6 @@ impl Token {
         self.expires.is_some_and(|expires| expires <= time)
     }
 
-    fn view(&self, time: ClusterTime) -> TokenView {
-        let left = self.expires.map(|expires| expires.since(time));
-        TokenView { name: self.name.clone(), access: self.access.clone(), left }
-    }
-
     /// Refuses an empty name, and texts that are too long.
     fn check(&self) -> Result<(), Refused> {
         if self.name.is_empty() {
@@ -97,9 +96,9 @@ impl Token {
 }
 
 impl Tokens {
-    pub(super) fn execute(&mut self, operation: &TokenOperation, time: ClusterTime) -> Result<Answer, Refused> {
+    pub(super) fn execute(&mut self, operation: &TokenOperation, now: Now) -> Result<Answer, Refused> {
         match operation {
-            TokenOperation::Create(new) => self.create(new, time)?,
+            TokenOperation::Create(new) => self.create(new, now)?,
             TokenOperation::Revoke(name) => {
                 if !self.remove_if(|token| token.name == *name) {
                     return Err(Refused::NotFound);
@@ -109,41 +108,69 @@ impl Tokens {
         Ok(Answer::Ok)
     }
 
-    fn create(&mut self, new: &NewToken, time: ClusterTime) -> Result<(), Refused> {
+    fn create(&mut self, new: &NewToken, now: Now) -> Result<(), Refused> {
         let NewToken { name, hash, access, ttl } = new;
-        let token = Token { name: name.clone(), access: access.clone(), expires: ttl.map(|ttl| time + ttl) };
+        let token = Token { name: name.clone(), access: access.clone(), expires: ttl.map(|ttl| now.time + ttl) };
         token.check()?;
-        let valid = || self.tokens.values().filter(|token| !token.has_expired(time));
-        if valid().any(|token| token.name == *name) {
+        let valid = || self.tokens.iter().filter(|(hash, token)| self.is_valid(hash, token, now));
+        if valid().any(|(_, token)| token.name == *name) {
             return Err(Refused::Invalid(format!("there is already a token `{}`", name.escape_debug())));
         }
         if valid().count() >= MAX_TOKENS {
             return Err(Refused::Quota(format!("there are {MAX_TOKENS} tokens, and no more are allowed")));
         }
-        self.remove_if(|token| token.has_expired(time));
+        self.remove_if(|token| token.has_expired(now.time) || token.name == *name);
+        if self.tokens.len() >= MAX_TOKENS {
+            let expired = self.tokens.iter().find(|(hash, token)| !self.is_valid(hash, token, now));
+            self.remove(&expired.map(|(hash, _)| *hash).expect("fewer tokens are valid"));
+        }
+        self.dates.remove(hash);
+        token.expires.into_iter().for_each(|end| self.dates.set(*hash, end, now));
         self.insert(*hash, Arc::new(token));
         Ok(())
     }
 
-    /// Returns the token with this hash if it is valid, or all tokens in the order of their names.
-    pub(super) fn list(&self, with: Option<&TokenHash>, time: ClusterTime) -> Vec<TokenView> {
-        if let Some(hash) = with {
-            let valid = self.tokens.get(hash).filter(|token| !token.has_expired(time));
-            return valid.map(|token| token.view(time)).into_iter().collect();
+    /// Gives a date to the tokens that were created before the cluster knew the date.
+    pub(super) fn set_dates(&mut self, now: Now) {
+        for (hash, token) in &self.tokens {
+            token.expires.into_iter().for_each(|end| self.dates.set(*hash, end, now));
         }
-        let mut all: Vec<TokenView> = self.tokens.values().map(|token| token.view(time)).collect();
+    }
+
+    /// Returns the token with this hash if it is valid, or all tokens in the order of their names.
+    pub(super) fn list(&self, with: Option<&TokenHash>, now: Now) -> Vec<TokenView> {
+        if let Some(hash) = with {
+            let valid = self.tokens.get(hash).filter(|token| self.is_valid(hash, token, now));
+            return valid.map(|token| self.view(hash, token, now)).into_iter().collect();
+        }
+        let mut all: Vec<TokenView> = self.tokens.iter().map(|(hash, token)| self.view(hash, token, now)).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         all
     }
 
+    fn is_valid(&self, hash: &TokenHash, token: &Token, now: Now) -> bool {
+        token.expires.is_none_or(|end| !self.dates.left(hash, end, now).is_zero())
+    }
+
+    fn view(&self, hash: &TokenHash, token: &Token, now: Now) -> TokenView {
+        let left = token.expires.map(|end| self.dates.left(hash, end, now));
+        TokenView { name: token.name.clone(), access: token.access.clone(), left }
+    }
+
     /// Returns the hash of all tokens. It is zero if there are none, as in builds that know no tokens.
     pub(super) fn digest(&self) -> u64 {
-        self.digest.value()
+        self.digest.value().wrapping_add(self.dates.digest())
     }
 
     /// Returns all tokens as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.tokens.into_iter().map(|(hash, token)| Item::Token(hash, token))
+        let dates = self.dates.into_dates().map(|(hash, date)| Item::TokenDate(hash, date));
+        self.tokens.into_iter().map(|(hash, token)| Item::Token(hash, token)).chain(dates)
+    }
+
+    /// Adds the date of a token from a snapshot image. Returns false if it is a duplicate or has no token.
+    pub(super) fn restore_date(&mut self, hash: TokenHash, date: UnixTime) -> bool {
+        self.tokens.contains_key(&hash) && self.dates.insert(hash, date)
     }
 
     /// Adds a token from a snapshot image. Returns false if it is invalid or a duplicate, or if there are too many.
@@ -166,12 +193,15 @@ impl Tokens {
     fn remove_if(&mut self, is_meant: impl Fn(&Token) -> bool) -> bool {
         let meant = self.tokens.iter().filter(|(_, token)| is_meant(token)).map(|(hash, _)| *hash);
         let meant: Vec<TokenHash> = meant.collect();
-        for hash in &meant {
-            if let Some(token) = self.tokens.remove(hash) {
-                self.digest.remove(fingerprint(Tag::Token, &(*hash, &*token)));
-            }
-        }
+        meant.iter().for_each(|hash| self.remove(hash));
         !meant.is_empty()
+    }
+
+    fn remove(&mut self, hash: &TokenHash) {
+        if let Some(token) = self.tokens.remove(hash) {
+            self.digest.remove(fingerprint(Tag::Token, &(*hash, &*token)));
+            self.dates.remove(hash);
+        }
     }
 }
 
@@ -183,6 +213,7 @@ impl Tokens {
         for (hash, token) in &self.tokens {
             assert!(fresh.restore(*hash, token.clone()));
         }
+        assert!(self.dates.clone().into_dates().all(|(hash, date)| fresh.restore_date(hash, date)));
         assert_eq!(&fresh, self, "the hash of the tokens drifted");
     }
 }

@@ -42,7 +42,7 @@ impl State {
             return Err(Refused::Invalid(format!("version {version} does not follow version {}", self.version)));
         }
         self.version = self.version.max(version);
-        self.tasks.weigh_for(self.version);
+        self.tasks.begin_version(self.version);
         Ok(Answer::Ok)
     }
 

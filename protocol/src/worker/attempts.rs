@@ -6,7 +6,7 @@
 //! * At most [`GONE_MAX`] gone attempts are remembered, those with the highest fences. An attempt with a lower fence
 //!   may have started here; nothing else is known of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::message::Held;
 use crate::state::{Begun, Outcome};
@@ -19,7 +19,7 @@ pub(super) struct Attempts {
     ended: BTreeMap<Fence, Ended>,
     gone: BTreeMap<Fence, Gone>,
     /// Handlers that were told to stop and have not returned.
-    stopping: BTreeSet<Fence>,
+    stopping: BTreeMap<Fence, Stopping>,
     /// The highest fence that was dropped from `gone` to limit its size.
     forgotten: Fence,
 }
@@ -30,6 +30,16 @@ pub(super) struct Running {
     pub(super) attempt: Attempt,
     /// The time at which it must stop.
     pub(super) deadline: Nanos,
+    /// True if its handler was told to stop because of that time.
+    pub(super) is_late: bool,
+}
+
+/// An attempt whose handler was told to stop and has not returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Stopping {
+    pub(super) attempt: Attempt,
+    /// True if the master waits for the confirmation of its end.
+    pub(super) is_awaited: bool,
 }
 
 /// The result of an attempt that the log has not judged yet.
@@ -74,7 +84,7 @@ impl Attempts {
     pub(super) fn stop(&mut self, fence: Fence) -> Option<Running> {
         let running = self.running.remove(&fence)?;
         self.bury(fence, Gone { attempt: running.attempt, end: End::Stopped });
-        self.stopping.insert(fence);
+        self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
     }
 
@@ -82,13 +92,30 @@ impl Attempts {
     pub(super) fn call_off(&mut self, fence: Fence) -> Option<Running> {
         let running = self.running.remove(&fence)?;
         self.decline(fence, running.attempt);
-        self.stopping.insert(fence);
+        self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
     }
 
-    /// Records that a handler has returned.
-    pub(super) fn settle(&mut self, fence: Fence) {
-        self.stopping.remove(&fence);
+    /// Records that a running attempt has exceeded its time limit. It stays held until its handler has returned.
+    pub(super) fn time_out(&mut self, fence: Fence) -> Option<Attempt> {
+        let running = self.running.get_mut(&fence)?;
+        (running.deadline, running.is_late) = (Nanos::NEVER, true);
+        Some(running.attempt)
+    }
+
+    /// Records that the master waits for the end of a handler. Returns false if no such handler is stopping.
+    pub(super) fn await_stop(&mut self, fence: Fence) -> bool {
+        self.stopping.get_mut(&fence).map(|stopping| stopping.is_awaited = true).is_some()
+    }
+
+    /// Records that a handler has returned. Returns its attempt if it was told to stop.
+    pub(super) fn settle(&mut self, fence: Fence) -> Option<Stopping> {
+        self.stopping.remove(&fence)
+    }
+
+    /// Returns the handlers that were told to stop and have not returned.
+    pub(super) fn stopping(&self) -> &BTreeMap<Fence, Stopping> {
+        &self.stopping
     }
 
     /// Records that an attempt was judged or cancelled.

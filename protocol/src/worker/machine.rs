@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::attempts::{Attempts, Ended, Running};
+use super::attempts::{Attempts, Ended, Running, Stopping};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
 use super::shares::Share;
 use crate::effects::{Effects, Event};
@@ -157,19 +157,27 @@ impl Worker {
     }
 
     fn time_out(&mut self, fence: Fence, effects: &mut Effects) {
-        let Some(Running { attempt, .. }) = self.attempts.stop(fence) else { return };
-        effects.publish.push(Event::Abort { attempt, fence, why: AbortCause::TimedOut });
-        self.report(fence, attempt, failure("it ran longer than it may", true), effects);
+        if let Some(attempt) = self.attempts.time_out(fence) {
+            effects.publish.push(Event::Abort { attempt, fence, why: AbortCause::TimedOut });
+        }
     }
 
     fn lose_session(&mut self, now: Nanos, effects: &mut Effects) {
         self.session = None;
         self.is_welcome = false;
         self.speak_at = now;
-        let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
         if !is_on(Bug::OutlivesItsSession) {
-            self.abort(&running, AbortCause::SessionLost, effects);
+            self.abort_all(effects);
         }
+    }
+
+    /// Ends all handlers at once, because their session has ended. Those that are stopping lose the rest of their time.
+    fn abort_all(&mut self, effects: &mut Effects) {
+        for (&fence, &Stopping { attempt, .. }) in self.attempts.stopping() {
+            effects.publish.push(Event::Abort { attempt, fence, why: AbortCause::SessionLost });
+        }
+        let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
+        self.abort(&running, AbortCause::SessionLost, effects);
     }
 
     fn abort(&mut self, fences: &[Fence], why: AbortCause, effects: &mut Effects) {
@@ -207,6 +215,12 @@ impl Worker {
             ToWorker::Refused { why, .. } => self.on_refused(why, effects),
             ToWorker::Dispatch { grant, .. } => self.on_dispatch(now, grant, effects),
             ToWorker::Cancel { attempt, fence, .. } => self.on_cancel(attempt, fence, effects),
+            ToWorker::Stop { attempt, fence, .. } => {
+                self.on_cancel(attempt, fence, effects);
+                if !self.attempts.await_stop(fence) || is_on(Bug::ConfirmsStopEarly) {
+                    self.say(ToMaster::Stopped { task: attempt.task, fence }, effects);
+                }
+            }
             ToWorker::FinishAck { task, fence, .. } => {
                 self.attempts.forget(fence, Attempt { task, number: 0 });
                 self.report_large(fence, effects);
@@ -228,8 +242,7 @@ impl Worker {
         let end = self.session.filter(|_| is_same).map_or(offered.end, |own| own.end.max(offered.end));
         if !is_same {
             // Attempts of an older session have lost their right to run with that session.
-            let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
-            self.abort(&running, AbortCause::SessionLost, effects);
+            self.abort_all(effects);
         }
         self.session = Some(Session { id: offered.id, end });
         self.is_welcome = true;
@@ -288,7 +301,7 @@ impl Worker {
         // The executor stops the attempt in time and reports its output. This later deadline applies only if the
         // executor reports nothing.
         let deadline = if grant.timeout.is_zero() { Nanos::NEVER } else { now + grant.timeout + LAST_WORDS };
-        self.attempts.start(fence, Running { attempt, deadline });
+        self.attempts.start(fence, Running { attempt, deadline, is_late: false });
         effects.publish.push(Event::Start(Run { grant, epoch: self.epoch }));
     }
 
@@ -305,10 +318,15 @@ impl Worker {
     /// Handles the return of a handler. If the handler was told to stop, its success is reported, and the log judges it
     /// (D5). Its failure is not, because it only says that the handler was stopped.
     fn on_finished(&mut self, fence: Fence, outcome: Outcome, effects: &mut Effects) {
+        if let Some(&Running { attempt, is_late: true, .. }) = self.attempts.running().get(&fence) {
+            return self.report(fence, attempt, failure("it ran longer than it may", true), effects);
+        }
         if self.is_stopping() && matches!(outcome, Outcome::Failed { .. }) {
             self.attempts.stop(fence); // It is no longer held, so another node may start it.
         }
-        self.attempts.settle(fence);
+        if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.settle(fence) {
+            self.say(ToMaster::Stopped { task: attempt.task, fence }, effects);
+        }
         match self.attempts.speaker(fence) {
             Some((attempt, false)) => self.report(fence, attempt, bounded(outcome), effects),
             Some((attempt, true)) if matches!(outcome, Outcome::Done { .. }) => {
@@ -434,8 +452,7 @@ impl Worker {
         }
         self.run_state = RunState::Gone;
         // Handlers that have not returned by now lose their right to run with the session.
-        let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
-        self.abort(&running, AbortCause::SessionLost, effects);
+        self.abort_all(effects);
         if let Some(Session { id, .. }) = self.session.take() {
             let begun = if is_on(Bug::GoodbyeNamesNothing) { Begun::default() } else { self.attempts.begun() };
             self.say(ToMaster::Goodbye { session: id, begun }, effects);

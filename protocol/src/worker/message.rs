@@ -141,6 +141,13 @@ pub enum ToMaster {
         /// The attempts that may have started under the session and were not judged.
         begun: Begun,
     },
+    /// Confirms that an attempt does not run here, and never will. Answers `Stop`. Lost: the master asks again.
+    Stopped {
+        /// The task.
+        task: TaskId,
+        /// The fence of the grant.
+        fence: Fence,
+    },
 }
 
 /// An attempt that a worker holds.

@@ -396,10 +396,9 @@ fn an_attempt_that_runs_too_long_is_stopped_and_reported_as_failed() {
     assert_eq!(bench.aborted(), [], "it may say what it has come to");
     bench.after(LAST_WORDS);
     assert_eq!(bench.aborted(), [(Fence(9), AbortCause::TimedOut)]);
-    let reported = bench.said().into_iter().filter(|message| !matches!(message, ToMaster::Renew { .. }));
-    let mut reported: Vec<ToMaster> = reported.collect();
-    // The report is repeated until the master has answered.
-    reported.dedup();
+    assert!(bench.said().iter().all(|message| matches!(message, ToMaster::Renew { .. })), "its handler still runs");
+    bench.finish(9, done());
+    let reported = bench.said();
     assert!(
         matches!(reported[..], [ToMaster::Finish { outcome: Outcome::Failed { retry: true, .. }, .. }]),
         "{reported:?}"

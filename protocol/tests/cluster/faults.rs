@@ -206,7 +206,7 @@ impl World {
         }
         self.finish_upgrades();
         for host in &mut self.hosts {
-            (host.disk.slow_until, host.disk.fails_next) = (0, false);
+            (host.disk.slow_until, host.disk.fails_next, host.wrong_clock) = (0, false, None);
         }
         let options = &mut self.options;
         (options.delay, options.slow_hop, options.slow_sync) = ((MS / 20, MS), 0, 0);
@@ -221,6 +221,7 @@ impl World {
         self.queue.add(self.time + self.options.strike, Happening::Strike);
         let nodes = self.options.nodes;
         for at in 0..self.hosts.len() {
+            self.shift_clock(at);
             if self.options.crash > 0 && self.dice.happens(self.options.crash) {
                 self.crash_for_a_while(at);
             }

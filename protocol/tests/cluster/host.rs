@@ -19,12 +19,14 @@ use protocol::state::{Offer, Outcome, State, TaskEffect};
 use protocol::version::{Build, Version};
 use protocol::worker::Worker;
 use protocol::{
-    Attempt, ClusterId, Fence, Incarnation, LogId, Nanos, NodeId, Profile, SessionId, TaskId, client, replica, worker,
+    Attempt, ClusterId, Fence, Incarnation, LogId, Nanos, NodeId, Profile, SessionId, TaskId, UnixTime, client,
+    replica, worker,
 };
 
 use crate::calls::backlog::PARKED;
 use crate::calls::guards::Guards;
 use crate::gateway::Server;
+use crate::options::MS;
 use crate::travel::place;
 
 /// A state machine of a host, or another source of inputs for one.
@@ -71,6 +73,10 @@ pub struct Host {
     pub lost: Vec<(NodeId, Disk)>,
     /// Running handlers, each with the session of its grant.
     pub running: BTreeMap<Fence, SessionId>,
+    /// Handlers that have not returned, also if they were told to stop. One that has lost its session ends at once.
+    pub handlers: BTreeMap<Fence, TaskId>,
+    /// The error of its wall clock in milliseconds, and the global time at which it is corrected.
+    pub wrong_clock: Option<(i64, u64)>,
     /// The sessions on which its application relies, each with its end in global time.
     pub kept: BTreeMap<SessionId, u64>,
     /// The application's work under rights.
@@ -250,6 +256,8 @@ impl Host {
             disk: Disk::empty(id),
             lost: Vec::new(),
             running: BTreeMap::new(),
+            handlers: BTreeMap::new(),
+            wrong_clock: None,
             kept: BTreeMap::new(),
             guards: Guards::default(),
             is_leaving: false,
@@ -324,6 +332,7 @@ impl Host {
         self.machines = None;
         self.is_leaving = false;
         self.running.clear();
+        self.handlers.clear();
         self.kept.clear();
         self.guards = Guards::default();
         self.asleep_since = None;
@@ -383,10 +392,13 @@ impl Host {
 
     /// Gives an input to a state machine. Returns false if the host does not have it or is down.
     pub fn step(&mut self, time: u64, input: Local, effects: &mut Effects) -> bool {
-        let now = self.local(time);
+        let (now, date) = (self.local(time), self.date(time));
         let Some(machines) = &mut self.machines else { return false };
         match input {
-            Local::Replica(input) => machines.replica.as_mut().map(|machine| machine.step(now, input, effects)),
+            Local::Replica(input) => machines.replica.as_mut().map(|machine| {
+                machine.set_date(date);
+                machine.step(now, input, effects);
+            }),
             Local::Master(input) => machines.mastership.as_mut().map(|machine| machine.step(now, input, effects)),
             Local::Worker(input) => machines.worker.as_mut().map(|machine| machine.step(now, input, effects)),
             Local::Client(input) => {
@@ -436,6 +448,16 @@ impl Host {
         Nanos(self.offset + time * self.rate / 1_000_000)
     }
 
+    /// Returns the date on its wall clock at a global time, without the error of a wrong clock.
+    pub fn usual_date(&self, time: u64) -> UnixTime {
+        UnixTime(DATE + time / MS + 700 * self.home as u64)
+    }
+
+    fn date(&self, time: u64) -> UnixTime {
+        let error_ms = self.wrong_clock.filter(|(_, until)| time < *until).map_or(0, |(by_ms, _)| by_ms);
+        UnixTime(self.usual_date(time).0.saturating_add_signed(error_ms))
+    }
+
     /// Returns the first global time at which its clock shows `local`.
     pub fn global(&self, local: Nanos) -> u64 {
         let ahead = local.0.saturating_sub(self.offset);
@@ -482,6 +504,9 @@ pub fn result(task: TaskId, fence: Fence) -> Outcome {
     ];
     Outcome::Done { output: bytes::Bytes::copy_from_slice(&fence.0.to_be_bytes()), effects }
 }
+
+/// The date at the beginning of each run.
+const DATE: u64 = 1_780_000_000_000;
 
 /// A bit that distinguishes the values that tasks write from those of clients.
 const EFFECT: u64 = 1 << 63;

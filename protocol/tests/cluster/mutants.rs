@@ -12,6 +12,7 @@ use protocol::version::Version;
 
 use crate::options::{MS, Options, SECOND};
 use crate::run::run;
+use crate::script::play;
 use crate::swarm::cpu_seconds;
 
 #[test]
@@ -20,7 +21,8 @@ fn every_deliberate_bug_is_found() {
     // Other tests find these bugs. `StaysOutbid` needs a founder that is outbid by a node that no longer exists. Random
     // runs rarely have this case, but the search in `founding` finds it. The two bugs of task placement break no
     // invariant here, because tasks and nodes fail at random anyway. `protocol/tests/machines` has worlds for them.
-    let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether];
+    // `EvidenceFreesPermits` needs evidence against a worker that lives, which only a script gives.
+    let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether, Bug::EvidenceFreesPermits];
     let is_for_chance = |bug: &Bug| !elsewhere.contains(bug);
     let bugs = asked().map_or_else(|| Bug::ALL.iter().copied().filter(is_for_chance).collect(), |bug| vec![bug]);
     // Number of seeds in which the swarm must find a bug: about a minute of processor time in the profile `sim`.
@@ -52,6 +54,14 @@ fn every_deliberate_bug_is_found() {
     assert!(survivors.is_empty(), "not found: {survivors:?}");
 }
 
+#[test]
+fn every_deliberate_bug_with_false_evidence_is_found() {
+    set(Some(Bug::EvidenceFreesPermits));
+    let played = panic::catch_unwind(|| play(include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")));
+    let why = played.expect_err("the script breaks an invariant").downcast::<String>().expect("a message");
+    assert!(why.contains("D14"), "{why}");
+}
+
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
 /// need a cluster that has some, and bugs of the tree need ZooKeeper's clients.
 fn options(bug: Bug, seed: u64) -> Options {
@@ -75,6 +85,14 @@ fn options(bug: Bug, seed: u64) -> Options {
         | Bug::AcceptsWhileDraining
         | Bug::RunsBesideUndo
         | Bug::UndoesResults
+        | Bug::FreesBeforeTheStop
+        | Bug::ConfirmsStopEarly
+        | Bug::ReportsWithoutFence
+        | Bug::TellsNoDate
+        | Bug::KeepsWrongDate
+        | Bug::StartsAfterDeadline
+        | Bug::DropsDatesSilently
+        | Bug::SkipsMissedDates
         | Bug::UndoesForwards => Options { plans: 300, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn },
         Bug::ReusesNumbers
         | Bug::KeepsHalfATransaction

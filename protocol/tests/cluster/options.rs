@@ -290,7 +290,7 @@ impl Options {
 
     /// Draws the builds that the nodes begin with, and how often an operator starts others.
     fn draw_upgrades(mut self, dice: &mut Dice) -> Self {
-        self.speaks = dice.pick(&[Version::FIRST, Version::FIRST, Version::NEWEST]);
+        self.speaks = dice.pick(&[Version::FIRST, Version::V3, Version::NEWEST]);
         self.upgrade = dice.pick(&[2, 5, 20]);
         self
     }

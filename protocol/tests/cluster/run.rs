@@ -103,13 +103,13 @@ fn live(world: &mut World) -> Verdict {
     world.purge_the_parked(operator)?;
     world.resume_everything(operator)?;
     world.tasks_are_taken_again(operator)?;
-    world.tell_a_late_date(operator)?;
+    world.end_dates(operator)?;
     world.let_tasks_pass_one_by_one(operator)?;
     world.run_until(end.max(world.time))?;
     // A submission or an order that had been given up may have been recorded since then.
     world.purge_the_parked(operator)?;
     world.resume_everything(operator)?;
-    world.tell_a_late_date(operator)?;
+    world.end_dates(operator)?;
     run_while_tasks_end(world)?;
     all_tasks_end_and_logs_are_equal(world)?;
     every_seat_is_taken(world)?;

@@ -15,10 +15,10 @@ use protocol::durable::Ballot;
 use protocol::effects::{Event, Local, Role};
 use protocol::message::Body;
 use protocol::state::{
-    self, About, Answer, ClientEnd, Delivery, Expect, MasterCommand, OpenSession, Operation, Put, Query, RosterChange,
-    TaskSpec, TaskState,
+    self, About, Answer, AttemptReport, ClientEnd, Delivery, Expect, MasterCommand, OpenSession, Operation, Put, Query,
+    RosterChange, TaskLimits, TaskPlan, TaskSpec, TaskState, When,
 };
-use protocol::types::{Attempt, NodeId, TaskId};
+use protocol::types::{Attempt, NodeId, TaskId, UnixTime};
 use protocol::version::Version;
 use protocol::{Incarnation, Profile, founding, replica, worker};
 
@@ -52,7 +52,7 @@ fn every_script_says_what_is_so() {
 }
 
 /// Runs a script and returns its text with the actual output.
-fn play(text: &str) -> String {
+pub fn play(text: &str) -> String {
     let mut stage: Option<Stage> = None;
     let mut found = String::new();
     for block in text.split("\n\n") {
@@ -227,8 +227,19 @@ impl Stage {
                 self.call(&words, |_| Work::Write(Operation::Roster(change)));
             }
             "submit" => self.submit(&words),
+            "checkpoint" => {
+                let task = self.named(words.plain[1]);
+                let fences = &self.world.check.oracle.task(task).expect("a recorded task").fences;
+                let fence = fences[words.number("attempt", 1) as usize - 1];
+                let report = |call| AttemptReport::Checkpoint(value(call, 0));
+                self.call(&words, |call| Work::Write(Operation::Report { task, fence, report: report(call) }));
+            }
+            "clock" => {
+                let (at, hours) = (self.host(words.plain[0]), words.plain[1].parse::<i64>().expect("hours"));
+                self.world.hosts[at].wrong_clock = Some((hours * 3_600_000, u64::MAX));
+            }
             "cancel" => {
-                let task = *self.tasks.iter().find(|(_, name)| *name == words.plain[1]).expect("a known task").0;
+                let task = self.named(words.plain[1]);
                 self.call(&words, |_| Work::Write(Operation::Cancel { task, reason: "no use".into() }));
             }
             "put" => {
@@ -352,6 +363,11 @@ impl Stage {
         let key = words.named.get("key").map(|key| (*key).to_owned());
         let timeout = Duration::from_millis(words.number("timeout", 0));
         let count = names.len() as u64;
+        let now = self.world.hosts[0].usual_date(self.world.time);
+        let date = |word| words.named.get(word).map(|text| When::At(UnixTime(now.0 + span(text) / MS)));
+        let limits =
+            TaskLimits { one_per: words.named.get("one-per").map(|key| (*key).to_owned()), ..TaskLimits::default() };
+        let plan = TaskPlan { start: date("start"), deadline: date("deadline"), limits, ..TaskPlan::default() };
         let tasks = |call| {
             let specs = (0..count).map(|place_in_batch| {
                 let mut spec = TaskSpec::new(kind.clone(), value(call, place_in_batch));
@@ -362,7 +378,11 @@ impl Stage {
                 }
                 spec
             });
-            Work::Write(Operation::Submit(specs.collect()))
+            if plan == TaskPlan::default() {
+                return Work::Write(Operation::Submit(specs.collect()));
+            }
+            let plans = (0..count as u32).map(|place| (place, plan.clone())).collect();
+            Work::Write(Operation::SubmitPlanned { tasks: specs.collect(), plans })
         };
         let call = self.call(words, tasks);
         self.calls.get_mut(&call).expect("made just now").1 = names;
@@ -372,7 +392,8 @@ impl Stage {
         let at = self.host(words.plain[0]);
         let (call, work) = self.world.history.scripted(at, self.world.time, work);
         let name = match &work {
-            Work::Write(Operation::Submit(_)) => "submit".to_owned(),
+            Work::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. }) => "submit".to_owned(),
+            Work::Write(Operation::Report { .. }) => format!("checkpoint of {}", words.plain[1]),
             Work::Write(Operation::Cancel { .. }) => format!("cancel {}", words.plain[1]),
             Work::Write(Operation::Roster(RosterChange::Promote(_))) => format!("promote {}", words.plain[1]),
             Work::Write(Operation::Roster(RosterChange::Demote(_))) => format!("demote {}", words.plain[1]),
@@ -400,6 +421,10 @@ impl Stage {
     fn advance(&mut self, span: u64) {
         let until = self.world.time + span;
         self.world.run_until(until).expect("no script breaks an invariant");
+    }
+
+    fn named(&self, name: &str) -> TaskId {
+        *self.tasks.iter().find(|(_, known)| *known == name).expect("a known task").0
     }
 
     fn host(&self, name: &str) -> usize {
@@ -466,6 +491,7 @@ impl Stage {
             Decided::Master(MasterCommand::Assign { attempt, .. }, Answer::Ok) if self.tells_grants => {
                 Some(format!("{} is granted", self.attempt(attempt)))
             }
+            Decided::Master(MasterCommand::Stopped { task, .. }, _) => Some(format!("{} has stopped", self.task(task))),
             Decided::Master(..) => None,
             Decided::Over(name, cause) => Some(format!("{name} ends: {cause:?}")),
             Decided::Ended(task, state) => {

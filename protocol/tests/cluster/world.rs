@@ -305,6 +305,7 @@ impl World {
             Happening::Handled { at, run, fence, outcome } => {
                 if self.hosts[at].run == run {
                     self.hosts[at].running.remove(&fence);
+                    self.hosts[at].handlers.remove(&fence);
                     self.hand_on(at, Part::Application, Local::Worker(worker::Input::Finished { fence, outcome }));
                 }
             }

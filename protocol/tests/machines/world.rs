@@ -515,7 +515,8 @@ impl World {
             let outcome = Outcome::done(Bytes::from(format!("late {attempt}")));
             self.at(MS, Happening::Handled { node: name, incarnation, fence, outcome });
         } else {
-            self.handlers.remove(&(name, incarnation, fence));
+            let outcome = Outcome::Failed { message: "stopped".into(), retry: true, output: Bytes::new() };
+            self.at(MS, Happening::Handled { node: name, incarnation, fence, outcome });
         }
     }
 }

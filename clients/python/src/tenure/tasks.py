@@ -175,11 +175,19 @@ class Attempt:
         return default if self._checkpoint is None else json.loads(self._checkpoint)
 
     def checkpoint(self, state: Any) -> None:
-        """Store a state from which the next attempt can continue."""
+        """Store a state from which the next attempt can continue.
+
+        If the attempt must stop, this raises :class:`Stopped`. The state still counts, unless another attempt may have
+        begun.
+        """
+        try:
+            if self._save is not None:
+                self._save(json.dumps(state).encode())
+        except TenureError:
+            if not self.stopped.is_set():
+                raise
         if self.stopped.is_set():
             raise Stopped
-        if self._save is not None:
-            self._save(json.dumps(state).encode())
 
     async def checkpoint_async(self, state: Any) -> None:
         """Do the same in an ``async`` function, without blocking the others."""

@@ -54,8 +54,26 @@ pub struct ReplayedTasks {
     pub schema: Schema,
     /// The dead tasks with their replays, oldest first, or in the order of the request.
     pub tasks: Vec<ReplayedTask>,
+    /// The dead tasks that meet the conditions and were not replayed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<LeftOutTask>,
     /// The value of `after` for the next request, if there may be more tasks to replay.
     pub next: Option<String>,
+    /// The value of `before` for the next request. It leaves out the tasks that were submitted since the first request,
+    /// above all the replays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<String>,
+}
+
+/// A dead task that was not replayed. It is replayed if a request names it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct LeftOutTask {
+    /// The id of the dead task.
+    pub id: String,
+    /// The id of a task whose result it needs, and which has no result and no replay.
+    pub needs: String,
 }
 
 /// A dead task with its replay.

@@ -1,5 +1,6 @@
 //! Requests and answers of the routes for schedules.
 
+use protocol::state::Skips;
 use serde::{Deserialize, Serialize};
 
 use super::task::NewTask;
@@ -124,8 +125,31 @@ pub struct Schedule {
     pub last: Option<String>,
     /// The last task, such as `t42`. Its record may have expired.
     pub last_task: Option<String>,
-    /// The number of dates on which no task was submitted, because an earlier one had not ended.
+    /// The number of dates on which no task was submitted.
     pub skipped: u64,
+    /// The same dates by reason, in a list and for one schedule. Release 0.3.0 has counted dates without a reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped_by: Option<SkippedDates>,
+}
+
+/// The numbers of dates on which a schedule submitted no task.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SkippedDates {
+    /// The task of an earlier date had not ended.
+    pub overlap: u64,
+    /// The cluster was out or full, and `missed` is not `all`.
+    pub missed: u64,
+    /// The kind of the task was draining.
+    pub draining: u64,
+}
+
+impl From<Skips> for SkippedDates {
+    fn from(Skips { overlap, missed, draining, .. }: Skips) -> Self {
+        Self { overlap, missed, draining }
+    }
 }
 
 /// One page of the list of schedules, in the order of their names.

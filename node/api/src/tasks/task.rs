@@ -283,7 +283,7 @@ pub struct CancelTask {
     pub reason: String,
 }
 
-/// The waiting tasks to remove. All given conditions must hold.
+/// The tasks to remove. All given conditions must hold.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -300,7 +300,10 @@ pub struct PurgeTasks {
     /// Only tasks that were submitted before this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// Confirms that all waiting tasks are meant if there is no condition.
+    /// Removes the records of done and cancelled tasks, with their once keys, instead of waiting tasks.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub ended: bool,
+    /// Confirms that all tasks are meant if there is no condition.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub all: bool,
     /// The reason, which clients that wait for the tasks see.
@@ -321,7 +324,8 @@ pub struct PurgedTasks {
     pub next: Option<String>,
 }
 
-/// A task with its history. All times are in milliseconds of the cluster's clock, which stands still without a master.
+/// A task with its history. Fields that end with `_ms` are milliseconds of the cluster's clock, which stands still without
+/// a master. Those that end with `_at` are dates (RFC 3339); they are missing in a cluster with a node of release 0.3.0.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -346,15 +350,24 @@ pub struct Task {
     pub tenant: Option<String>,
     /// The time at which the task was recorded.
     pub submitted_ms: u64,
+    /// The date at which the task was recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub submitted_at: Option<String>,
     /// The earliest time of the next attempt, while the task is pending.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_before_ms: Option<u64>,
+    /// The date of `not_before_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_before_at: Option<String>,
     /// The tasks that have to end before this one starts. Only in the answer about a single task.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
     /// The time by which the task must have ended. Only in the answer about a single task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
+    /// The date of `deadline_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline_at: Option<String>,
     /// The id of the present attempt, such as `t42#1`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<String>,
@@ -388,6 +401,9 @@ pub struct Task {
     /// The time at which the task ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
+    /// The date at which the task ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<String>,
     /// The dead task that this one replays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replay_of: Option<String>,
@@ -437,6 +453,12 @@ words! {
 pub struct TaskEvent {
     /// The time of the event.
     pub at_ms: u64,
+    /// The date of the event (RFC 3339).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub date: Option<String>,
+    /// The time since the attempt was assigned, if this event ends it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u64>,
     /// The number of the attempt, counted from 1. It is 0 if the event is about the whole task.
     pub attempt: u32,
     /// The kind of the event.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::tasks::dead_tasks;
-use api::types::{DroppedTasks, ReplayedTask, WantedDeadTasks, millis};
+use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, WantedDeadTasks, millis};
 use protocol::TaskId;
 use serde_json::json;
 
@@ -30,7 +30,8 @@ pub enum Verb {
     /// Submit dead tasks again
     ///
     /// The new task has the same input and settings, and a once key that names the dead task. So each dead task is
-    /// replayed once, however often this command runs.
+    /// replayed once, however often this command runs. If it died while it waited for other tasks, the new task waits
+    /// for their replays.
     Replay(Chosen),
     /// Remove the records of dead tasks at once
     ///
@@ -100,8 +101,13 @@ async fn replay(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
         loop {
             let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
             replays.page(&part.tasks, |task| &task.replay, row);
+            for LeftOutTask { id, needs } in &part.left_out {
+                output.note(format!(
+                    "{id} is left out: it needs {needs}, which has no result; name {id} to run it anyway"
+                ));
+            }
             let Some(next) = part.next else { break };
-            request.after = Some(next);
+            (request.after, request.before) = (Some(next), part.before.or(request.before));
         }
     }
     replays.end(json!({}));

@@ -6,8 +6,9 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task;
 use api::types::{
-    Budget, Document, PurgeTasks, PurgedTasks, Task, TaskInput, TaskQuery, TaskState, TasksQuery, millis,
+    Budget, Document, PurgeTasks, PurgedTasks, Task, TaskEvent, TaskInput, TaskQuery, TaskState, TasksQuery, millis,
 };
+use jiff::SignedDuration;
 use protocol::TaskId;
 use sdk::handler::exec;
 use serde_json::json;
@@ -35,12 +36,15 @@ pub(crate) struct Conditions {
     pub(crate) after: Option<TaskId>,
 }
 
-/// The waiting tasks to remove.
+/// The tasks to remove.
 #[derive(Debug, clap::Args)]
 pub struct Purge {
     #[command(flatten)]
     conditions: Conditions,
-    /// Remove all waiting tasks
+    /// Remove the records of done and cancelled tasks instead, with their results and once keys
+    #[arg(long, conflicts_with = "reason")]
+    ended: bool,
+    /// Remove all such tasks
     #[arg(
         long,
         required_unless_present_any = ["kind", "since", "before", "after"],
@@ -166,12 +170,14 @@ pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic
 
 pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let Purge { conditions: Conditions { kind, since, before, after }, all, reason } = wanted;
+    let Purge { conditions: Conditions { kind, since, before, after }, ended, all, reason } = wanted;
+    let which = if ended { "ended" } else { "waiting" };
     let mut request = PurgeTasks {
         kind,
         since_ms: since.map(millis),
         after: after.map(|task| task.to_string()),
         before: before.map(|task| task.to_string()),
+        ended,
         all,
         reason,
     };
@@ -181,17 +187,17 @@ pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic
         let part = match cluster.call(task::PURGE, (), &request).await {
             Ok(part) => part,
             Err(error) if removed.purged == 0 => return Err(error),
-            Err(error) => return Err(error.cause(format!("{} waiting tasks were removed before", removed.purged))),
+            Err(error) => return Err(error.cause(format!("{} {which} tasks were removed before", removed.purged))),
         };
         removed.purged += part.purged;
         let Some(next) = part.next else { break };
-        output.status(&format!("{} waiting tasks removed so far", removed.purged));
+        output.status(&format!("{} {which} tasks removed so far", removed.purged));
         request.after = Some(next);
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(removed),
         Format::Name => output.line(removed.purged.to_string()),
-        Format::Table | Format::Wide => output.line(format!("removed waiting tasks: {}", removed.purged)),
+        Format::Table | Format::Wide => output.line(format!("removed {which} tasks: {}", removed.purged)),
     }
     Ok(())
 }
@@ -250,8 +256,14 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
         Format::Name => output.line(&task.id),
         Format::Table | Format::Wide => {
             output.line(format!("{}  {}  {}", task.id, task.kind, painted(&task.state, output)));
+            if let Some(date) = &task.submitted_at {
+                output.line(format!("  {date}  submitted"));
+            }
             for event in &task.history {
-                output.line(format!("  {:>8} ms  {}", event.at_ms, event.text));
+                output.line(format!("  {}", event_in_words(event)));
+            }
+            if let Some(date) = &task.deadline_at {
+                output.line(format!("  its deadline is {date}"));
             }
             if !task.after.is_empty() {
                 output.line(format!("  waits for the end of {}", task.after.join(", ")));
@@ -283,6 +295,14 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, output: &Ou
             }
         }
     }
+}
+
+/// Returns a line of the history. A cluster with a node of release 0.3.0 has only the times of its own clock.
+fn event_in_words(event: &TaskEvent) -> String {
+    let when = event.date.clone().unwrap_or_else(|| format!("{:>8} ms", event.at_ms));
+    let duration = event.duration_ms.map(|ms| SignedDuration::from_millis(i64::try_from(ms).unwrap_or(i64::MAX)));
+    let after = duration.map(|duration| format!(" (after {duration:#})")).unwrap_or_default();
+    format!("{when}  {}{after}", event.text)
 }
 
 /// Says how many retries are used, how long they wait, and how many workers have died.

@@ -48,9 +48,9 @@ pub enum Verb {
         #[arg(long, default_value = "cancelled by an operator")]
         reason: String,
     },
-    /// Remove tasks that wait for a worker
+    /// Remove tasks that wait for a worker, or the records of ended ones
     ///
-    /// Only waiting tasks are removed, so there is no --state. Tasks that run continue. A client that waits for a
+    /// Without --ended, only waiting tasks are removed, so there is no --state. Tasks that run continue. A client that waits for a
     /// removed task sees it as cancelled.
     Purge(Purge),
     /// List, replay and drop dead tasks: those that failed for good or were lost

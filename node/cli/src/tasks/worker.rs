@@ -436,16 +436,20 @@ async fn run_attempt(
             }
         }
     };
+    // The next attempt may follow a stop soon, so the checkpoint goes before the rest of the log.
+    if ended.is_err() {
+        let saved = save(link, task.fence, file.path(), &mut known);
+        // After a stop, the node may be lost.
+        let limit = if stop.is_cancelled() { LAST_CHECKPOINT } else { Duration::MAX };
+        let _ = tokio::time::timeout(limit, saved).await;
+    }
     if !output.is_terminated() {
         // The result is more important than the rest of the log.
         let _ = tokio::time::timeout(OUTPUT_TIMEOUT, output).await;
     }
-    if ended.is_err() {
-        if stop.is_cancelled() {
-            // The node knows that this attempt was stopped, or that this process is leaving.
-            return Ok(());
-        }
-        save(link, task.fence, file.path(), &mut known).await;
+    if ended.is_err() && stop.is_cancelled() {
+        // The node knows that this attempt was stopped, or that this process is leaving.
+        return Ok(());
     }
     link.report(ended).await
 }
@@ -518,6 +522,9 @@ const MESSAGE_MAX: usize = 256;
 
 /// Time that a program has to end after it was told to. The node waits a little longer.
 const LAST_WORDS: Duration = Duration::from_millis(1_500);
+
+/// Time for sending the checkpoint of a program that was stopped.
+const LAST_CHECKPOINT: Duration = Duration::from_secs(2);
 
 /// Interval between two looks at the checkpoint of a program.
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protocol::NodeId;
 use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause};
 
-use crate::client::ClientInternals as _;
+use crate::client::{Client, ClientInternals as _};
 use crate::handler::task_cx::TaskCx;
 
 /// An attempt that ended without a result, as the next attempt sees it.
@@ -121,25 +121,38 @@ impl TaskCx {
     /// and [`RawHandler`](crate::handler::task::RawHandler)s call this. A [`TaskHandler`](crate::handler::task::TaskHandler) gets the same in
     /// [`TaskHandler::recover`](crate::handler::task::TaskHandler::recover).
     ///
-    /// If the cluster does not answer within two seconds, the end of the attempt is [`AttemptEnd::Unknown`].
+    /// If the cluster does not answer within two seconds, the end of the attempt is [`AttemptEnd::Unknown`]. The
+    /// checkpoint is never left out: this waits until it is read, or until the attempt ends.
     pub async fn previous(&self) -> Option<LostAttempt> {
         let present = self.attempt().number;
         if present <= 1 {
             return None;
         }
         let client = self.client().clone().timeout(TIMEOUT);
-        let (view, checkpoint) =
-            tokio::join!(client.wait(self.task(), Duration::ZERO), self.stored_checkpoint(&client));
+        let (view, checkpoint) = tokio::join!(client.wait(self.task(), Duration::ZERO), self.await_checkpoint(&client));
         let lost = match view {
             Ok(view) => LostAttempt::before(present, &view.history)?,
             Err(_) => LostAttempt::unknown(present - 1),
         };
-        Some(LostAttempt { checkpoint: checkpoint.ok().flatten(), ..lost })
+        Some(LostAttempt { checkpoint, ..lost })
+    }
+
+    /// Reads the checkpoint, however long that takes. An attempt that began without it would overwrite it.
+    async fn await_checkpoint(&self, client: &Client) -> Option<Bytes> {
+        loop {
+            match self.stored_checkpoint(client).await {
+                Ok(checkpoint) => return checkpoint,
+                Err(_) => tokio::time::sleep(PAUSE).await,
+            }
+        }
     }
 }
 
 /// Time limit for reading the previous attempt.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Pause before the checkpoint is read again.
+const PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

@@ -10,6 +10,7 @@
 //!
 //! * The progress of a task is written at most once per `PROGRESS_EVERY`, however often it changes. If a write fails, the
 //!   next change repeats it, and the attempt continues.
+//! * The log refuses the reports of an attempt that was replaced, by their fence.
 //! * The checkpoint is removed together with the result of the task.
 
 use std::collections::HashMap;
@@ -20,12 +21,14 @@ use std::time::Duration;
 use api::types::TaskProgress;
 use bytes::Bytes;
 use protocol::state::encodings::{PROGRESS, checkpoint_key, progress_key, task_of_progress};
-use protocol::{Attempt, TaskId};
+use protocol::state::{AttemptReport, Operation};
+use protocol::version::Version;
+use protocol::{Attempt, Fence, Revision, TaskId};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::task_logs::AttemptLog;
@@ -75,7 +78,7 @@ impl Reports {
     }
 
     /// Sets the progress. The first call starts the future that stores it, on `runtime`.
-    pub(crate) fn set_progress(&self, client: &Client, attempt: Attempt, runtime: &Handle, now: TaskProgress) {
+    pub(crate) fn set_progress(&self, client: &Client, attempt: (Attempt, Fence), runtime: &Handle, now: TaskProgress) {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         match &*progress {
             Progress::None => {
@@ -94,9 +97,14 @@ impl Reports {
         }
     }
 
-    pub(crate) async fn store_checkpoint(&self, client: &Client, task: TaskId, state: Bytes) -> Result<(), Error> {
+    pub(crate) async fn store_checkpoint(
+        &self,
+        client: &Client,
+        (task, fence): (TaskId, Fence),
+        state: Bytes,
+    ) -> Result<(), Error> {
         self.has_checkpoint.store(true, Ordering::SeqCst);
-        client.kv().put(checkpoint_key(task), state).ttl(CHECKPOINT_KEPT).await.map(drop)
+        store(client, task, fence, AttemptReport::Checkpoint(state)).await.map(drop)
     }
 
     pub(crate) async fn stored_checkpoint(&self, client: &Client, attempt: Attempt) -> Result<Option<Bytes>, Error> {
@@ -127,21 +135,31 @@ struct StoredProgress {
     progress: TaskProgress,
 }
 
+/// Stores a report of the attempt with this fence. A cluster of version 3 cannot check the fence.
+async fn store(client: &Client, task: TaskId, fence: Fence, report: AttemptReport) -> Result<Revision, Error> {
+    let operation = match client.require(Version::V4).await {
+        Ok(()) => Operation::Report { task, fence, report },
+        Err(Error::Invalid(_)) => Operation::Put(report.to_put(task)),
+        Err(error) => return Err(error),
+    };
+    Ok(client.write(operation).await?.try_into()?)
+}
+
 /// Stores the progress of an attempt until it ends, and then removes it.
-async fn keep_progress(client: Client, attempt: Attempt, mut changes: watch::Receiver<TaskProgress>) {
+async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut changes: watch::Receiver<TaskProgress>) {
     let key = progress_key(attempt.task);
     let mut written = None;
     loop {
         let progress = changes.borrow_and_update().clone();
         let stored = StoredProgress { attempt: attempt.number, progress };
         let stored = serde_json::to_vec(&stored).expect("progress is plain data");
-        if let Ok(revision) = client.kv().put(&key, stored).ttl(PROGRESS_KEPT).await {
+        if let Ok(revision) = store(&client, attempt.task, fence, AttemptReport::Progress(stored.into())).await {
             written = Some(revision);
         }
         tokio::time::sleep(PROGRESS_EVERY).await;
         // If the progress does not change for long, it is written again, so that it does not expire.
         let has_ended = changes.has_changed().is_err()
-            || matches!(tokio::time::timeout(PROGRESS_KEPT / 2, changes.changed()).await, Ok(Err(_)));
+            || matches!(tokio::time::timeout(AttemptReport::PROGRESS_KEPT / 2, changes.changed()).await, Ok(Err(_)));
         if has_ended {
             break;
         }
@@ -172,14 +190,8 @@ pub async fn all_progress(client: &Client) -> HashMap<String, TaskProgress> {
 /// The shortest time between two writes of the progress of a task.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
-/// Time for which progress is stored after its node was lost.
-const PROGRESS_KEPT: Duration = Duration::from_secs(600);
-
 /// Maximum number of attempts whose progress a list shows.
 const PROGRESS_MAX: u32 = 1_000;
 
 /// Maximum size of a checkpoint, in bytes.
 pub const CHECKPOINT_MAX: usize = 256 * 1024;
-
-/// Time for which a checkpoint is stored after its last change.
-const CHECKPOINT_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::types::TaskProgress;
 use bytes::Bytes;
 use protocol::state::TaskEffect;
+use protocol::version::Version;
 use protocol::worker::{GRACE, LAST_WORDS, Run};
 use protocol::{Attempt, Fence, TaskId};
 use serde::Serialize;
@@ -14,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::reports::{CHECKPOINT_MAX, Reports};
@@ -201,7 +202,8 @@ impl TaskCx {
     ///
     /// # Errors
     ///
-    /// If the state is too large, if the attempt has lost its right to run, or if the cluster does not answer.
+    /// If the state is too large, if the attempt must stop, or if the cluster does not answer. The state of an attempt
+    /// that must stop is still stored, unless another attempt may have begun.
     pub async fn checkpoint(&self, state: &(impl Serialize + Sync + ?Sized)) -> Result<(), TaskError> {
         let state = serde_json::to_vec(state)
             .map_err(|error| TaskError::fatal(format!("cannot convert the checkpoint to JSON: {error}")))?;
@@ -209,10 +211,11 @@ impl TaskCx {
             let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", state.len());
             return Err(TaskError::fatal(why));
         }
-        if self.is_cancelled() {
+        let stored = self.store_checkpoint(state.into()).await;
+        if self.is_cancelled() || matches!(stored, Err(Error::NotHeld { .. })) {
             return Err(TaskError::retry("the attempt has lost its right to run"));
         }
-        self.store_checkpoint(state.into()).await.map_err(TaskError::from)
+        stored.map_err(TaskError::from)
     }
 
     /// Returns the state that the last attempt of this task has stored with [`TaskCx::checkpoint`], or `None` if there is
@@ -302,11 +305,15 @@ impl TaskCxInternals for TaskCx {
     fn report_progress(&self, now: TaskProgress) {
         // Without a runtime, the future that stores the progress cannot be started.
         let Some(runtime) = self.runtime() else { return };
-        self.reports.set_progress(&self.client, self.attempt, runtime, now);
+        self.reports.set_progress(&self.client, (self.attempt, self.fence), runtime, now);
     }
 
     async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {
-        self.reports.store_checkpoint(&self.client, self.task(), state).await
+        // A cluster of version 3 cannot tell if another attempt has begun.
+        if self.is_cancelled() && self.client.require(Version::V4).await.is_err() {
+            return Err(Error::NotHeld { current: Fence(0) });
+        }
+        self.reports.store_checkpoint(&self.client, (self.task(), self.fence), state).await
     }
 
     fn take_effects(&self) -> Vec<TaskEffect> {

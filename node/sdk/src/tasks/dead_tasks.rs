@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use protocol::TaskId;
 use protocol::state::{
-    Answer, Description, Operation, Query, Submitted, TaskFilter, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskView,
-    replay_key, replayed_task,
+    Answer, Description, Operation, Query, Submitted, TaskFilter, TaskRange, TaskStage, TaskView, replayed_task,
 };
 use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
+use crate::tasks::replays::{Choice, Replay, replay};
 use crate::tasks::search;
 use crate::tasks::search::Found;
 
@@ -57,6 +57,8 @@ impl Client {
     /// Submits dead tasks again, and returns the new tasks in the same order. They have the same description and the
     /// same limits, but another once key. Each dead task is replayed once: later calls return the same new task.
     ///
+    /// If a task died while it waited for others, its replay waits for those that still run or were replayed.
+    ///
     /// A task that was lost may have run, and is replayed nevertheless. If the call fails midway, call it again.
     ///
     /// ```no_run
@@ -72,18 +74,12 @@ impl Client {
     /// [`Error::Invalid`] if one of the tasks is not dead or has no record; then none is replayed. The same while a
     /// node of an earlier release is in the cluster; see [`Error`].
     pub async fn replay_tasks(&self, tasks: &[TaskId]) -> Result<Vec<Submitted>, Error> {
-        self.require(Version::V3).await?;
-        for (&task, known) in tasks.iter().zip(self.describe(tasks).await?) {
-            dead(task, known)?;
-        }
-        let mut replays = Vec::with_capacity(tasks.len());
-        while replays.len() < tasks.len() {
-            let rest = &tasks[replays.len()..];
-            let page = self.describe_part(rest, true).await?;
-            let tasks = rest.iter().zip(page).map(|(&task, known)| dead(task, known).map(again));
-            replays.extend(self.submit_planned(tasks.collect::<Result<Vec<_>, _>>()?).await?);
-        }
-        Ok(replays)
+        let replays = replay(self, tasks, Choice::Named).await?;
+        let submitted = tasks.iter().map(|task| match replays[task] {
+            Replay::Submitted(submitted) => submitted,
+            Replay::Needs(_) => unreachable!("no named task is left out"),
+        });
+        Ok(submitted.collect())
     }
 
     /// Removes the records of dead tasks at once, and returns their number. Tasks in other states stay. If one of them
@@ -149,21 +145,6 @@ pub async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<Tas
     let known = client.describe(&ids).await?;
     let is_left = |known: Option<Description>| known.is_some_and(|known| known.replay.is_none());
     Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| is_left(known).then_some(task)).collect())
-}
-
-/// Returns the description of a task if the task is dead.
-fn dead(task: TaskId, known: Option<Description>) -> Result<Description, Error> {
-    match known {
-        Some(known) if known.stage.is_dead() => Ok(known),
-        Some(_) => Err(Error::Invalid(format!("{task} has neither failed nor been lost, so it cannot be replayed"))),
-        None => Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired"))),
-    }
-}
-
-/// Returns the description and the limits for the replay of a dead task.
-fn again(dead: Description) -> (TaskSpec, TaskPlan) {
-    let spec = TaskSpec { once_key: Some(replay_key(&dead.spec.kind, dead.task)), ..dead.spec };
-    (spec, TaskPlan { limits: dead.limits, ..TaskPlan::default() })
 }
 
 /// Returns the dead task that another dead task replays. Any client can choose such a once key, so only earlier tasks

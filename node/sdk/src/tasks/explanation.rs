@@ -9,7 +9,7 @@ use api::types::{Budget, Explanation, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
     Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView, PauseView,
-    PlanView, Rate, ReleaseCause, TaskState, TaskView,
+    PlanView, Query, Rate, ReleaseCause, StoppingAttempt, TaskState, TaskView,
 };
 use protocol::version::Version;
 use protocol::{ClusterTime, NodeId, TaskId};
@@ -39,6 +39,8 @@ pub struct Facts {
     pub(crate) plan: Option<PlanView>,
     /// The limits for which it waits, if it waits for nothing else.
     pub(crate) limits: Option<LimitWait>,
+    /// The last attempt, if it has lost its grant and may still run.
+    pub(crate) stopping: Option<StoppingAttempt>,
     /// The kinds of task and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
     /// The nodes that have a session.
@@ -74,9 +76,15 @@ impl Facts {
             }
             Err(_) => (None, None, None, PauseView::default()),
         };
+        let is_undated = view.state == TaskState::Pending { not_before: ClusterTime::NEVER };
+        let stopping = if is_undated && client.require(Version::V4).await.is_ok() {
+            client.read(Query::Stopping(task)).await?.try_into()?
+        } else {
+            None
+        };
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
-        Ok(Self { task: view, description, plan, limits, pauses, nodes, now, names, unled: None })
+        Ok(Self { task: view, description, plan, limits, stopping, pauses, nodes, now, names, unled: None })
     }
 
     /// Returns the explanation of the task.
@@ -157,6 +165,10 @@ impl Facts {
             let last = self.task.history.iter().rev().find_map(|line| failure(line, ""));
             let why = last.map(|last| format!(", because {last}")).unwrap_or_default();
             reasons.push(reason(ReasonCode::Later, format!("its next attempt starts in {span:.1?}{why}")));
+        }
+        if let Some(StoppingAttempt { attempt, node, .. }) = self.stopping {
+            let text = format!("it waits until attempt {} has stopped on {}", attempt.number, self.name(node));
+            reasons.push(Reason { attempt: Some(attempt.number), ..reason(ReasonCode::Later, text) });
         }
         reasons.extend(planned);
         let place = self.place();

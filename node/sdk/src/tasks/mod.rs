@@ -5,6 +5,7 @@ pub mod dead_tasks;
 pub mod explanation;
 pub mod limits;
 pub mod pauses;
+pub mod replays;
 pub mod schedules;
 pub mod search;
 pub mod submit;

@@ -107,7 +107,7 @@ impl Client {
     pub async fn purge_tasks(&self, mut tasks: Purge) -> Result<u64, Error> {
         let mut all = 0;
         loop {
-            let Purged { count, next } = purge(self, &tasks, Duration::MAX).await?;
+            let Purged { count, next } = purge(self, &tasks, Removed::Waiting, Duration::MAX).await?;
             all += count;
             if next.is_none() {
                 return Ok(all);
@@ -212,27 +212,46 @@ pub(crate) async fn search(
     }
 }
 
-/// Removes waiting tasks. Stops early when `timeout` has expired. Tasks that are submitted after the call may stay.
-pub async fn purge(client: &Client, purge: &Purge, timeout: Duration) -> Result<Purged, Error> {
-    client.require(Version::V3).await?;
+/// The tasks that [`purge`] removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removed {
+    /// Tasks that wait are cancelled.
+    Waiting,
+    /// The records of done and cancelled tasks are removed.
+    Ended,
+}
+
+/// Removes tasks. Stops early when `timeout` has expired. Tasks that are submitted after the call may stay.
+pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Duration) -> Result<Purged, Error> {
+    client.require(if removed == Removed::Ended { Version::V4 } else { Version::V3 }).await?;
     let begin = Instant::now();
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
     if has_prefix(client) {
-        return purge_found(client, purge, filter, timeout.saturating_sub(begin.elapsed())).await;
+        return purge_found(client, purge, removed, filter, timeout.saturating_sub(begin.elapsed())).await;
     }
     // Without an end, clients that go on submitting could keep this busy for ever.
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
     let before = purge.before.map_or(newest.next(), |before| before.min(newest.next()));
     let after = purge.after.unwrap_or_default();
     let range = state::Purge { filter, after, before: Some(before), reason: purge.reason.clone() };
-    purge_range(client, range, timeout.saturating_sub(begin.elapsed())).await
+    purge_range(client, range, removed, timeout.saturating_sub(begin.elapsed())).await
 }
 
-/// Removes the waiting tasks of a client with a prefix. A command removes one kind or all, so this searches for the
+/// Removes the tasks of a client with a prefix. A command removes one kind or all, so this searches for the
 /// client's tasks, and removes those of each page kind by kind.
-async fn purge_found(client: &Client, purge: &Purge, filter: TaskFilter, timeout: Duration) -> Result<Purged, Error> {
-    let (begin, filter) = (Instant::now(), TaskFilter { stages: vec![TaskStage::Pending], ..filter });
+async fn purge_found(
+    client: &Client,
+    purge: &Purge,
+    removed: Removed,
+    filter: TaskFilter,
+    timeout: Duration,
+) -> Result<Purged, Error> {
+    let stages = match removed {
+        Removed::Waiting => vec![TaskStage::Pending],
+        Removed::Ended => vec![TaskStage::Done, TaskStage::Cancelled],
+    };
+    let (begin, filter) = (Instant::now(), TaskFilter { stages, ..filter });
     let is_early = |task: TaskId| purge.before.is_none_or(|before| task < before);
     let mut purged = Purged { count: 0, next: purge.after };
     loop {
@@ -242,7 +261,7 @@ async fn purge_found(client: &Client, purge: &Purge, filter: TaskFilter, timeout
             let filter = TaskFilter { kind: Some(kind.to_owned()), ..filter.clone() };
             let (after, before) = (TaskId(first.0.saturating_sub(1)), Some(last.next()));
             let range = state::Purge { filter, after, before, reason: purge.reason.clone() };
-            let part = purge_range(client, range, Duration::MAX).await?;
+            let part = purge_range(client, range, removed, Duration::MAX).await?;
             purged.count += part.count;
             if part.next.is_some() {
                 // A write has failed. The caller learns how many tasks are removed, and continues with this page.
@@ -266,10 +285,16 @@ fn spans<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str, (Ta
 }
 
 /// Repeats a command until it has reached the end of its range. Stops early when `timeout` has expired.
-async fn purge_range(client: &Client, mut range: state::Purge, timeout: Duration) -> Result<Purged, Error> {
+async fn purge_range(
+    client: &Client,
+    mut range: state::Purge,
+    removed: Removed,
+    timeout: Duration,
+) -> Result<Purged, Error> {
+    let operation = if removed == Removed::Ended { Operation::RemoveEnded } else { Operation::Purge };
     let (begin, mut purged) = (Instant::now(), Purged::default());
     while range.before.is_none_or(|before| before.0 > range.after.0.saturating_add(1)) {
-        match client.write(Operation::Purge(range.clone())).await {
+        match client.write(operation(range.clone())).await {
             Ok(Answer::Purged { count, next }) => {
                 purged.count += count;
                 purged.next = next;

@@ -5,13 +5,14 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
 use api::tasks::dead_tasks;
-use api::types::{DroppedTasks, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
+use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
 use axum::http::HeaderMap;
 use protocol::TaskId;
-use protocol::state::TaskLimits;
+use protocol::state::{Submitted, TaskLimits};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
+use sdk::tasks::replays::{self, Choice, Replay};
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;
@@ -27,17 +28,25 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<ReplayedTasks> {
     let client = state.client(&headers);
-    let Chosen { tasks: mut dead, next, is_named } = chosen(&state, &client, body).await?;
-    if !is_named && !admission::name_prefix().is_empty() {
+    let Chosen { tasks: mut dead, next, before, choice } = chosen(&state, &client, body).await?;
+    if choice == Choice::Found && !admission::name_prefix().is_empty() {
         dead = state.answer(under_own_limits(&client, &dead)).await?;
     }
-    let replays = state.answer(client.replay_tasks(&dead)).await?;
-    let tasks = dead.iter().zip(replays).map(|(dead, replay)| ReplayedTask {
-        id: dead.to_string(),
-        replay: replay.task.to_string(),
-        fresh: replay.fresh,
-    });
-    Ok(ReplayedTasks { schema: Schema, tasks: tasks.collect(), next })
+    let results = state.answer(replays::replay(&client, &dead, choice)).await?;
+    let mut answer = ReplayedTasks::default();
+    let mut first = None;
+    for task in dead {
+        let id = task.to_string();
+        match results[&task] {
+            Replay::Submitted(Submitted { task: replay, fresh }) => {
+                first = first.or(Some(replay).filter(|_| fresh));
+                answer.tasks.push(ReplayedTask { id, replay: replay.to_string(), fresh });
+            }
+            Replay::Needs(need) => answer.left_out.push(LeftOutTask { id, needs: need.to_string() }),
+        }
+    }
+    let before = before.into_iter().chain(first).min().filter(|_| next.is_some());
+    Ok(ReplayedTasks { next, before: before.map(|task| task.to_string()), ..answer })
 }
 
 async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<DroppedTasks> {
@@ -52,8 +61,9 @@ struct Chosen {
     tasks: Vec<TaskId>,
     /// The value of `after` for the next request, if there may be more.
     next: Option<String>,
-    /// True if the request names each of them.
-    is_named: bool,
+    /// The end of the range that the request names.
+    before: Option<TaskId>,
+    choice: Choice,
 }
 
 /// Returns the tasks that the body names, or the first ones that meet its conditions.
@@ -69,7 +79,7 @@ async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>)
             return Err(Diagnostic::new(Code::Usage, "`tasks` cannot be combined with conditions"));
         }
         let tasks = tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?;
-        return Ok(Chosen { tasks, next: None, is_named: true });
+        return Ok(Chosen { tasks, next: None, before: None, choice: Choice::Named });
     }
     if !has_conditions && !all {
         return Err(Diagnostic::new(Code::Usage, "there is no condition, so all dead tasks would be meant")
@@ -80,7 +90,7 @@ async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>)
     let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
     let found = state.answer(find(client, &wanted, FOUND_MAX, timeout)).await?;
     let tasks = found.tasks.iter().map(|task| task.id).collect();
-    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), is_named: false })
+    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), before, choice: Choice::Found })
 }
 
 /// Returns the tasks that name no limit of another team. The client cannot replay the others.

@@ -10,6 +10,7 @@ pub(crate) mod payloads;
 pub(crate) mod schedules;
 pub(crate) mod task;
 pub(crate) mod task_answer;
+mod task_dates;
 pub(crate) mod task_input;
 pub(crate) mod task_logs;
 pub(crate) mod workers;

@@ -11,7 +11,10 @@ use axum::http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::UnixTime;
-use protocol::state::{self, ScheduleView, TaskPlan, Timing};
+use protocol::state::{self, Query, ScheduleView, Skips, TaskPlan, Timing};
+use protocol::version::Version;
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
 use sdk::tasks::schedules::next_ticks;
 
 use super::task::plan;
@@ -57,18 +60,39 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Schedules> {
     let after = query.after.filter(|after| !after.is_empty());
     let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
-    let found = state.answer(state.client(&headers).schedules(after, limit)).await?;
+    let client = state.client(&headers);
+    let found = state.answer(client.schedules(after, limit)).await?;
     // A page may be shorter than the limit although there are more schedules.
     let next = found.last().map(|last| last.name.clone());
-    let schedules = found.iter().map(|schedule| answer(schedule, 1)).collect();
+    let mut schedules: Vec<_> = found.iter().map(|schedule| answer(schedule, 1)).collect();
+    state.answer(add_skips(&client, &mut schedules)).await?;
     Ok(Schedules { schema: Schema, schedules, next })
 }
 
 async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQuery) -> Answer<Schedule> {
     let count = query.next.unwrap_or(1).min(NEXT_MAX);
-    let schedule =
-        state.answer(state.client(&headers).schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    Ok(answer(&schedule, count as usize))
+    let client = state.client(&headers);
+    let schedule = state.answer(client.schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
+    let mut schedule = answer(&schedule, count as usize);
+    state.answer(add_skips(&client, std::slice::from_mut(&mut schedule))).await?;
+    Ok(schedule)
+}
+
+/// Adds the reasons to the schedules that have skipped dates, if the cluster counts them.
+async fn add_skips(client: &Client, schedules: &mut [Schedule]) -> Result<(), Error> {
+    let skipping: Vec<_> = schedules.iter_mut().filter(|schedule| schedule.skipped > 0).collect();
+    if skipping.is_empty() || client.require(Version::V4).await.is_err() {
+        return Ok(());
+    }
+    let names = skipping.iter().map(|schedule| schedule.name.clone()).collect();
+    let all: Vec<Skips> = client.read(Query::Skips(names)).await?.try_into()?;
+    for (schedule, skips) in skipping.into_iter().zip(all) {
+        // The reasons were read later than the total.
+        schedule.skipped =
+            schedule.skipped.max(skips.overlap.saturating_add(skips.missed).saturating_add(skips.draining));
+        schedule.skipped_by = Some(skips.into());
+    }
+    Ok(())
 }
 
 /// Removes a schedule, and answers with what it was.
@@ -159,6 +183,7 @@ fn answer(view: &ScheduleView, count: usize) -> Schedule {
         last: view.last_tick.map(date),
         last_task: view.last_task.map(|task| task.to_string()),
         skipped: view.skipped,
+        skipped_by: None,
     }
 }
 

@@ -22,12 +22,13 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::{reports, traces};
 use sdk::tasks::explanation::Facts;
-use sdk::tasks::search::{Found, Purge, Purged};
+use sdk::tasks::search::{Found, Purge, Purged, Removed};
 use sdk::tasks::{attached, dead_tasks, explanation, search};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::task_answer;
+use super::task_dates::add_dates;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::shapes;
@@ -126,6 +127,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let members = state.node.members();
     let tasks = tasks.iter().map(|task| Task { tenant: tenants.remove(&task.id), ..task_answer::task(task, &members) });
     let mut tasks: Vec<Task> = tasks.collect();
+    let calendar = state.calendar().await;
+    tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
     if tasks.iter().any(|task| task.attempt.is_some()) {
         let mut known = reports::all_progress(&state.progress_reader(&headers)).await;
         for task in &mut tasks {
@@ -160,6 +163,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
             && let Ok(Some(plan)) = client.plan_of(id).await
         {
             add_plan(&mut task, plan);
+            add_dates(&mut task, &state.calendar().await);
         }
     }
     if let Some(attempt) = &task.attempt {
@@ -191,6 +195,7 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
 /// `begin`.
 pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
     let mut task = task_answer::task(view, &state.node.members());
+    add_dates(&mut task, &state.calendar().await);
     if let Some(output) = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await {
         (task.output, task.output_encoding) = encoded(&output);
     }
@@ -207,25 +212,32 @@ async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<Cance
         protocol::state::Answer::Task(task) => *task,
         _ => state.answer(client.wait(id, Duration::ZERO)).await?,
     };
-    Ok(task_answer::task(&task, &state.node.members()))
+    let mut task = task_answer::task(&task, &state.node.members());
+    add_dates(&mut task, &state.calendar().await);
+    Ok(task)
 }
 
-/// Removes waiting tasks, for a limited time. The field `next` of the answer is the start of the next request.
+/// Removes waiting or ended tasks, for a limited time. The field `next` of the answer is the start of the next request.
 async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTasks>) -> Answer<PurgedTasks> {
-    let PurgeTasks { kind, since_ms, after, before, all, reason } =
+    let PurgeTasks { kind, since_ms, after, before, ended, all, reason } =
         parsed(body).map_err(|why| why.hint(r#"send for example {"kind": "tenure.echo"}, or {"all": true}"#))?;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
     let before = before.as_deref().map(task_id).transpose()?;
     if !all && kind.is_none() && since_ms.is_none() && after.is_none() && before.is_none() {
-        return Err(Diagnostic::new(Code::Usage, "there is no condition, so all waiting tasks would be removed")
-            .hint("if you want that, add `--all` (`\"all\": true`)"));
+        let which = if ended { "ended" } else { "waiting" };
+        return Err(Diagnostic::new(
+            Code::Usage,
+            format!("there is no condition, so all {which} tasks would be removed"),
+        )
+        .hint("if you want that, add `--all` (`\"all\": true`)"));
     }
     admission::allow_purging(kind.as_deref())?;
     let client = state.client(&headers);
     let wanted = Purge { kind, since: since_ms.map(Duration::from_millis), after, before, reason };
     // The answer must be there before the client gives up.
     let timeout = SEARCH_MAX.min(client.call_timeout() / 2);
-    let Purged { count, next } = state.answer(search::purge(&client, &wanted, timeout)).await?;
+    let stage = if ended { Removed::Ended } else { Removed::Waiting };
+    let Purged { count, next } = state.answer(search::purge(&client, &wanted, stage, timeout)).await?;
     Ok(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) })
 }
 

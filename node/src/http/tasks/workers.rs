@@ -22,7 +22,6 @@ use api::types::{
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use futures_util::future::join_all;
 use protocol::state::{HistoryEvent, TaskSpec, TaskState, TaskView};
 use protocol::version::Version;
 use protocol::{Attempt, Fence};
@@ -102,8 +101,7 @@ async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTas
         () = state.stopping.cancelled() => Vec::new(),
     };
     workers.touch(&id, admission::token())?;
-    // Without a master, each checkpoint takes its whole time limit, so they are read together.
-    let tasks = join_all(fetched.into_iter().map(polled)).await;
+    let tasks = fetched.into_iter().map(polled).collect();
     Ok(PolledTasks { schema: Schema, tasks, is_leaving })
 }
 
@@ -161,7 +159,7 @@ async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAtt
     state.recorded(&view, attempt, |event| matches!(event, HistoryEvent::Failed(_)))
 }
 
-/// Stores a checkpoint as a key. The key is removed together with the result, or when it has expired.
+/// Stores a checkpoint, also of an attempt that must stop. The log refuses it if another attempt may have begun.
 async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewCheckpoint>) -> Answer<ChangedWorker> {
     let NewCheckpoint { fence, checkpoint, checkpoint_encoding } =
         read(body, r#"{"fence": 7, "checkpoint": "row 64"}"#)?;
@@ -172,8 +170,9 @@ async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewChec
         let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", data.len());
         return Err(Diagnostic::new(Code::TooLarge, why).hint("store it elsewhere and pass a reference"));
     }
-    let held = state.live(&id, Fence(fence), "checkpoint")?;
-    state.answer(held.cx.store_checkpoint(data)).await?;
+    let held = workers.held(&id, Fence(fence)).ok_or_else(|| not_held("checkpoint", fence))?;
+    let stored = state.answer(held.cx.store_checkpoint(data)).await;
+    stored.map_err(|why| if why.code == Code::Fenced { not_held("checkpoint", fence) } else { why })?;
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
@@ -306,8 +305,8 @@ impl HttpState {
 }
 
 /// Returns the answer for an attempt, with the end and the checkpoint of the previous one.
-async fn polled(attempt: Outside) -> PolledTask {
-    let Outside { cx, kind, payload, timeout, .. } = attempt;
+fn polled(attempt: Outside) -> PolledTask {
+    let Outside { cx, kind, payload, timeout, previous, .. } = attempt;
     let (payload, payload_encoding) = encoded(&payload);
     let mut polled = PolledTask {
         id: cx.task().to_string(),
@@ -321,9 +320,8 @@ async fn polled(attempt: Outside) -> PolledTask {
         traceparent: cx.traceparent().map(str::to_owned),
         ..PolledTask::default()
     };
-    if let Some(previous) = cx.previous().await {
+    if let Some(previous) = previous {
         polled.previous = Some((&previous).into());
-        // If the checkpoint cannot be read in time, the attempt repeats work, but its result is the same.
         if let Some(checkpoint) = previous.checkpoint {
             (polled.checkpoint, polled.checkpoint_encoding) = encoded(&checkpoint);
         }

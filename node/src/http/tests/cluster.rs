@@ -164,6 +164,7 @@ async fn metrics_are_prometheus_text() {
 #[tokio::test]
 async fn metrics_show_tasks_by_kind_and_limits_by_name() {
     let fixture = fixture();
+    fixture.toy.add_worker("tenure.echo");
     fixture.toy.upgrade();
     let limit = Request::new(Method::PUT, "/v1/limits/ceph").json(&json!({ "at_once": 1 }));
     fixture.once(limit).await.unwrap();

@@ -284,6 +284,19 @@ async fn a_purge_of_all_removes_the_waiting_tasks_of_each_own_kind() {
 }
 
 #[tokio::test]
+async fn a_replay_of_all_leaves_out_a_task_that_needs_one_of_another_team() {
+    let teams = TwoTeams::new().await;
+    let client = unlimited(&teams.fixture);
+    let need = client.submit_raw("bravo.job", "").await.unwrap().id();
+    let dead = client.submit_raw("alpha.job", "").after([need]).await.unwrap().id();
+    client.write(Operation::Cancel { task: need, reason: String::new() }).await.unwrap();
+    teams.fixture.toy.pass(Duration::ZERO);
+    let replayed = teams.ask(r#"POST /v1/tasks:replay {"all": true}"#).await;
+    assert_eq!(replayed["left_out"], json!([{ "id": dead.to_string(), "needs": need.to_string() }]));
+    assert_eq!(replayed["tasks"].as_array().unwrap().len(), 1, "its other dead task is replayed");
+}
+
+#[tokio::test]
 async fn a_result_with_an_effect_on_another_team_fails_its_task_for_good() {
     for effect in
         [json!({ "put": "bravo.key", "value": "0" }), json!({ "delete": "bravo.key" }), json!({ "add": "bravo.count" })]

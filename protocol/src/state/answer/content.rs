@@ -5,9 +5,9 @@ use bytes::Bytes;
 use super::{Answer, NodeView, Room, RosterView, Summary};
 use crate::events::EventPage;
 use crate::state::{
-    Agenda, Changes, ClaimState, Claimed, Counted, Description, FrozenState, JoinedWorker, KeyPage, KindView,
-    LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, ScheduleView, SessionView, Submitted,
-    TaskView, TokenView, Transacted, TreeResults, Value,
+    Agenda, Calendar, Changes, ClaimState, Claimed, Counted, Description, FrozenState, JoinedWorker, KeyPage, KindView,
+    LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, ScheduleView, SessionView, Skips,
+    StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{ClaimId, Revision, SessionId};
 
@@ -54,6 +54,9 @@ contents! {
     Option<LimitWait>: Answer::LimitWait(wait) => wait,
     Vec<KindView>: Answer::Kinds(kinds) => kinds,
     PauseView: Answer::Pauses(pauses) => pauses,
+    Calendar: Answer::Calendar(calendar) => *calendar,
+    Vec<Skips>: Answer::Skips(skips) => skips,
+    Option<StoppingAttempt>: Answer::Stopping(stopping) => stopping,
 
     // Keys
     Revision: Answer::Written(revision) => revision,

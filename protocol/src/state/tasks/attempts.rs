@@ -18,6 +18,7 @@ use bytes::Bytes;
 use super::Tasks;
 use super::effects::{Metadata, check_result};
 use super::record::{Fate, Record, kept_line, kept_text};
+use super::stopping::Process;
 use super::undo::UNDO_PAUSE;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_BACKOFF, MAX_DEATHS};
@@ -26,7 +27,26 @@ use crate::state::{
     Answer, Assigned, ClusterChange, Delivery, HistoryEvent, Outcome, Refused, ReleaseCause, Step, TaskState,
 };
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
+use crate::version::Version;
 use crate::wire::MAX_VALUE;
+
+/// The party that ends an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ender {
+    /// The worker has reported its outcome, so the handler has returned.
+    Worker,
+    /// The cluster has taken the attempt from its worker.
+    Cluster(Process),
+}
+
+impl Ender {
+    fn process(self) -> Process {
+        match self {
+            Self::Worker => Process::Over,
+            Self::Cluster(process) => process,
+        }
+    }
+}
 
 impl Tasks {
     /// Grants an attempt, if the task is pending and this is its next attempt. The caller has checked that the worker's
@@ -46,7 +66,7 @@ impl Tasks {
             _ => return Err(elsewhere(&record)),
         }
         let is_held_back = self.plans.holds_back(attempt.task) || self.permits.holds_back(attempt.task);
-        if is_held_back || self.plans.is_overdue(attempt.task, step.time) {
+        if is_held_back || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline)) {
             return Err(elsewhere(&record));
         }
         let record = self.live_record_mut(attempt.task)?;
@@ -82,7 +102,7 @@ impl Tasks {
         if !may_end_it {
             return Err(elsewhere(&record));
         }
-        self.take_back(id, grant, cause, step);
+        self.take_back(id, grant, cause, self.process_after(id, cause), step);
         Ok(())
     }
 
@@ -95,8 +115,9 @@ impl Tasks {
     ) {
         for id in self.held.get(&session).cloned().unwrap_or_default() {
             let grant = self.live_record(id).ok().and_then(|record| record.grant()).expect("a held task has a grant");
-            self.take_back(id, grant, cause(grant.fence), step);
+            self.take_back(id, grant, cause(grant.fence), Process::Over, step);
         }
+        self.end_stops(session, step);
     }
 
     /// Judges the outcome of an attempt. Its effects are applied only if this report is the one that records the result.
@@ -157,7 +178,7 @@ impl Tasks {
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Cancelled);
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
-        self.end(id, grant, state, false, step);
+        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
         self.view(id).map(|view| Answer::Task(Box::new(view))).ok_or(Refused::NotFound)
     }
 
@@ -190,7 +211,7 @@ impl Tasks {
                         record.note(step.time, grant.number, HistoryEvent::Done);
                         self.counts.results_recorded += 1;
                         let state = TaskState::Done { output: output.clone(), at: step.time };
-                        return self.end(id, Some(grant), state, true, step);
+                        return self.end(id, Some(grant), state, Ender::Worker, step);
                     }
                     Err(why) => (kept_text(&why), false, Bytes::new()),
                 }
@@ -201,7 +222,7 @@ impl Tasks {
             }
         };
         record.note(step.time, grant.number, HistoryEvent::Failed(kept_line(&message)));
-        self.fail(id, grant, retry, TaskState::Failed { message, output, at: step.time }, true, step);
+        self.fail(id, grant, retry, TaskState::Failed { message, output, at: step.time }, Ender::Worker, step);
     }
 
     /// Records that an outcome was refused because its attempt had been taken back. The task may have ended since then.
@@ -221,28 +242,28 @@ impl Tasks {
         if record.state().is_final() { Err(Refused::Ended) } else { Ok(record) }
     }
 
-    fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, step: &mut Step<'_>) {
+    fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, process: Process, step: &mut Step<'_>) {
         let record = self.live_record_mut(id).expect("the caller has found it");
         record.set_fate(grant.fence, Fate::TakenBack);
         record.note(step.time, grant.number, HistoryEvent::Released(cause));
-        let at = step.time;
+        let (at, ender) = (step.time, Ender::Cluster(process));
         match (cause, record.spec().delivery) {
             (ReleaseCause::TimedOut, _) => {
                 let message = format!("attempt {} ran longer than it may", record.attempt(&grant));
-                self.fail(id, grant, true, TaskState::Failed { message, output: Bytes::new(), at }, false, step);
+                self.fail(id, grant, true, TaskState::Failed { message, output: Bytes::new(), at }, ender, step);
             }
             (ReleaseCause::HandedBack, _) | (ReleaseCause::NotHeld, Delivery::AtLeastOnce) => {
-                self.wait(id, grant, at, step);
+                self.wait(id, grant, at, process, step);
             }
-            (_, Delivery::AtMostOnce) => self.end(id, Some(grant), TaskState::Lost { at }, false, step),
+            (_, Delivery::AtMostOnce) => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
             (ReleaseCause::Evidence | ReleaseCause::SessionEnded, Delivery::AtLeastOnce) => {
                 record.deaths += 1;
                 if record.deaths < MAX_DEATHS {
-                    return self.wait(id, grant, at, step);
+                    return self.wait(id, grant, at, process, step);
                 }
                 let message = format!("its worker died in {MAX_DEATHS} attempts");
                 let state = TaskState::Failed { message, output: Bytes::new(), at };
-                self.end(id, Some(grant), state, false, step);
+                self.end(id, Some(grant), state, ender, step);
             }
         }
     }
@@ -254,21 +275,21 @@ impl Tasks {
         grant: Assigned,
         retry: bool,
         verdict: TaskState,
-        by_worker: bool,
+        ender: Ender,
         step: &mut Step<'_>,
     ) {
         let record = self.live_record_mut(id).expect("the caller has found it");
         record.failures += 1;
         if !retry || record.failures > record.spec().retries {
-            return self.end(id, Some(grant), verdict, by_worker, step);
+            return self.end(id, Some(grant), verdict, ender, step);
         }
         let wait = backoff(record.attempt(&grant), record.failures, record.spec().backoff);
-        self.wait(id, grant, step.time + wait, step);
+        self.wait(id, grant, step.time + wait, ender.process(), step);
     }
 
-    fn wait(&mut self, id: TaskId, grant: Assigned, not_before: ClusterTime, step: &mut Step<'_>) {
-        let is_undone = self.undo_next(id, not_before, Duration::ZERO, step);
-        let not_before = if is_undone && !is_on(Bug::RunsBesideUndo) { ClusterTime::NEVER } else { not_before };
+    fn wait(&mut self, id: TaskId, grant: Assigned, not_before: ClusterTime, process: Process, step: &mut Step<'_>) {
+        let is_stopping = self.begin_stop((id, grant), process, not_before, step);
+        let not_before = if is_stopping { ClusterTime::NEVER } else { self.undo_before_retry(id, not_before, step) };
         self.transit(id, TaskState::Pending { not_before });
         let setbacks = self.live_record(id).ok().and_then(|record| record.setbacks());
         let attempt = Attempt { task: id, number: grant.number };
@@ -283,14 +304,22 @@ impl Tasks {
         id: TaskId,
         grant: Option<Assigned>,
         state: TaskState,
-        by_worker: bool,
+        ender: Ender,
         step: &mut Step<'_>,
     ) {
         let has_result = matches!(state, TaskState::Done { .. });
-        let may_still_run = !by_worker && !matches!(state, TaskState::Lost { .. });
+        let by_worker = ender == Ender::Worker;
+        // Version 3 learns of no stop, and waits for a fixed time instead.
+        let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
+        if let Some(grant) = grant {
+            self.begin_stop((id, grant), ender.process(), ClusterTime::NEVER, step);
+        }
         self.transit(id, state);
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
+        if self.stopping.has(id) {
+            return;
+        }
         if has_result && !is_on(Bug::UndoesResults) {
             self.undo.forget(id);
         } else if grant.is_some() {

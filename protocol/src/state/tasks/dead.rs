@@ -6,7 +6,6 @@
 //!
 //! # Invariants
 //!
-//! * Only the records of dead tasks are removed before they expire.
 //! * The record of a replay expires after that of the dead task, so its once key lasts as long as it is needed. Only a
 //!   replay that an operator removes may end earlier.
 
@@ -65,12 +64,13 @@ impl Tasks {
         Answer::Descriptions(found)
     }
 
-    /// Removes the records of those of these tasks that are dead.
+    /// Removes the records of those of these tasks that are dead, unless an attempt is still stopping.
     pub(in crate::state) fn forget(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let mut count = 0;
         for &id in tasks {
-            let Some(stored) = self.records.get(&id).filter(|stored| stored.stage().is_dead()) else { continue };
+            let dead = self.records.get(&id).filter(|stored| stored.stage().is_dead());
+            let Some(stored) = dead.filter(|_| !self.stopping.has(id)) else { continue };
             let end = stored.record().end().expect("a dead task has ended");
             self.ended.remove(&(end, id));
             self.erase(id);

@@ -47,11 +47,6 @@ impl LiveCounts {
 }
 
 impl KindCounts {
-    /// Returns the name of a kind. All tasks of the kind that have not ended share its memory.
-    pub(super) fn name(&self, kind: &str) -> Arc<str> {
-        self.0.get_key_value(kind).map_or_else(|| kind.into(), |(name, _)| name.clone())
-    }
-
     /// Counts a task in its new stage. `before` is the earlier one, unless the task is new.
     pub(super) fn change(&mut self, kind: &str, before: Option<TaskStage>, after: TaskStage) {
         let mut counts = self.0.get(kind).copied().unwrap_or_default();

@@ -11,7 +11,8 @@
 //! `record` the content of one record, `stored_task` its form in memory, `waiting` the queues for the master,
 //! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `limits` the
 //! limits by name, `schedules` the repeated submissions, `pauses` the orders to start nothing, `effects` the writes that
-//! come with a result, `undo` the tasks that undo an attempt, `kinds` the numbers of tasks of each kind, `encodings` the
+//! come with a result, `undo` the tasks that undo an attempt, `stopping` the attempts that may outlast their grant,
+//! `reports` their checkpoints, `unmet` what dead tasks waited for, `kinds` the numbers of tasks of each kind, `encodings` the
 //! facts that are stored in labels and keys, and `types` the types of requests and answers.
 //!
 //! # Invariants
@@ -28,13 +29,16 @@ mod limits;
 pub(super) mod pauses;
 mod plans;
 mod record;
+mod reports;
 mod returned;
 pub(super) mod schedules;
 mod search;
 mod setbacks;
+mod stopping;
 mod stored_task;
 mod types;
 mod undo;
+mod unmet;
 mod waiting;
 
 use std::cmp::Reverse;
@@ -53,15 +57,18 @@ pub use self::encodings::{replay_key, replayed_task};
 use self::kinds::KindCounts;
 pub use self::kinds::KindView;
 use self::limits::permits::Permits;
-pub(super) use self::limits::permits::{LimitedTask, Window};
+pub(super) use self::limits::permits::{LimitedTask, Seat, Window};
 pub use self::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
 pub(super) use self::plans::Conditions;
 use self::plans::Plans;
 pub use self::plans::{PlanView, TaskPlan, When};
 pub(super) use self::record::Record;
+pub use self::reports::AttemptReport;
 pub use self::returned::ReturnedTasks;
 pub use self::search::{Purge, TaskFilter, TaskRange};
 pub use self::setbacks::Setbacks;
+use self::stopping::Stopping;
+pub use self::stopping::StoppingAttempt;
 pub(super) use self::stored_task::PackedTask;
 use self::stored_task::{StoredTask, Weights};
 pub use self::types::{
@@ -70,6 +77,8 @@ pub use self::types::{
 };
 use self::undo::Undo;
 pub(super) use self::undo::Undoing;
+pub(super) use self::unmet::Unmet;
+use self::unmet::UnmetNeeds;
 pub use self::waiting::{Need, Place, WaitingTasks};
 use super::Step;
 use super::bounds::{
@@ -95,13 +104,17 @@ pub(super) struct Tasks {
     returned: OrdSet<TaskId>,
     /// Assigned tasks, by the worker's session.
     held: OrdMap<SessionId, OrdSet<TaskId>>,
-    /// Ended tasks, by the time at which their records expire.
+    /// Ended tasks, by the time at which their records expire. Those with a stopping attempt are left out.
     ended: OrdSet<(ClusterTime, TaskId)>,
     plans: Plans,
     undo: Undo,
+    stopping: Stopping,
+    unmet: UnmetNeeds,
     permits: Permits,
     counts: Counts,
     kinds: KindCounts,
+    /// The cluster version, on which some rules depend.
+    version: Version,
     /// The rules for the sizes of records, which depend on the cluster version.
     weights: Weights,
     /// Size of all records, in bytes.
@@ -219,7 +232,8 @@ impl Tasks {
             };
             payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
         });
-        let plans = self.plans.into_items().chain(self.undo.into_items());
+        let plans = self.stopping.into_items().chain(self.plans.into_items());
+        let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
@@ -339,7 +353,8 @@ impl Tasks {
 
     /// Returns the size of all tasks, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes + self.master_bytes() + self.plans.bytes() + self.undo.bytes() + self.permits.bytes()
+        let plans = self.plans.bytes() + self.undo.bytes() + self.unmet.bytes();
+        self.bytes + self.master_bytes() + plans + self.permits.bytes()
     }
 
     /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
@@ -363,8 +378,19 @@ impl Tasks {
 
     /// Returns the hash of all records.
     pub(super) fn digest(&self) -> u64 {
-        let parts = [self.plans.digest(), self.undo.digest(), self.permits.digest()];
+        let parts = [
+            self.plans.digest(),
+            self.undo.digest(),
+            self.permits.digest(),
+            self.stopping.digest(),
+            self.unmet.digest(),
+        ];
         parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
+    }
+
+    /// Returns the hash without the date, which a restored cluster has anew. Backups of version 3 have it in their hash.
+    pub(super) fn lasting_digest(&self) -> u64 {
+        self.digest().wrapping_sub(if self.version < Version::V4 { 0 } else { self.plans.date_digest() })
     }
 
     /// Returns the hash of the last task id and of all counts.
@@ -436,23 +462,35 @@ impl Tasks {
             _ if self.permits.holds_back(id) => self.waiting.remove_held_back(record.spec()),
             _ => self.waiting.remove(record.spec(), id),
         }
-        match (record.grant(), record.end()) {
+        let (is_stopping, end, is_dead) = (self.stopping.has(id), record.end(), record.state().stage().is_dead());
+        match (record.grant(), end) {
             (Some(grant), _) => {
                 self.held.entry(grant.session).or_default().insert(id);
                 self.permits.on_start(id, grant.since);
             }
-            (None, Some(end)) => drop(self.ended.insert((end, id))),
-            (None, None) if self.permits.on_return(id, record.not_before()) => {}
+            (None, Some(_)) => {
+                if is_dead && self.version >= Version::V4 {
+                    self.unmet.keep(id, self.plans.view(id));
+                }
+                self.plans.remove(id);
+            }
+            (None, None) if !is_stopping && self.permits.on_return(id, record.not_before()) => {}
             (None, None) => drop(self.returned.insert(id)),
-        }
-        if record.state().is_final() {
-            self.plans.on_end(id);
-            self.permits.on_end(id, record.state().stage().is_dead());
         }
         let is_backlog = record.is_backlog();
         stored.settle();
         self.bytes += stored.weight(self.weights);
         self.backlog += if is_backlog { stored.weight(self.weights) } else { 0 };
+        if let Some(end) = end.filter(|_| !is_stopping) {
+            self.close(id, end, is_dead);
+        }
+    }
+
+    /// Frees what a task has held, after it has ended and stopped. Its record expires at `end`.
+    fn close(&mut self, id: TaskId, end: ClusterTime, is_dead: bool) {
+        self.ended.insert((end, id));
+        self.plans.on_end(id);
+        self.permits.on_end(id, is_dead);
     }
 
     /// Adds a sealed record for a task that has none.
@@ -481,6 +519,7 @@ impl Tasks {
             self.once.remove(key.as_str());
         }
         self.permits.forget(id);
+        self.unmet.forget(id);
         self.counts.change(record.state(), |count| *count -= 1);
         self.digest.remove(record.digest());
     }
@@ -495,7 +534,16 @@ impl Tasks {
         }
     }
 
-    /// Weighs all records by the rules of a cluster version that has just begun.
+    /// Adopts the rules of a cluster version that has just begun.
+    pub(super) fn begin_version(&mut self, version: Version) {
+        self.version = version;
+        self.weigh_for(version);
+        if version >= Version::V4 {
+            self.permits.follow_offers();
+        }
+    }
+
+    /// Weighs all records by the rules of a cluster version.
     pub(super) fn weigh_for(&mut self, version: Version) {
         let weights = Weights::of(version);
         if weights == self.weights {
@@ -567,6 +615,8 @@ impl Tasks {
             last_id: self.last_id,
             counts: Counts { results_recorded, results_refused, attempts, ..Counts::default() },
             weights: self.weights,
+            version: self.version,
+            permits: self.permits.without_tasks(),
             ..Self::default()
         };
         for (&id, stored) in self.records.iter() {
@@ -582,8 +632,11 @@ impl Tasks {
             }
             fresh.index(id, &record);
         }
-        for item in self.plans.clone().into_items().chain(self.undo.clone().into_items()) {
+        let plans = self.stopping.clone().into_items().chain(self.plans.clone().into_items());
+        for item in plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items()) {
             let is_sound = match item {
+                Item::Stopping(stopping) => fresh.restore_stopping(stopping),
+                Item::Unmet(task, unmet) => fresh.restore_unmet(task, unmet),
                 Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),
                 Item::Date(ahead_ms) => fresh.restore_date(ahead_ms),
                 Item::Undoing(task, undoing) => fresh.restore_undoing(task, undoing),
@@ -592,11 +645,11 @@ impl Tasks {
             };
             assert!(is_sound, "a plan or an undo record could not be restored");
         }
-        self.permits.paused_kinds().for_each(|kind| fresh.pause_kind(kind, true));
         for item in self.permits.clone().into_items() {
             let is_sound = match item {
                 Item::Limit(name, limit, window) => fresh.restore_limit(&name, limit, window),
-                Item::LimitedTask(task, limited) => fresh.restore_limited(task, limited),
+                Item::LimitedTask(task, limited) => fresh.restore_limited(task, limited, None),
+                Item::SeatedTask(task, limited, seat) => fresh.restore_limited(task, limited, Some(seat)),
                 other => unreachable!("{other:?} is no limit"),
             };
             assert!(is_sound, "a limit could not be restored");

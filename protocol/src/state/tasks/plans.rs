@@ -4,8 +4,8 @@
 //! from which the master takes tasks. `Expire` releases it, and ends the tasks whose deadline has passed. So no master
 //! needs to know of plans.
 //!
-//! Starts and deadlines are times of the cluster's clock, or dates. The node of the master tells the date from time to time.
-//! The state stores how far the date is ahead of the cluster's clock, so it knows the date at every command.
+//! Starts and deadlines are times of the cluster's clock, or dates. The plans store how far the date is ahead of the
+//! cluster's clock, so they know the date at every command. It comes from the `calendar`, or in version 3 from `SetDate`.
 //!
 //! # Invariants
 //!
@@ -23,7 +23,9 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
+use super::attempts::Ender;
 use super::record::{Fate, kept_line};
+use super::stopping::Process;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_AFTER, MAX_BATCH, MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, NEED_BYTES, PLAN_BYTES};
 use crate::state::digest::{Sum, Tag, fingerprint};
@@ -146,6 +148,11 @@ impl Plans {
         self.digest.value()
     }
 
+    /// Returns the part of that hash that comes from the date.
+    pub(super) fn date_digest(&self) -> u64 {
+        self.ahead_ms.map_or(0, |ahead_ms| fingerprint(Tag::Date, &ahead_ms))
+    }
+
     /// Returns true if no task has a plan.
     pub(super) fn is_empty(&self) -> bool {
         self.conditions.is_empty()
@@ -192,12 +199,16 @@ impl Plans {
         self.digest.add(fingerprint(Tag::Date, &ahead_ms));
     }
 
-    /// Ends the plan of a task that has ended. The tasks that wait for it are told later.
+    /// Records that a task has ended and stopped. The tasks that wait for it are told later.
     pub(super) fn on_end(&mut self, task: TaskId) {
-        self.remove(task);
-        if others(&self.followers, task).next().is_some() {
+        if self.has_followers(task) {
             self.ended.insert(task);
         }
+    }
+
+    /// Returns true if other tasks wait for the end of this one.
+    pub(super) fn has_followers(&self, task: TaskId) -> bool {
+        others(&self.followers, task).next().is_some()
     }
 
     /// Returns the date and all plans as records of a snapshot image. They come after the tasks.
@@ -207,7 +218,7 @@ impl Plans {
         ahead_ms.map(Item::Date).into_iter().chain(conditions.into_iter().map(plan))
     }
 
-    fn view(&self, task: TaskId) -> Option<PlanView> {
+    pub(super) fn view(&self, task: TaskId) -> Option<PlanView> {
         let Conditions { start, deadline, any_end } = *self.conditions.get(&task)?;
         let time = |moment: Option<Moment>| moment.and_then(|moment| self.cluster_time(moment));
         let after = others(&self.needs, task).collect();
@@ -260,7 +271,7 @@ impl Plans {
     }
 
     /// Removes the plan of a task, if it has one.
-    fn remove(&mut self, task: TaskId) {
+    pub(super) fn remove(&mut self, task: TaskId) {
         let Some(conditions) = self.conditions.remove(&task) else { return };
         self.digest.remove(fingerprint(Tag::Plan, &(task, conditions)));
         if let Some(start) = conditions.start {
@@ -280,7 +291,7 @@ impl Plans {
             self.followers.remove(&(need, task));
             self.digest.remove(fingerprint(Tag::Need, &(task, need)));
         }
-        if others(&self.followers, need).next().is_none() {
+        if !self.has_followers(need) {
             self.ended.remove(&need);
         }
     }
@@ -419,7 +430,7 @@ impl Tasks {
     fn add_plan(&mut self, id: TaskId, conditions: Conditions, after: &[TaskId]) {
         self.plans.insert(id, conditions, after);
         for &task in after {
-            if self.stage(task).is_none_or(TaskStage::is_final) {
+            if self.is_over(task) {
                 self.plans.ended.insert(task);
             }
         }
@@ -433,6 +444,11 @@ impl Tasks {
     /// Returns the stage of a task, if its record exists.
     pub(in crate::state) fn stage(&self, id: TaskId) -> Option<TaskStage> {
         self.records.get(&id).map(|stored| stored.stage())
+    }
+
+    /// Returns true if a task has ended, and no attempt of it is stopping.
+    pub(super) fn is_over(&self, id: TaskId) -> bool {
+        self.stage(id).is_none_or(TaskStage::is_final) && !self.stopping.has(id)
     }
 
     /// Tells one of the tasks that wait for an ended task.
@@ -471,7 +487,7 @@ impl Tasks {
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Failed(kept_line(&message)));
         let state = TaskState::Failed { message, output: Bytes::new(), at: step.time };
-        self.end(id, grant, state, false, step);
+        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
     }
 }
 

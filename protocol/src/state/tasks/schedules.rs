@@ -1,8 +1,8 @@
 //! Schedules: tasks that the cluster submits again and again, at the times of a cron expression or at an interval.
 //!
 //! The dates of a schedule are its **ticks**. Each tick submits one task. The state holds the next tick of each schedule.
-//! The node of the master knows the date and the time zones, and proposes the ticks that are due together with the one
-//! after them ([`NextTick::due`]). A proposal names the tick that the state expects.
+//! `ticks` decides about those that are due. In a cluster of version 3, the node of the master does that with
+//! [`NextTick::due`], and proposes [`ScheduleOperation::Tick`]. Both name the tick that the state expects.
 //!
 //! # Invariants
 //!
@@ -10,6 +10,8 @@
 //!   the expected one changes nothing.
 //! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`].
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
+
+mod ticks;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -19,6 +21,9 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use self::ticks::Hold;
+pub(in crate::state) use self::ticks::Tally;
+pub use self::ticks::{DueDates, NextDate, Skips};
 use super::Tasks;
 use super::encodings::schedule_key;
 use crate::mutants::{Bug, is_on};
@@ -61,7 +66,7 @@ pub enum Timing {
 /// The effect of a tick while the task of an earlier one has not ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Overlap {
-    /// The tick submits no task. Missed ticks that are made up for together run one after the other.
+    /// The tick submits no task, unless it was missed and the schedule has [`Missed::All`].
     #[default]
     Skip,
     /// The task starts when the earlier one has ended.
@@ -78,7 +83,7 @@ pub enum Missed {
     Once,
     /// None of them submits a task if the last one is more than a minute late.
     Skip,
-    /// Each of them submits a task, but only the last [`MAX_TICKS`], and none that is more than a week late.
+    /// Each of them submits a task. Unless the tasks may overlap, each waits until the one before it has ended.
     All,
 }
 
@@ -109,7 +114,7 @@ pub enum ScheduleOperation {
     /// with [`Answer::Submitted`].
     Run(String),
     /// Submits the tasks of ticks that are due. Answered with [`Answer::Submitted`], or with [`Refused::Conflict`] if the
-    /// schedule expects another tick.
+    /// schedule expects another tick. Only in version 3 of the cluster.
     Tick {
         /// The name.
         name: String,
@@ -137,7 +142,7 @@ pub struct ScheduleView {
     pub last_tick: Option<UnixTime>,
     /// The last task that it submitted. Its record may have expired.
     pub last_task: Option<TaskId>,
-    /// Number of ticks that submitted no task, because the task of an earlier one had not ended, or because its kind
+    /// Number of ticks that submitted no task: they were missed, the task of an earlier one had not ended, or its kind
     /// accepted no new tasks.
     pub skipped: u64,
 }
@@ -168,8 +173,10 @@ pub struct Agenda {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::state) struct Schedules {
     records: OrdMap<Arc<str>, Arc<ScheduleRecord>>,
-    /// The next ticks of the schedules that are not paused.
+    /// The next ticks of the schedules that neither are paused nor wait.
     ticks: OrdSet<(UnixTime, Arc<str>)>,
+    /// The schedules that wait.
+    holds: OrdSet<(Hold, Arc<str>)>,
     bytes: u64,
     digest: Sum,
 }
@@ -183,6 +190,9 @@ pub(in crate::state) struct ScheduleRecord {
     last_tick: Option<UnixTime>,
     last_task: Option<TaskId>,
     skipped: u64,
+    /// A record of its own in a snapshot image.
+    #[serde(skip)]
+    tally: Tally,
 }
 
 /// The tasks, and the room for more of them.
@@ -320,8 +330,13 @@ impl ScheduleRecord {
         SCHEDULE_BYTES + (name.len() + self.schedule.size()) as u64
     }
 
+    fn digest(&self, name: &str) -> u64 {
+        let tally = if self.tally == Tally::default() { 0 } else { fingerprint(Tag::Tally, &(name, self.tally)) };
+        fingerprint(Tag::Schedule, &(name, self)).wrapping_add(tally)
+    }
+
     fn view(&self, name: &str) -> ScheduleView {
-        let Self { schedule, next, is_paused, last_tick, last_task, skipped } = self.clone();
+        let Self { schedule, next, is_paused, last_tick, last_task, skipped, .. } = self.clone();
         ScheduleView { name: name.to_owned(), schedule, is_paused, next, last_tick, last_task, skipped }
     }
 
@@ -378,6 +393,7 @@ impl Schedules {
             ScheduleOperation::Resume { name, next } => self.change(name, |record| {
                 if record.is_paused {
                     (record.is_paused, record.next) = (false, *next);
+                    record.tally = Tally { skips: record.tally.skips, ..Tally::default() };
                 }
             })?,
             ScheduleOperation::Run(name) => {
@@ -412,9 +428,23 @@ impl Schedules {
                 // With the same dates, a tick that is due must not be lost, and an interval does not begin again.
                 let is_same = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
                 let next = if is_same { old.next.min(next) } else { next };
-                ScheduleRecord { schedule, next, ..(**old).clone() }
+                let returned_from = old.tally.returned_from.filter(|date| is_same && *date > next);
+                ScheduleRecord {
+                    schedule,
+                    next,
+                    tally: Tally { hold: None, returned_from, ..old.tally },
+                    ..(**old).clone()
+                }
             }
-            None => ScheduleRecord { schedule, next, is_paused: false, last_tick: None, last_task: None, skipped: 0 },
+            None => ScheduleRecord {
+                schedule,
+                next,
+                is_paused: false,
+                last_tick: None,
+                last_task: None,
+                skipped: 0,
+                tally: Tally::default(),
+            },
         };
         let before = self.records.get(name).map_or(0, |old| old.weight(name));
         if record.weight(name) > before.saturating_add(room) {
@@ -505,7 +535,10 @@ impl Schedules {
 
     /// Returns all schedules as records of a snapshot image.
     pub(in crate::state) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.records.into_iter().map(|(name, record)| Item::Schedule(name, record))
+        self.records.into_iter().flat_map(|(name, record)| {
+            let tally = (record.tally != Tally::default()).then(|| Item::Tally(name.clone(), record.tally));
+            [Item::Schedule(name, record)].into_iter().chain(tally)
+        })
     }
 
     /// Adds a schedule from a snapshot image. Returns false if it is a duplicate or has a name that is too long.
@@ -530,8 +563,10 @@ impl Schedules {
     fn insert(&mut self, name: Arc<str>, record: ScheduleRecord) {
         self.remove(&name);
         self.bytes += record.weight(&name);
-        self.digest.add(fingerprint(Tag::Schedule, &(&*name, &record)));
-        if !record.is_paused {
+        self.digest.add(record.digest(&name));
+        if let Some(hold) = record.tally.hold {
+            self.holds.insert((hold, name.clone()));
+        } else if !record.is_paused {
             self.ticks.insert((record.next, name.clone()));
         }
         self.records.insert(name, Arc::new(record));
@@ -540,7 +575,10 @@ impl Schedules {
     fn remove(&mut self, name: &str) -> Option<Arc<ScheduleRecord>> {
         let (name, record) = self.records.remove_with_key(name)?;
         self.bytes -= record.weight(&name);
-        self.digest.remove(fingerprint(Tag::Schedule, &(&*name, &*record)));
+        self.digest.remove(record.digest(&name));
+        if let Some(hold) = record.tally.hold {
+            self.holds.remove(&(hold, name.clone()));
+        }
         self.ticks.remove(&(record.next, name));
         Some(record)
     }
@@ -567,7 +605,7 @@ const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The difference between two clocks from which on one of them was wrong, in milliseconds. `cron` has the same limit.
 const AHEAD_MS: u64 = 3 * 3_600_000;
 
-/// Ticks that are later than this are not made up for, in milliseconds.
+/// Ticks that are later than this are not made up for in version 3, in milliseconds.
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
 /// A tick that is later than this is missed, in milliseconds.

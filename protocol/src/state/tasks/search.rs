@@ -11,7 +11,10 @@ use std::ops::{Bound, RangeBounds as _};
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
+use super::attempts::Ender;
+use super::encodings::replayed_task;
 use super::record::kept_text;
+use super::stopping::Process;
 use super::stored_task::StoredTask;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_KIND, MAX_PAGE, MAX_PAGE_BYTES, check_size};
@@ -147,11 +150,44 @@ impl Tasks {
             let record = self.live_record_mut(id)?;
             record.note(step.time, 0, HistoryEvent::Cancelled);
             record.forget_soon();
-            self.end(id, None, TaskState::Cancelled { reason: reason.clone(), at: step.time }, false, step);
+            self.end(
+                id,
+                None,
+                TaskState::Cancelled { reason: reason.clone(), at: step.time },
+                Ender::Cluster(Process::Over),
+                step,
+            );
             previous = Some(id);
             purged += 1;
         }
         Ok(Answer::Purged { count: purged, next })
+    }
+
+    /// Removes the records of the first done or cancelled tasks that meet the conditions, with their once keys.
+    pub(in crate::state) fn remove_ended(&mut self, purge: &Purge) -> Result<Answer, Refused> {
+        purge.filter.check()?;
+        let later = self.records.range((Bound::Excluded(purge.after), Bound::Unbounded));
+        let visited = later.take_while(|(id, _)| purge.before.is_none_or(|before| **id < before)).take(PURGED_MAX);
+        let visited: Vec<_> = visited.collect();
+        let next = visited.last().filter(|_| visited.len() == PURGED_MAX).map(|(id, _)| **id);
+        let ended =
+            visited.iter().filter(|(_, stored)| matches!(stored.stage(), TaskStage::Done | TaskStage::Cancelled));
+        let meant = ended.filter_map(|&(&id, stored)| {
+            let record = stored.record();
+            let spec = record.spec();
+            // The once key of a replay is the only sign that its dead task was replayed.
+            let origin = replayed_task(&spec.kind, spec.once_key.as_deref()).filter(|origin| *origin < id);
+            let is_needed = self.stopping.has(id)
+                || self.plans.has_followers(id)
+                || origin.is_some_and(|origin| self.records.contains_key(&origin));
+            Some((record.end()?, id)).filter(|_| !is_needed && purge.filter.accepts(record.submitted(), &spec.kind))
+        });
+        let meant: Vec<_> = meant.collect();
+        for entry in &meant {
+            self.ended.remove(entry);
+            self.erase(entry.1);
+        }
+        Ok(Answer::Purged { count: meant.len() as u64, next })
     }
 }
 

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! * Undo records belong to a task with a live attempt, or to one whose last attempt is being undone.
+//! * Undo records belong to a task with a live or stopping attempt, or to one whose last attempt is being undone.
 //! * Each task has at most one undo task at a time. So the end of an attempt submits one task, however many records the
 //!   attempt has.
 //! * A record counts for at least as many bytes as the task that it becomes. So undo tasks are never refused.
@@ -25,7 +25,7 @@ use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_UNDO, PLAN_BYTES, check_spec, full};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::{Answer, ClusterChange, Need, Refused, Step, TaskPlan, TaskSpec, TaskStage, TaskState, When};
+use crate::state::{Answer, ClusterChange, Need, Refused, Step, TaskPlan, TaskSpec, TaskState, When};
 use crate::types::{ClusterTime, Fence, TaskId};
 
 /// All undo records, and the undo tasks that have not ended.
@@ -65,6 +65,11 @@ impl Undo {
     /// Returns the undo task that has to end before the next attempt of this task.
     pub(super) fn task_of(&self, task: TaskId) -> Option<TaskId> {
         self.running.get(&task).map(|undoing| undoing.by)
+    }
+
+    /// Returns true if a task has undo records, or is an undo task.
+    pub(super) fn concerns(&self, task: TaskId) -> bool {
+        self.of(task).next().is_some() || self.tasks.contains_key(&task)
     }
 
     /// Removes the records of a task.
@@ -171,6 +176,17 @@ impl Tasks {
         true
     }
 
+    /// Begins to undo an attempt after which the task runs again. Returns the time until which the task is pending.
+    pub(super) fn undo_before_retry(
+        &mut self,
+        id: TaskId,
+        not_before: ClusterTime,
+        step: &mut Step<'_>,
+    ) -> ClusterTime {
+        let is_undone = self.undo_next(id, not_before, Duration::ZERO, step);
+        if is_undone && !is_on(Bug::RunsBesideUndo) { ClusterTime::NEVER } else { not_before }
+    }
+
     /// Continues after the end of a task, if it was an undo task: with the next undo record, or with the next attempt
     /// of the original task.
     pub(super) fn follow_undo(&mut self, by: TaskId, step: &mut Step<'_>) {
@@ -192,7 +208,7 @@ impl Tasks {
 
     /// Adds an undo record from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
     pub(in crate::state) fn restore_undo(&mut self, id: TaskId, number: u32, spec: Arc<TaskSpec>) -> bool {
-        let has_owner = self.stage(id) == Some(TaskStage::Assigned) || self.undo.running.contains_key(&id);
+        let has_owner = self.running_fence(id).is_some() || self.undo.running.contains_key(&id);
         let is_next = number < MAX_UNDO && number == self.undo.next_number(id);
         let is_sound = has_owner && is_next && spec.once_key.is_none() && check_spec(&spec).is_ok();
         if is_sound {
@@ -204,7 +220,7 @@ impl Tasks {
     /// Adds the undo task of a task from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::state) fn restore_undoing(&mut self, id: TaskId, undoing: Undoing) -> bool {
         let is_new = !self.undo.running.contains_key(&id) && !self.undo.tasks.contains_key(&undoing.by);
-        let is_sound = is_new && id < undoing.by && self.stage(undoing.by).is_some_and(|stage| !stage.is_final());
+        let is_sound = is_new && id < undoing.by && !self.is_over(undoing.by);
         if is_sound {
             self.undo.begin(id, undoing);
         }
@@ -226,7 +242,7 @@ fn weight(spec: &TaskSpec) -> u64 {
     2 * PLAN_BYTES + spec_weight(spec) + Need::of(spec).bytes()
 }
 
-/// The wait before an attempt is undone that its worker may still run, because the task was cancelled or its time is
+/// The wait in version 3 before an attempt is undone that its worker may still run, because the task was cancelled or its time is
 /// over. A worker that is cut off from the cluster runs it until its session has ended, which takes 15 seconds in the
 /// slowest profile.
 pub(super) const UNDO_PAUSE: Duration = Duration::from_secs(20);

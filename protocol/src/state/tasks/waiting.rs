@@ -25,7 +25,7 @@ use crate::state::{Offer, Pauses, TaskSpec};
 use crate::types::TaskId;
 
 /// The needs of a task: a worker with the handler of its kind, and labels.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Need {
     /// The task kind.
     pub kind: String,

@@ -151,6 +151,7 @@ fn tokens_and_workers_are_in_snapshots_and_bounded() {
         hash[..8].copy_from_slice(&number.to_le_bytes());
         NewJoinToken { hash: TokenHash(hash), ttl: TTL }
     };
-    let fits = (0..).take_while(|&number| joins.create(token(number), ClusterTime(0)).is_ok()).count();
+    let now = Calendar::default().now(ClusterTime(0));
+    let fits = (0..).take_while(|&number| joins.create(token(number), now).is_ok()).count();
     assert_eq!(fits, bounds::MAX_JOIN_TOKENS);
 }

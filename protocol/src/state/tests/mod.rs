@@ -6,6 +6,7 @@ mod forms;
 mod image;
 mod joins;
 mod keys;
+mod life;
 mod naive;
 mod naive_keys;
 mod naive_rights;

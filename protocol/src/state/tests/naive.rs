@@ -78,6 +78,7 @@ impl Naive {
         self.told.clear();
         let before = self.clone();
         let answer = match command {
+            Command::Date(_) | Command::Ticks(_) => panic!("these have tests of their own"),
             Command::Register { ttl } | Command::RegisterWorker { ttl, .. } => self.register(*ttl, &About::default()),
             Command::Client { session, seq, first_incomplete, operation } => {
                 self.request(*session, *seq, *first_incomplete, operation)
@@ -231,6 +232,8 @@ impl Naive {
             | Operation::Undo { .. }
             | Operation::Limit(_)
             | Operation::Pause(_)
+            | Operation::Report { .. }
+            | Operation::RemoveEnded(_)
             | Operation::Tree(_) => {
                 panic!("these have tests of their own")
             }
@@ -319,6 +322,7 @@ impl Naive {
 
     fn decide(&mut self, command: &MasterCommand) -> Outcomes {
         match command {
+            MasterCommand::Stopped { .. } => panic!("it has tests of its own"),
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
                 check_offer(offer)?;
                 check_ttl(*ttl)?;

@@ -266,6 +266,8 @@ impl Run {
                 | ClusterChange::HeldBack(_)
                 | ClusterChange::Readmitted(_)
                 | ClusterChange::Undone(_)
+                | ClusterChange::Stopping(_)
+                | ClusterChange::Stopped { .. }
                 | ClusterChange::ClientEnded { .. } => {}
             }
         }

@@ -6,5 +6,6 @@ pub(crate) mod guards;
 pub(crate) mod keys;
 pub(crate) mod orders;
 pub(crate) mod plans;
+pub(crate) mod stops;
 pub(crate) mod undo;
 pub(crate) mod work;

@@ -17,7 +17,7 @@ use protocol::state::{
     TaskLimits, TaskPlan, TaskSpec, TaskState,
 };
 use protocol::version::Version;
-use protocol::{ClusterTime, NodeId, TaskId};
+use protocol::{Attempt, ClusterTime, NodeId, TaskId};
 
 use crate::calls::work::value;
 use crate::checks::check::Verdict;
@@ -179,7 +179,7 @@ impl Oracle {
         changes: &[ClusterChange],
         is_repeated: bool,
     ) -> Verdict {
-        let mut is_submission = false;
+        let mut is_submission = matches!(command, Command::Ticks(_));
         if let Command::Client { operation, .. } = command {
             is_submission =
                 matches!(operation, Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::Schedule(_));
@@ -199,11 +199,16 @@ impl Oracle {
                 ClusterChange::Due(id) => self.take_permits(*id)?,
                 ClusterChange::Readmitted(task) => self.take_permits(task.id)?,
                 ClusterChange::Assigned(task) => self.starts_as_ordered(task)?,
-                ClusterChange::Pending { attempt, .. } => {
-                    self.orders.permits.remove(&attempt.task);
+                &ClusterChange::Pending { attempt: Attempt { task, .. }, .. } | &ClusterChange::Ended { task, .. }
+                    if !self.stopping.contains_key(&task) =>
+                {
+                    self.orders.permits.remove(&task);
                 }
-                ClusterChange::Ended { task, .. } => {
-                    self.orders.permits.remove(task);
+                ClusterChange::Stopped { task, .. } => {
+                    let is_over = self.tasks[task.0 as usize - 1].live.is_none() && !self.stopping.contains_key(task);
+                    if is_over && self.orders.permits.get(task) == Some(&true) {
+                        self.orders.permits.remove(task);
+                    }
                 }
                 _ => {}
             }
@@ -212,7 +217,7 @@ impl Oracle {
     }
 
     /// Takes the permits from tasks that have lost them before a worker had them: a task with a higher priority needed
-    /// one, or their kind was paused.
+    /// one, their kind was paused, or no worker could run them.
     fn follow_recalls(&mut self) {
         let state = &self.state;
         let waits = |id: &TaskId| matches!(state.task_state(*id), Some(TaskState::Pending { .. }));

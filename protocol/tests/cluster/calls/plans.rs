@@ -1,7 +1,7 @@
 //! Tasks that wait for a time, for others or for limits, and schedules whose ticks several nodes propose.
 //!
-//! Each host has a date of its own. They differ by up to some seconds, and each host takes itself for the one that proposes
-//! ticks. Old proposals come again.
+//! Each host has a date of its own. They differ by up to some seconds, and sometimes one is wrong by hours for a while. In
+//! version 3, each host takes itself for the one that proposes ticks, and old proposals come again.
 //!
 //! # Invariants
 //!
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use protocol::client::Work;
 use protocol::state::{
-    Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, Schedule, ScheduleOperation, TaskLimits,
+    Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, Schedule, ScheduleOperation, State, TaskLimits,
     TaskPlan, TaskSpec, Timing, When,
 };
 use protocol::version::Version;
@@ -21,10 +21,11 @@ use protocol::{ClusterTime, TaskId, UnixTime};
 use crate::calls::orders::LIMITS;
 use crate::calls::work::{History, Kind, value};
 use crate::checks::check::Verdict;
+use crate::checks::dates::schedules;
 use crate::checks::oracle::{Oracle, Task, token};
 use crate::dice::Dice;
 use crate::host::KINDS;
-use crate::options::{MS, Options, SECOND};
+use crate::options::{Options, SECOND};
 use crate::world::World;
 
 /// A call with its number and its time limit.
@@ -36,8 +37,10 @@ pub struct Planned {
     start: Option<ClusterTime>,
     /// No result is recorded from this time on.
     deadline: Option<ClusterTime>,
+    /// The same by the date of the log.
+    deadline_at: Option<UnixTime>,
     /// No attempt is granted before these tasks have ended.
-    after: BTreeSet<TaskId>,
+    pub after: BTreeSet<TaskId>,
     /// If false, these tasks must have ended with a result.
     any_end: bool,
     /// The limits that the task names. No attempt is granted while another task with the same key has one.
@@ -65,7 +68,7 @@ impl Options {
         if !dice.happens(250) {
             return Self { plans: 50, ..self };
         }
-        let speaks = if dice.happens(700) { Version::NEWEST } else { self.speaks };
+        let speaks = dice.pick(&[Version::NEWEST, Version::NEWEST, Version::V3, self.speaks]);
         Self { plans: dice.pick(&[100, 300]), speaks, ..self }
     }
 }
@@ -84,24 +87,43 @@ impl World {
         if drawn < 15 {
             return Some(self.draw_order(at, is_full));
         }
-        let date = UnixTime(DATE + self.time / MS + 700 * at as u64);
+        let date = self.hosts[at].usual_date(self.time);
+        let has_dates = self.check.oracle.version() >= Version::V4;
         let Self { dice, history, check, time, .. } = self;
         let who = (at, *time);
         match drawn {
             _ if is_full => None,
-            15..60 => Some(history.planned(who, date, dice)),
+            15..60 => Some(history.planned(who, date, has_dates, dice)),
+            60..70 if has_dates => Some(history.cut_off(who, dice)),
             60..70 => Some(history.order(who, Operation::SetDate(date))),
             70..76 => history.steer(who, date, &check.oracle, dice),
             _ => history.tick(who, date, &check.oracle, dice),
         }
     }
 
-    /// Tells the cluster a date after which no task waits for a date.
-    pub fn tell_a_late_date(&mut self, at: usize) -> Verdict {
+    /// Sets the wall clock of a node wrong for a while, sometimes.
+    pub fn shift_clock(&mut self, at: usize) {
+        if self.options.plans > 0 && self.dice.happens(10) {
+            let by_ms = self.dice.pick(&[3_000, 90_000, 4 * 3_600_000]) * self.dice.pick(&[1, -1]);
+            self.tell(at, || format!("has a clock that is wrong by {by_ms} ms"));
+            self.hosts[at].wrong_clock = Some((by_ms, self.time + self.dice.between(SECOND / 2, 3 * SECOND)));
+        }
+    }
+
+    /// Lets the tasks that depend on dates come to an end. Removes all schedules, or in version 3 tells a late date.
+    pub fn end_dates(&mut self, at: usize) -> Verdict {
         if self.options.plans == 0 || self.check.oracle.version() < Version::V3 {
             return Ok(());
         }
-        let late = UnixTime(DATE + self.time / MS + 60_000);
+        if self.check.oracle.version() >= Version::V4 {
+            for name in schedules(&self.check.oracle.state).into_keys() {
+                let call = self.history.order((at, self.time), Operation::Schedule(ScheduleOperation::Remove(name)));
+                // An earlier call may remove it first. If it stays, its tasks never end.
+                self.is_served(at, call)?;
+            }
+            return Ok(());
+        }
+        let late = UnixTime(self.hosts[at].usual_date(self.time).0 + 60_000);
         let call = self.history.order((at, self.time), Operation::SetDate(late));
         if self.is_served(at, call)? { Ok(()) } else { Err("I11 a date was not taken".into()) }
     }
@@ -109,7 +131,7 @@ impl World {
 
 impl History {
     /// Draws a submission of tasks with plans.
-    fn planned(&mut self, who: (usize, u64), date: UnixTime, dice: &mut Dice) -> Call {
+    fn planned(&mut self, who: (usize, u64), date: UnixTime, has_dates: bool, dice: &mut Dice) -> Call {
         let call = self.number();
         let (mut specs, mut plans) = (Vec::new(), BTreeMap::new());
         for place in 0..dice.between(1, 3) {
@@ -122,7 +144,11 @@ impl History {
             let span = Duration::from_millis(dice.between(1, 4_000));
             let later = UnixTime(date.0 + dice.between(0, 3_000));
             let start = dice.pick(&[None, Some(When::In(span)), Some(When::At(later))]);
-            let deadline = dice.happens(300).then(|| When::In(Duration::from_millis(dice.between(1, 6_000))));
+            let deadline = dice.happens(300).then(|| match dice.between(1, 6_000) {
+                // Some of these dates have passed.
+                ms if has_dates && dice.happens(500) => When::At(UnixTime(date.0 + ms - 2_000)),
+                ms => When::In(Duration::from_millis(ms)),
+            });
             let count = if self.acknowledged.is_empty() { 0 } else { dice.between(0, 2) };
             let after = (0..count).map(|_| self.recent(dice)).collect();
             let any_end = dice.happens(700);
@@ -200,34 +226,46 @@ impl History {
 }
 
 impl Planned {
-    /// Returns the plan of a task that this command has recorded at this time. `place` is that of the task in the
-    /// submission.
-    pub fn of(command: &Command, place: usize, now: ClusterTime) -> Option<Self> {
-        let Command::Client { operation, .. } = command else { return None };
-        let TaskPlan { start, deadline, after, any_end, limits } = match operation {
-            Operation::SubmitPlanned { plans, .. } => plans.get(&(place as u32))?.clone(),
-            // One task of such a schedule runs at a time.
-            Operation::Schedule(operation) if overlap_of(operation.name()) != Overlap::Parallel => {
-                let limits = TaskLimits { one_per: Some(operation.name().to_owned()), ..TaskLimits::default() };
-                TaskPlan { limits, ..TaskPlan::default() }
+    /// Returns the plan of a task that this command has just recorded. `place` is that of the task in the submission.
+    pub fn of(command: &Command, (id, place): (TaskId, usize), state: &State) -> Option<Self> {
+        // One task of such a schedule runs at a time.
+        let scheduled = |name: &str| {
+            let limits = TaskLimits { one_per: Some(name.to_owned()), ..TaskLimits::default() };
+            (overlap_of(name) != Overlap::Parallel).then(|| TaskPlan { limits, ..TaskPlan::default() })
+        };
+        let TaskPlan { start, deadline, after, any_end, limits } = match command {
+            Command::Client { operation: Operation::SubmitPlanned { plans, .. }, .. } => {
+                plans.get(&(place as u32))?.clone()
+            }
+            Command::Client { operation: Operation::Schedule(operation), .. } => scheduled(operation.name())?,
+            Command::Ticks(_) => {
+                let Answer::Task(task) = state.query(&Query::Task(id)) else { return None };
+                scheduled(task.once_key?.split('/').nth(1)?)?
             }
             _ => return None,
         };
-        // Dates can be corrected, also backwards. So they promise nothing here.
+        // A clock can go back after it has released a task. So a date promises no start here.
+        let deadline_at = deadline.and_then(|when| if let When::At(date) = when { Some(date) } else { None });
         let time = |when: Option<When>| match when {
-            Some(When::In(span)) => Some(now + span),
+            Some(When::In(span)) => Some(state.time() + span),
             Some(When::At(_)) | None => None,
         };
-        Some(Self { start: time(start), deadline: time(deadline), after, any_end, limits })
+        Some(Self { start: time(start), deadline: time(deadline), deadline_at, after, any_end, limits })
     }
 
-    /// Returns true if a result that is reported at this time can count.
-    pub fn is_in_time(&self, now: ClusterTime) -> bool {
+    /// Returns true if the deadline has not come at this time and date.
+    pub fn is_in_time(&self, now: ClusterTime, date: Option<UnixTime>) -> bool {
         self.deadline.is_none_or(|deadline| now < deadline)
+            && self.deadline_at.is_none_or(|deadline| date < Some(deadline))
     }
 }
 
 impl Ticks {
+    /// Follows a schedule whose dates the state has decided itself.
+    pub fn move_on(&mut self, name: &str, next: UnixTime) {
+        self.next.entry(name.to_owned()).and_modify(|(_, expected)| *expected = next);
+    }
+
     /// Follows a new or changed schedule, and returns its next tick. With the same dates, the expected tick remains.
     fn set(&mut self, name: &str, timing: &Timing, next: UnixTime) -> UnixTime {
         let next = match self.next.get(name) {
@@ -243,9 +281,11 @@ impl Oracle {
     /// Checks that a task gets an attempt only when its plan and its key allow it (D10, D13).
     pub fn starts_as_planned(&self, id: TaskId) -> Verdict {
         let task = |id: &TaskId| self.tasks.get(id.0 as usize - 1);
-        let Some(Planned { start, after, any_end, limits, .. }) = task(&id).and_then(|task| task.plan.as_ref()) else {
-            return Ok(());
-        };
+        let Some(plan) = task(&id).and_then(|task| task.plan.as_ref()) else { return Ok(()) };
+        let Planned { start, after, any_end, limits, .. } = plan;
+        if !plan.is_in_time(self.state.time(), self.state.date()) {
+            return Err(format!("D10 {id} got an attempt after its deadline"));
+        }
         if let Some(key) = &limits.one_per {
             let key_of = |task: &Planned| task.limits.one_per.as_ref() == Some(key);
             if self.tasks.iter().any(|task| task.live.is_some() && task.plan.as_ref().is_some_and(key_of)) {
@@ -327,9 +367,6 @@ impl Oracle {
 fn overlap_of(name: &str) -> Overlap {
     [Overlap::Skip, Overlap::Queue, Overlap::Parallel][name.bytes().map(usize::from).sum::<usize>() % 3]
 }
-
-/// The date at the beginning of each run.
-const DATE: u64 = 1_780_000_000_000;
 
 /// The greatest number of schedules in a run.
 const SCHEDULES_MAX: usize = 3;

@@ -110,7 +110,7 @@ impl Oracle {
         }
         self.undo.0.retain(|_, undoing| undoing.by.is_some() || !undoing.left.is_empty());
         for (id, undoing) in &self.undo.0 {
-            if undoing.by.is_none() && self.tasks[id.0 as usize - 1].live.is_none() {
+            if undoing.by.is_none() && self.tasks[id.0 as usize - 1].live.is_none() && !self.stopping.contains_key(id) {
                 return Err(format!("D12 an attempt of {id} has ended, and {} records are left", undoing.left.len()));
             }
         }

@@ -265,7 +265,7 @@ impl History {
         let call = self.number();
         let work = work(call);
         let kind = match &work {
-            Work::Write(Operation::Submit(specs)) => {
+            Work::Write(Operation::Submit(specs) | Operation::SubmitPlanned { tasks: specs, .. }) => {
                 let is_once = specs.iter().any(|spec| spec.once_key.is_some());
                 let tokens = specs.iter().map(|spec| token(&spec.payload)).collect();
                 Kind::Submit { tokens, deliveries: specs.iter().map(|spec| spec.delivery).collect(), is_once }
@@ -282,6 +282,7 @@ impl History {
                 Kind::Get { key: key.clone(), floor: self.floor(key), is_stale, after: self.frontier }
             }
             Work::Write(Operation::Roster(_)) => Kind::Roster,
+            Work::Write(Operation::Report { .. }) => Kind::Order,
             Work::Keep(opening) => Kind::OpenSession { fast_release: opening.about.fast_release },
             Work::Write(Operation::EndSession { .. }) => Kind::EndSession,
             other => panic!("no script says {other:?}"),
@@ -453,7 +454,7 @@ impl History {
                 Ok(())
             }
             (Kind::Roster | Kind::Quota | Kind::EndSession | Kind::Order, Answer::Ok) => Ok(()),
-            (Kind::Order, Answer::Submitted(_)) => Ok(()),
+            (Kind::Order, Answer::Submitted(_) | Answer::Written(_)) => Ok(()),
             (Kind::Right(asked), answer) => self.claims.judge(asked, answer, oracle, is_read_safe),
             (kind, Answer::Refused(_)) => {
                 self.is_undone(&kind);

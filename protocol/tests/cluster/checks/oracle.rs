@@ -25,6 +25,7 @@ use crate::calls::orders::Orders;
 use crate::calls::plans::{Planned, Ticks};
 use crate::calls::undo::UndoRecords;
 use crate::checks::book::{Book, Moment, Version};
+use crate::checks::dates::{Dates, schedules};
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
 use crate::gateway::TreeRecord;
@@ -70,6 +71,12 @@ pub struct Oracle {
     pub rights: Rights,
     /// The ticks of schedules.
     pub ticks: Ticks,
+    /// The dates of the leaders.
+    pub dates: Dates,
+    /// The first fence that can have been granted in version 4. From it on, permits wait for the stop.
+    pub stops_since: Option<Fence>,
+    /// The attempts that have lost their grant and may still run.
+    pub stopping: BTreeMap<TaskId, Fence>,
     /// The orders of operators, and the tasks that have permits.
     pub orders: Orders,
     /// The undo records of attempts.
@@ -101,6 +108,8 @@ pub struct Task {
     pub live: Option<Fence>,
     /// The fences of the attempts whose results were recorded.
     pub recorded: Vec<Fence>,
+    /// The fence of the attempt that ran when a client cancelled the task.
+    pub cancelled_under: Option<Fence>,
     /// True if it has ended.
     pub is_ended: bool,
     /// True if it has ended with a result.
@@ -151,7 +160,10 @@ impl Oracle {
         self.expired.clear();
         let mut changes = Vec::new();
         match &entry.payload {
-            Payload::Noop => self.state.begin_epoch(entry.time, &mut changes),
+            Payload::Noop => {
+                self.state.begin_epoch(entry.time, &mut changes);
+                self.begin_dates();
+            }
             Payload::Config(conf) => {
                 self.state.configure(entry.time, conf, &mut changes);
                 self.conf = Some(conf.clone());
@@ -159,6 +171,7 @@ impl Oracle {
             Payload::Commands(bytes) => {
                 let commands: Vec<Command> =
                     wire::decode(bytes, wire::MAX_MESSAGE).map_err(|error| format!("I12 unreadable entry: {error}"))?;
+                self.has_date(&commands)?;
                 for command in &commands {
                     changes.clear();
                     let (before, time) = (self.state.revision(), entry.time);
@@ -167,7 +180,14 @@ impl Oracle {
                         named.into_iter().filter(|session| self.state.has_session(*session)).collect();
                     let is_repeated = matches!(command, Command::Client { session, seq, .. }
                         if self.state.has_answered(*session, *seq));
+                    let due = matches!(command, Command::Ticks(_)).then(|| schedules(&self.state)).unwrap_or_default();
                     let answer = self.state.apply(entry.time, command, &mut changes);
+                    if self.version() >= ClusterVersion::V4 {
+                        self.stops_since.get_or_insert(Fence(before.0));
+                    }
+                    self.follow_date(command)?;
+                    self.every_date_is_accounted_for(command, &due, &changes)?;
+                    self.follow_checkpoint(command, &answer, is_repeated)?;
                     self.tell(command, &answer, &changes);
                     self.owners.follow(command, &answer, &changes)?;
                     if let Some(tree) = self.tree.as_mut().filter(|_| !is_repeated) {
@@ -264,7 +284,8 @@ impl Oracle {
     fn records(&self, command: &Command) -> bool {
         let Command::Master(MasterCommand::Finish { task, fence, .. }) = command else { return false };
         let place = (task.0 as usize).checked_sub(1);
-        let is_in_time = |task: &Task| task.plan.as_ref().is_none_or(|plan| plan.is_in_time(self.state.time()));
+        let is_in_time =
+            |task: &Task| task.plan.as_ref().is_none_or(|plan| plan.is_in_time(self.state.time(), self.state.date()));
         let task = place.and_then(|place| self.tasks.get(place));
         task.is_some_and(|task| task.live == Some(*fence) && is_in_time(task))
     }
@@ -324,11 +345,12 @@ impl Oracle {
                         fences: Vec::new(),
                         live: None,
                         recorded: Vec::new(),
+                        cancelled_under: None,
                         is_ended: false,
                         has_result: false,
                         starts: 0,
                         is_purged: false,
-                        plan: Planned::of(command, place, self.state.time()),
+                        plan: Planned::of(command, (id, place), &self.state),
                         kind: spec.kind.clone(),
                         submitted: self.state.time(),
                         size: spec.payload.len() as u64,
@@ -384,10 +406,10 @@ impl Oracle {
                     self.taken_back += usize::from(!was_recorded);
                 }
                 ClusterChange::Ended { task: id, fence, .. } => {
-                    let now = self.state.time();
+                    let (now, date) = (self.state.time(), self.state.date());
                     let has_result = matches!(self.state.task_state(*id), Some(TaskState::Done { .. }));
                     let task = self.task(*id).ok_or("I4 an unknown task ended")?;
-                    let is_late = task.plan.as_ref().is_some_and(|plan| !plan.is_in_time(now));
+                    let is_late = task.plan.as_ref().is_some_and(|plan| !plan.is_in_time(now, date));
                     if is_late && has_result {
                         return Err(format!("D10 {id} was done after its deadline"));
                     }
@@ -398,12 +420,26 @@ impl Oracle {
                         return Err(format!("I5 {id} ended under another grant than the live one"));
                     }
                     task.has_result = has_result;
+                    if matches!(command, Command::Client { operation: Operation::Cancel { .. }, .. }) {
+                        task.cancelled_under = fence.map(|(_, _, fence)| fence);
+                    }
                     let (size, is_parked) = (task.size, PARKED.contains(&task.kind.as_str()));
-                    self.undo.follow_end(*id, has_result);
+                    if !self.stopping.contains_key(id) {
+                        self.undo.follow_end(*id, has_result);
+                    }
                     self.unfinished -= 1;
                     self.parked -= usize::from(is_parked);
                     self.waiting -= size;
                     self.nothing_unstarted_is_lost(*id, command)?;
+                }
+                ClusterChange::Stopping(stopping) => drop(self.stopping.insert(stopping.attempt.task, stopping.fence)),
+                ClusterChange::Stopped { task: id, fence } => {
+                    if self.stopping.get(id) == Some(fence) {
+                        self.stopping.remove(id);
+                        if self.task(*id).is_some_and(|task| task.is_ended) {
+                            self.undo.follow_end(*id, false);
+                        }
+                    }
                 }
                 ClusterChange::NodeEnded { session, .. } => {
                     if matches!(command, Command::Expire { .. }) {
@@ -554,14 +590,18 @@ fn sessions_in(command: &Command) -> Vec<SessionId> {
 
 /// Returns the place and the description of a task that this command has recorded.
 fn submitted<'a>(command: &'a Command, answer: &Answer, id: TaskId) -> Option<(usize, Cow<'a, TaskSpec>)> {
+    // All schedules submit this task.
+    let scheduled = || Cow::Owned(TaskSpec::new(KINDS[0], ""));
+    if let Command::Ticks(_) = command {
+        return Some((0, scheduled()));
+    }
     let Answer::Submitted(tasks) = answer else { return None };
     let place = tasks.iter().position(|submitted| submitted.fresh && submitted.task == id)?;
     let spec = match command {
         Command::Client { operation: Operation::Submit(tasks) | Operation::SubmitPlanned { tasks, .. }, .. } => {
             Cow::Borrowed(tasks.get(place)?)
         }
-        // All schedules submit this task.
-        Command::Client { operation: Operation::Schedule(_), .. } => Cow::Owned(TaskSpec::new(KINDS[0], "")),
+        Command::Client { operation: Operation::Schedule(_), .. } => scheduled(),
         _ => return None,
     };
     Some((place, spec))

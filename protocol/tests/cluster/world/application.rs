@@ -1,6 +1,7 @@
 //! The simulated application of a host: it handles events, runs handlers and makes client calls.
 
 use super::*;
+use crate::host::KINDS;
 
 impl World {
     pub(super) fn publish(&mut self, at: usize, event: Event) {
@@ -12,7 +13,12 @@ impl World {
         }
         match event {
             Event::Start(run) => self.begin_attempt(at, run),
-            Event::Abort { attempt, fence, .. } => self.abort_attempt(at, attempt.task, fence),
+            Event::Abort { attempt, fence, why } => {
+                if why == worker::AbortCause::SessionLost {
+                    self.hosts[at].handlers.remove(&fence);
+                }
+                self.abort_attempt(at, attempt.task, fence);
+            }
             Event::Completed { call, result } => {
                 if self.complete_for_gateway(at, call, &result) {
                     return;
@@ -65,29 +71,36 @@ impl World {
     pub(super) fn begin_attempt(&mut self, at: usize, run: worker::Run) {
         let verdict = self.check.an_attempt_starts_once(self.hosts[at].id, &run);
         self.judge(verdict);
+        let verdict = self.starts_after_the_stop(run.grant.attempt.task);
+        self.judge(verdict);
         self.history.witness.started(self.time, &run);
         let fence = run.grant.fence;
         self.hosts[at].running.insert(fence, run.grant.session);
+        self.hosts[at].handlers.insert(fence, run.grant.attempt.task);
         if let Some((span, outcome)) = behaviour(&run.grant.kind, run.grant.attempt, fence, self.dice.any()) {
             let run = self.hosts[at].run;
             self.queue.add(self.time + span.as_nanos() as u64, Happening::Handled { at, run, fence, outcome });
         }
         self.add_undo_records(at, run.grant.attempt.task, fence);
+        self.write_checkpoints(at, run.grant.attempt.task, fence);
     }
 
-    /// Stops a handler after a short time. Some still report a result that they have finished by then, and some never
-    /// return.
+    /// Stops a handler after a short time. Some still report a result that they have finished by then, and some take
+    /// long to return.
     pub(super) fn abort_attempt(&mut self, at: usize, task: TaskId, fence: Fence) {
         if self.hosts[at].running.remove(&fence).is_none() {
             return;
         }
         let stopped = || Outcome::Failed { message: "stopped".into(), retry: true, output: bytes::Bytes::new() };
-        let outcome = match self.dice.between(0, 999) {
-            0..300 => result(task, fence),
-            300..350 => return,
-            _ => stopped(),
+        let is_keyed = self.check.oracle.task(task).is_some_and(|task| task.kind == KINDS[3] && task.plan.is_some());
+        let (outcome, wait) = match self.dice.between(0, 999) {
+            0..300 => (result(task, fence), self.dice.between(0, 20 * MS)),
+            300..350 => (stopped(), 10 * SECOND),
+            _ if is_keyed => (stopped(), self.dice.between(0, SECOND)),
+            _ => (stopped(), self.dice.between(0, 20 * MS)),
         };
-        let (run, wait) = (self.hosts[at].run, self.dice.between(0, 20 * MS));
+        self.write_checkpoints(at, task, fence);
+        let run = self.hosts[at].run;
         self.queue.add(self.time + wait, Happening::Handled { at, run, fence, outcome });
     }
 

@@ -232,8 +232,19 @@ fn cells(schedule: &Schedule) -> Vec<String> {
         schedule.kind.clone(),
         or_dash(next),
         or_dash(schedule.last_task.as_ref()),
-        schedule.skipped.to_string(),
+        skipped(schedule),
     ]
+}
+
+/// Returns the number of skipped dates with their reasons, such as `3 (2 overlap, 1 missed)`.
+fn skipped(schedule: &Schedule) -> String {
+    let by = schedule.skipped_by.unwrap_or_default();
+    let counts = [(by.overlap, "overlap"), (by.missed, "missed"), (by.draining, "draining")];
+    let reasons = counts.iter().filter(|(count, _)| *count > 0).map(|(count, reason)| format!("{count} {reason}"));
+    match reasons.collect::<Vec<_>>().join(", ") {
+        reasons if reasons.is_empty() => schedule.skipped.to_string(),
+        reasons => format!("{} ({reasons})", schedule.skipped),
+    }
 }
 
 /// Returns the name of this machine's time zone.

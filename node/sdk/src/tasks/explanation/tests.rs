@@ -47,6 +47,7 @@ fn facts(state: TaskState, nodes: Vec<NodeView>, needs: &[(&str, &str)], history
     let names = (1..4).map(|number| (NodeId(number), format!("n{number}"))).collect();
     let pauses = PauseView::default();
     Facts {
+        stopping: None,
         task,
         description: Some(description),
         plan: None,

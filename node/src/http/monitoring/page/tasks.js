@@ -53,7 +53,7 @@ async function list({ query, now, act, go }) {
     h("section", {}, table([...FIELDS, ...(isDead ? ["Action"] : [])],
       page.tasks.map((/** @type {any} */ task) => [
         h("a", { href: `#/tasks/${task.id}` }, task.id), task.kind, badge(task.state),
-        `${span(now - task.submitted_ms)} ago`, task.attempts, where(task), about(task),
+        task.submitted_at ? localDate(task.submitted_at) : `${span(now - task.submitted_ms)} ago`, task.attempts, where(task), about(task),
         ...(isDead ? [may("submitter") ? button("Replay", () => replay(task), `Replay ${task.id}`) : "–"] : []),
       ]), "No such tasks.")),
     page.next && h("a", { href: link({ before: page.next }) }, "Older tasks"),
@@ -97,8 +97,9 @@ async function one({ query, now, act }, id) {
     task.message && h("p", { class: "bad" }, task.message),
     task.progress && h("p", {}, about(task)),
     section("Explanation", reasons.length ? h("ul", {}, reasons) : h("p", { class: "dim" }, "There is none.")),
-    section("Attempts", table(["When", "Attempt", "Event"], task.history.map((/** @type {any} */ event) =>
-      [`${span(now - event.at_ms)} ago`, event.attempt || "–", event.text]), "There was no attempt yet.")),
+    section("Attempts", table(["When", "Attempt", "Event", "Duration"], task.history.map((/** @type {any} */ event) =>
+      [event.date ? localDate(event.date) : `${span(now - event.at_ms)} ago`, event.attempt || "–", event.text,
+        event.duration_ms === undefined ? "" : span(event.duration_ms)]), "There was no attempt yet.")),
     task.options && section("Options", table(["Option", "Value"], optionsOf(task))),
     task.options && section("Input", inputParts),
     section("Output",
@@ -179,4 +180,13 @@ async function follow(task, attempt) {
   }
   if (mine.isComplete) return mine.offset ? `The whole output: ${mine.offset} bytes.` : "It wrote nothing.";
   return `${mine.offset} bytes so far; more appears as it comes.`;
+}
+
+/**
+ * Returns a date in the zone and the language of the browser.
+ * @param {string} date
+ * @returns {string}
+ */
+function localDate(date) {
+  return new Date(date).toLocaleString();
 }

@@ -1,14 +1,16 @@
 //! Admission of tasks under limits: the effect of `permits` on the queues of the master.
 //!
 //! A task that names limits is held back until it has its permits, like one with a start time. The master learns of it
-//! only then, so it takes no slot before. Permits that become free are given away in the same log entry.
+//! only then, so it takes no slot before. Permits that become free are given away in the same log entry, as far as
+//! its share of the work reaches. `Expire` does the rest.
 
-use super::permits::{LimitedTask, Stage, Window};
+use super::permits::{LimitedTask, Seat, Stage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::state::tasks::Tasks;
-use crate::state::{ClusterChange, Refused, Step, TaskStage};
-use crate::types::{ClusterTime, TaskId};
+use crate::state::{ClusterChange, Need, Offer, Refused, Step, TaskStage};
+use crate::types::{ClusterTime, NodeId, TaskId};
+use crate::version::Version;
 
 impl Tasks {
     /// Sets or removes a limit. `room` is the number of bytes that may be added.
@@ -50,10 +52,16 @@ impl Tasks {
         self.permits.pause(kind, is_paused);
     }
 
+    /// Records the offer of a worker, or that it gets no tasks. Tasks that no worker can run have no permits.
+    pub(in crate::state) fn set_offer(&mut self, node: NodeId, offer: Option<&Offer>) {
+        self.permits.offer(node, offer);
+    }
+
     /// Gives permits to the first tasks in line, and adds these tasks to the queues of the master. Takes permits back
-    /// from tasks that must not keep them. Each call handles a limited number.
-    pub(in crate::state) fn admit(&mut self, step: &mut Step<'_>) {
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+    /// from tasks that must not keep them. Each call handles at most `steps` tasks.
+    pub(in crate::state) fn admit(&mut self, steps: usize, step: &mut Step<'_>) {
+        let steps = if self.version < Version::V4 { MAX_EXPIRED_AT_ONCE } else { steps.min(MAX_EXPIRED_AT_ONCE) };
+        for _ in 0..steps {
             if self.permits.advance(step.time) {
                 continue;
             }
@@ -80,8 +88,12 @@ impl Tasks {
         if limits.is_empty() {
             return;
         }
-        let stage = if self.plans.holds_back(id) { Stage::Planned } else { Stage::InLine };
-        self.add_limited(id, LimitedTask::new(limits, priority, stage));
+        let seat = (self.version >= Version::V4).then(|| Seat::first(priority));
+        self.add_limited(id, LimitedTask::new(limits, priority), seat);
+        if !self.plans.holds_back(id) {
+            self.permits.line_up(id);
+            self.leave_queues(id);
+        }
     }
 
     /// Adds a limit from a snapshot image. Returns false if it is invalid or a duplicate.
@@ -93,9 +105,10 @@ impl Tasks {
     }
 
     /// Adds the limits of a task from a snapshot image. Returns false if they are invalid or a duplicate.
-    pub(in crate::state) fn restore_limited(&mut self, id: TaskId, task: LimitedTask) -> bool {
+    pub(in crate::state) fn restore_limited(&mut self, id: TaskId, task: LimitedTask, seat: Option<Seat>) -> bool {
         let is_planned = self.plans.holds_back(id);
         let fits = match (self.stage(id), task.stage) {
+            (_, stage) if self.stopping.has(id) => stage == Stage::Running,
             (Some(TaskStage::Pending), Stage::Planned) => is_planned,
             (Some(TaskStage::Pending), Stage::Later(_) | Stage::InLine | Stage::Admitted | Stage::Paused) => {
                 !is_planned
@@ -106,14 +119,17 @@ impl Tasks {
         };
         let is_sound = fits && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
         if is_sound {
-            self.add_limited(id, task);
+            self.add_limited(id, task, seat);
         }
         is_sound
     }
 
-    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask) {
+    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<Seat>) {
+        task.seat = seat;
         if let Some(stored) = self.records.get(&id) {
-            task.kind = self.kinds.name(&stored.record().spec().kind);
+            let need = Need::of(stored.record().spec());
+            // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
+            task.describe(if seat.is_some() { need } else { Need { kind: need.kind, ..Need::default() } });
         }
         self.permits.insert(id, task);
         if self.permits.holds_back(id) {

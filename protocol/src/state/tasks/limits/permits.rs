@@ -1,9 +1,9 @@
 //! Permits: which tasks may run under the limits that they name, and the lines of the others.
 //!
 //! A task takes one permit of each limit that it names, all of them in one step. It gives them back when it ends, or
-//! when an attempt ends and the task must run again. For the next attempt, it lines up again.
+//! when an attempt ends and the task must run again, but not before the attempt has stopped. For the next attempt, it lines up again.
 //!
-//! All lines have the same order: highest priority first, then oldest first. A task may take its permits when it is the
+//! All lines have the same order: highest priority first, then by `turns`. A task may take its permits when it is the
 //! first in the lines of all its limits and each has room. The first of all tasks in line is first in each of its
 //! lines. So there is no deadlock, and no task is overtaken for ever.
 //!
@@ -20,7 +20,9 @@
 //! * The starts of one window, and the permits for starts that have not happened, are together at most the rate. So it
 //!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
 
+mod needs;
 mod recall;
+mod turns;
 
 use std::cmp::Reverse;
 use std::ops::Bound;
@@ -29,13 +31,16 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use self::needs::Needs;
 use self::recall::Recalls;
+pub(in crate::state) use self::turns::Seat;
+use self::turns::{Position, Turns};
 use super::{Limit, LimitView, LimitWait, TaskLimits, weight};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{LIMIT_BYTES, MAX_PAGE};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
-use crate::state::tasks::waiting::Place;
+use crate::state::tasks::waiting::{Need, Place};
 use crate::types::{ClusterTime, TaskId};
 
 /// A task that names limits.
@@ -45,15 +50,21 @@ pub(in crate::state) struct LimitedTask {
     one_per: Option<Arc<str>>,
     priority: i32,
     pub(in crate::state::tasks) stage: Stage,
-    /// The kind of the task, from its record.
+    /// Stored beside this record in a snapshot image.
     #[serde(skip)]
-    pub(in crate::state::tasks) kind: Arc<str>,
+    pub(in crate::state::tasks) seat: Option<Seat>,
+    /// The need of the task, from its record.
+    #[serde(skip)]
+    need: Arc<Need>,
+    /// The tenant of the task, from its record.
+    #[serde(skip)]
+    tenant: Arc<str>,
 }
 
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) enum Stage {
-    /// Its plan holds it back.
+    /// Its plan holds it back, or it is about to line up for the first time.
     Planned,
     /// It lines up for its next attempt at this time.
     Later(ClusterTime),
@@ -61,11 +72,11 @@ pub(in crate::state) enum Stage {
     InLine,
     /// It has its permits, and waits for a worker.
     Admitted,
-    /// A worker has it.
+    /// A worker has it, or its attempt is stopping.
     Running,
     /// It is dead. Its limits are kept for a replay.
     Dead,
-    /// It would have its permits, but its kind is paused. It is in no line.
+    /// It would have its permits, but its need is blocked. It is in no line.
     Paused,
 }
 
@@ -95,16 +106,18 @@ pub(in crate::state::tasks) struct Permits {
     tasks: OrdMap<TaskId, Arc<LimitedTask>>,
     accounts: OrdMap<Arc<str>, Account>,
     /// The lines of all limits.
-    lines: OrdSet<(Arc<str>, Place)>,
+    lines: OrdSet<(Arc<str>, Position)>,
+    turns: Turns,
     /// The tasks in line that have a key, by key.
     keyed: OrdSet<(Arc<str>, Place)>,
     /// The keys of the tasks that have their permits.
     busy: OrdMap<Arc<str>, TaskId>,
-    ready: OrdSet<Place>,
+    ready: OrdSet<Position>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
     /// The limits whose rate is used up, by the end of the window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
+    needs: Needs,
     recalls: Recalls,
     /// Size of the tasks that have not ended, in bytes.
     backlog: u64,
@@ -114,11 +127,26 @@ pub(in crate::state::tasks) struct Permits {
 }
 
 impl LimitedTask {
-    pub(in crate::state::tasks) fn new(limits: &TaskLimits, priority: i32, stage: Stage) -> Self {
+    pub(in crate::state::tasks) fn new(limits: &TaskLimits, priority: i32) -> Self {
         let names = limits.names.iter().map(|name| name.as_str().into()).collect();
-        Self { names, one_per: limits.one_per.as_deref().map(Into::into), priority, stage, kind: Arc::default() }
+        let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), Stage::Planned);
+        Self { names, one_per, priority, stage, seat: None, need: Arc::default(), tenant: Arc::default() }
     }
 
+    /// Takes the facts that the record of the task has.
+    pub(in crate::state::tasks) fn describe(&mut self, Need { kind, labels, tenant, .. }: Need) {
+        self.need = Arc::new(Need { kind, labels, ..Need::default() });
+        if !tenant.is_empty() {
+            self.tenant = tenant.into();
+        }
+    }
+
+    fn digest(&self, id: TaskId) -> u64 {
+        let seat = self.seat.map_or(0, |seat| fingerprint(Tag::Seat, &(id, seat)));
+        fingerprint(Tag::LimitedTask, &(id, self)).wrapping_add(seat)
+    }
+
+    /// Returns its place among the tasks with its key.
     fn place(&self, id: TaskId) -> Place {
         (Reverse(self.priority), id)
     }
@@ -234,7 +262,10 @@ impl Permits {
                 *name = known.clone();
             }
         }
-        self.digest.add(fingerprint(Tag::LimitedTask, &(id, &task)));
+        self.digest.add(task.digest(id));
+        if task.stage != Stage::Dead {
+            task.need = self.needs.add(task.need);
+        }
         let task = Arc::new(task);
         self.tasks.insert(id, task.clone());
         if task.stage == Stage::Dead {
@@ -256,12 +287,14 @@ impl Permits {
     pub(in crate::state::tasks) fn line_up(&mut self, id: TaskId) -> bool {
         let Some((before, task)) = self.set_stage(id, Stage::InLine) else { return false };
         self.leave(id, &task, before);
+        let seat = self.next_seat(&task, before);
+        let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
         self.stand(id, &task);
         true
     }
 
     /// Handles one thing whose time has come: a window ends, a task lines up again, or it leaves the line because its
-    /// kind is paused. Returns false if there is none.
+    /// need is blocked. Returns false if there is none.
     pub(in crate::state::tasks) fn advance(&mut self, now: ClusterTime) -> bool {
         if let Some((_, name)) = self.used_up.get_min().filter(|(end, _)| *end <= now).cloned() {
             self.change(&name, |account| account.window = None);
@@ -273,10 +306,11 @@ impl Permits {
 
     /// Gives the next task its permits, and returns it.
     pub(in crate::state::tasks) fn admit_next(&mut self) -> Option<TaskId> {
-        let &(_, id) = self.ready.get_min()?;
+        let id = self.ready.get_min()?.task;
         let (_, task) = self.set_stage(id, Stage::Admitted)?;
         self.take(id, &task);
         self.step_out(id, &task);
+        self.age(id, &task);
         Some(id)
     }
 
@@ -307,6 +341,7 @@ impl Permits {
         let Some((before, task)) = self.set_stage(id, Stage::Dead) else { return };
         self.leave(id, &task, before);
         task.names.iter().for_each(|name| self.change(name, |account| account.named -= 1));
+        self.needs.remove(&task.need);
         self.backlog -= task.weight();
         self.others += task.weight();
         if !is_dead {
@@ -317,7 +352,7 @@ impl Permits {
     /// Removes a task that has ended.
     pub(in crate::state::tasks) fn forget(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.remove(&id) {
-            self.digest.remove(fingerprint(Tag::LimitedTask, &(id, &*task)));
+            self.digest.remove(task.digest(id));
             self.others -= task.weight();
         }
     }
@@ -376,20 +411,29 @@ impl Permits {
     /// Returns everything as records of a snapshot image. They come after the plans of the tasks.
     pub(in crate::state::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
         let limit = |(name, account): (Arc<str>, Account)| Some(Item::Limit(name, account.limit?, account.window));
-        let tasks = self.tasks.into_iter().map(|(id, task)| Item::LimitedTask(id, Arc::unwrap_or_clone(task)));
+        let tasks = self.tasks.into_iter().map(|(id, task)| match task.seat {
+            Some(seat) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), seat),
+            None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
+        });
         self.accounts.into_iter().filter_map(limit).chain(tasks)
     }
 
     /// Moves a task to another stage. Returns its previous stage. The caller updates everything else.
     fn set_stage(&mut self, id: TaskId, stage: Stage) -> Option<(Stage, Arc<LimitedTask>)> {
-        let task = self.tasks.get_mut(&id)?;
-        self.digest.remove(fingerprint(Tag::LimitedTask, &(id, &**task)));
-        let before = std::mem::replace(&mut Arc::make_mut(task).stage, stage);
-        self.digest.add(fingerprint(Tag::LimitedTask, &(id, &**task)));
-        let task = task.clone();
+        let before = self.tasks.get(&id)?.stage;
+        let task = self.edit(id, |task| task.stage = stage)?;
         self.index(id, &task, before, false);
         self.index(id, &task, stage, true);
         Some((before, task))
+    }
+
+    /// Changes the record of a task and its hash. Returns the new record.
+    fn edit(&mut self, id: TaskId, change: impl FnOnce(&mut LimitedTask)) -> Option<Arc<LimitedTask>> {
+        let task = self.tasks.get_mut(&id)?;
+        self.digest.remove(task.digest(id));
+        change(Arc::make_mut(task));
+        self.digest.add(task.digest(id));
+        Some(task.clone())
     }
 
     /// Undoes the effects of a stage that a task has left.
@@ -433,19 +477,21 @@ impl Permits {
 
     /// Puts a task in line.
     fn stand(&mut self, id: TaskId, task: &LimitedTask) {
+        self.note_turn(id, task, true);
         let place = task.place(id);
         match &task.one_per {
             Some(key) => self.change_key(key, |permits| drop(permits.keyed.insert((key.clone(), place)))),
-            None => self.join_lines(place),
+            None => self.join_lines(task.position(id)),
         }
     }
 
     /// Takes a task out of the line.
     fn step_out(&mut self, id: TaskId, task: &LimitedTask) {
+        self.note_turn(id, task, false);
         let place = task.place(id);
         match &task.one_per {
             Some(key) => self.change_key(key, |permits| drop(permits.keyed.remove(&(key.clone(), place)))),
-            None => self.leave_lines(place),
+            None => self.leave_lines(task.position(id)),
         }
     }
 
@@ -462,12 +508,16 @@ impl Permits {
     }
 
     /// Returns the task that may run next for a key, if none runs.
-    fn candidate(&self, key: &Arc<str>) -> Option<Place> {
-        if self.busy.contains_key(key) && !is_on(Bug::SharesKeys) { None } else { first(&self.keyed, key) }
+    fn candidate(&self, key: &Arc<str>) -> Option<Position> {
+        if self.busy.contains_key(key) && !is_on(Bug::SharesKeys) {
+            return None;
+        }
+        let (_, id) = first_of_key(&self.keyed, key)?;
+        self.tasks.get(&id).map(|task| task.position(id))
     }
 
-    fn join_lines(&mut self, place: Place) {
-        let Some(task) = self.tasks.get(&place.1).cloned() else { return };
+    fn join_lines(&mut self, place: Position) {
+        let Some(task) = self.tasks.get(&place.task).cloned() else { return };
         for name in &task.names {
             // The task that was first may have been ready. It is not if this one comes before it.
             if let Some(next) = first(&self.lines, name).filter(|next| place < *next) {
@@ -479,9 +529,9 @@ impl Permits {
         self.review(place);
     }
 
-    fn leave_lines(&mut self, place: Place) {
+    fn leave_lines(&mut self, place: Position) {
         self.ready.remove(&place);
-        let Some(task) = self.tasks.get(&place.1).cloned() else { return };
+        let Some(task) = self.tasks.get(&place.task).cloned() else { return };
         for name in &task.names {
             self.lines.remove(&(name.clone(), place));
         }
@@ -515,8 +565,8 @@ impl Permits {
     }
 
     /// Finds out if a task in the lines of its limits may take its permits.
-    fn review(&mut self, place: Place) {
-        let Some(task) = self.tasks.get(&place.1) else { return };
+    fn review(&mut self, place: Position) {
+        let Some(task) = self.tasks.get(&place.task) else { return };
         let is_free = |name: &Arc<str>| {
             first(&self.lines, name) == Some(place) && self.accounts.get(name).is_none_or(Account::has_room)
         };
@@ -529,7 +579,13 @@ impl Permits {
 }
 
 /// Returns the first task in one of the lines.
-fn first(lines: &OrdSet<(Arc<str>, Place)>, line: &Arc<str>) -> Option<Place> {
-    let begin = (line.clone(), (Reverse(i32::MAX), TaskId(0)));
-    lines.get_next(&begin).filter(|(found, _)| found == line).map(|(_, place)| *place)
+fn first(lines: &OrdSet<(Arc<str>, Position)>, line: &Arc<str>) -> Option<Position> {
+    let begin = (line.clone(), Position::before(i32::MAX));
+    lines.get_next(&begin).filter(|(found, _)| found == line).map(|(_, position)| *position)
+}
+
+/// Returns the first of the tasks in line with a key.
+fn first_of_key(keyed: &OrdSet<(Arc<str>, Place)>, key: &Arc<str>) -> Option<Place> {
+    let begin = (key.clone(), (Reverse(i32::MAX), TaskId(0)));
+    keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
 }

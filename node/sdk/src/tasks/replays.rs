@@ -1,0 +1,140 @@
+//! Replays of dead tasks, in the order of their dependencies.
+//!
+//! A task that died while it waited for other tasks has a replay that waits for them again, or for their replays.
+//!
+//! # Invariants
+//!
+//! * A task waits only for older tasks. So replaying the oldest first gives each replay the ids that it needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::TaskId;
+use protocol::state::{Description, PlanView, Query, Submitted, TaskPlan, TaskSpec, TaskStage, replay_key};
+use protocol::version::Version;
+
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+
+/// The way in which the tasks for a replay were chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    /// The caller has named each task. It is replayed even if a task that it needs has no result and no replay.
+    Named,
+    /// The tasks meet conditions. Such a task is left out.
+    Found,
+}
+
+/// The result of replaying one dead task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replay {
+    /// The task that replays it.
+    Submitted(Submitted),
+    /// It was not replayed, because it needs this task, which has no result and no replay.
+    Needs(TaskId),
+}
+
+/// Replays dead tasks, and returns the result for each. None is replayed if one of them is not dead.
+pub async fn replay(client: &Client, tasks: &[TaskId], choice: Choice) -> Result<BTreeMap<TaskId, Replay>, Error> {
+    client.require(Version::V3).await?;
+    for (&task, known) in tasks.iter().zip(client.describe(tasks).await?) {
+        dead(task, known)?;
+    }
+    let has_order = client.require(Version::V4).await.is_ok();
+    let tasks: Vec<TaskId> = tasks.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
+    let mut replays = Replays { client, gathered: Vec::new(), done: BTreeMap::new() };
+    while replays.done.len() < tasks.len() {
+        let rest = &tasks[replays.done.len()..];
+        for (&task, known) in rest.iter().zip(client.describe_part(rest, true).await?) {
+            let known = dead(task, known)?;
+            // A task that has had an attempt waits for no other one.
+            let may_have_waited = has_order && known.failures + known.deaths == 0 && known.replay.is_none();
+            let unmet = if may_have_waited { client.read(Query::Unmet(task)).await?.try_into()? } else { None };
+            replays.add(known, unmet, choice).await?;
+        }
+        replays.submit().await?;
+    }
+    Ok(replays.done)
+}
+
+/// Replays that are submitted together where possible.
+struct Replays<'a> {
+    client: &'a Client,
+    gathered: Vec<(TaskId, (TaskSpec, TaskPlan))>,
+    done: BTreeMap<TaskId, Replay>,
+}
+
+impl Replays<'_> {
+    async fn add(&mut self, dead: Description, unmet: Option<PlanView>, choice: Choice) -> Result<(), Error> {
+        let mut plan = TaskPlan { limits: dead.limits, ..TaskPlan::default() };
+        if let Some(PlanView { after, any_end, .. }) = unmet {
+            if self.gathered.iter().any(|(task, _)| after.contains(task)) {
+                self.submit().await?;
+            }
+            let (after, lacking) = successors(self.client, after).await?;
+            if let Some(need) = lacking.filter(|_| !any_end && choice == Choice::Found) {
+                self.done.insert(dead.task, Replay::Needs(need));
+                return Ok(());
+            }
+            (plan.after, plan.any_end) = (after, any_end);
+        }
+        let spec = TaskSpec { once_key: Some(replay_key(&dead.spec.kind, dead.task)), ..dead.spec };
+        self.gathered.push((dead.task, (spec, plan)));
+        Ok(())
+    }
+
+    async fn submit(&mut self) -> Result<(), Error> {
+        let (dead, tasks): (Vec<_>, Vec<_>) = self.gathered.drain(..).unzip();
+        if !tasks.is_empty() {
+            let submitted = self.client.submit_planned(tasks).await?;
+            self.done.extend(dead.into_iter().zip(submitted.into_iter().map(Replay::Submitted)));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the tasks to wait for instead of these: the last replay of each, or the task itself if it has not ended. Also
+/// returns one that has ended without a result or a replay, whose record has expired, or that the client may not see.
+async fn successors(client: &Client, mut tasks: Vec<TaskId>) -> Result<(BTreeSet<TaskId>, Option<TaskId>), Error> {
+    let (mut after, mut lacking, mut are_replays) = (BTreeSet::new(), None, false);
+    while !tasks.is_empty() {
+        let known = describe_own(client, &tasks).await?;
+        for (task, known) in std::mem::take(&mut tasks).into_iter().zip(known) {
+            match known.map(|known| (known.stage, known.replay.filter(|replay| *replay > task))) {
+                Some((TaskStage::Done, _)) => {}
+                Some((_, Some(replay))) => tasks.push(replay),
+                // If a replay has failed again, so does this one. The next round then has the right order, too.
+                Some((stage, None)) if !stage.is_final() || (are_replays && stage.is_dead()) => {
+                    after.insert(task);
+                }
+                Some((_, None)) | None => lacking = lacking.or(Some(task)),
+            }
+        }
+        are_replays = true;
+    }
+    Ok((after, lacking))
+}
+
+/// Returns the descriptions of these tasks. Those of other teams count as missing.
+async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error> {
+    match client.describe(tasks).await {
+        Err(Error::Denied(_)) => {}
+        all => return all,
+    }
+    let mut known = Vec::new();
+    for &task in tasks {
+        match client.describe(&[task]).await {
+            Err(Error::Denied(_)) => known.push(None),
+            one => known.extend(one?),
+        }
+    }
+    Ok(known)
+}
+
+/// Returns the description of a task if the task is dead.
+fn dead(task: TaskId, known: Option<Description>) -> Result<Description, Error> {
+    match known {
+        Some(known) if known.stage.is_dead() => Ok(known),
+        Some(_) => Err(Error::Invalid(format!("{task} has neither failed nor been lost, so it cannot be replayed"))),
+        None => Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired"))),
+    }
+}

@@ -1,0 +1,54 @@
+//! The dates and durations in the answer for a task.
+
+use std::time::Duration;
+
+use api::types::{Task, TaskEventKind};
+use jiff::Timestamp;
+use protocol::ClusterTime;
+use protocol::state::{Calendar, Query};
+use protocol::version::Version;
+use sdk::client::ClientInternals as _;
+
+use crate::http::HttpState;
+
+impl HttpState {
+    /// Returns the dates of cluster times, as this node knows them. An answer is useful without dates, so the calendar
+    /// is empty if it cannot be read.
+    pub(super) async fn calendar(&self) -> Calendar {
+        let client = self.node.client().timeout(TIMEOUT).stale();
+        if client.require(Version::V4).await.is_err() {
+            return Calendar::default();
+        }
+        client.read(Query::Calendar).await.ok().and_then(|answer| answer.try_into().ok()).unwrap_or_default()
+    }
+}
+
+/// Adds the dates of all times in a task, and the durations of its attempts.
+pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
+    let date_ms = |time_ms: u64| calendar.date_of(ClusterTime(time_ms)).map(|date| date.0);
+    let date = |time_ms: u64| {
+        let date = Timestamp::from_millisecond(i64::try_from(date_ms(time_ms)?).ok()?).ok()?;
+        Some(format!("{date:.3}"))
+    };
+    task.submitted_at = date(task.submitted_ms);
+    task.not_before_at = task.not_before_ms.and_then(date);
+    task.deadline_at = task.deadline_ms.and_then(date);
+    task.ended_at = task.ended_ms.and_then(date);
+    let mut running = None;
+    for event in &mut task.history {
+        event.date = date(event.at_ms);
+        // The difference of dates includes the time without a master.
+        let at_ms = date_ms(event.at_ms).unwrap_or(event.at_ms);
+        match event.event {
+            TaskEventKind::Assigned => running = Some((event.attempt, at_ms)),
+            TaskEventKind::LateResultRefused => {}
+            _ => {
+                let begin = running.take_if(|(attempt, _)| *attempt == event.attempt);
+                event.duration_ms = begin.map(|(_, since_ms)| at_ms.saturating_sub(since_ms));
+            }
+        }
+    }
+}
+
+/// Time limit for reading the calendar, on a node that does not hold the log.
+const TIMEOUT: Duration = Duration::from_secs(1);

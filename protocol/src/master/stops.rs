@@ -1,0 +1,45 @@
+//! The master's part in stopping attempts: it asks their workers to confirm the end, and records the confirmations.
+//!
+//! # Invariants
+//!
+//! * A stop is proposed only on the word of the attempt's own worker. A report that lacks the attempt is no such word,
+//!   because the dispatch may still be in flight.
+
+use super::machine::Master;
+use super::message::ToWorker;
+use crate::effects::Effects;
+use crate::state::StoppingAttempt;
+use crate::types::{Fence, NodeId, TaskId};
+
+impl Master {
+    /// Handles an attempt that has lost its grant and may still run.
+    pub(super) fn on_stopping(&mut self, stopping: StoppingAttempt, effects: &mut Effects) {
+        self.stopping.insert(stopping.fence, stopping);
+        self.ask_to_stop(&stopping, effects);
+    }
+
+    /// Repeats the requests to a worker that has reported, because they or their answers may be lost.
+    pub(super) fn repeat_stops(&self, node: NodeId, effects: &mut Effects) {
+        let unconfirmed = self.stopping.values().filter(|stopping| {
+            stopping.node == node && self.stops.get(&(stopping.attempt.task, stopping.fence)).is_none()
+        });
+        unconfirmed.for_each(|stopping| self.ask_to_stop(stopping, effects));
+    }
+
+    /// Handles a worker's confirmation.
+    pub(super) fn on_confirmed(&mut self, node: NodeId, task: TaskId, fence: Fence) {
+        if self.stopping.get(&fence).is_some_and(|stopping| (stopping.node, stopping.attempt.task) == (node, task)) {
+            self.stops.insert((task, fence), ());
+        }
+    }
+
+    /// Handles a stop that the log has recorded.
+    pub(super) fn on_stopped(&mut self, task: TaskId, fence: Fence) {
+        self.stopping.remove(&fence);
+        self.stops.remove(&(task, fence));
+    }
+
+    fn ask_to_stop(&self, &StoppingAttempt { attempt, fence, node, .. }: &StoppingAttempt, effects: &mut Effects) {
+        self.say(node, ToWorker::Stop { epoch: self.epoch, attempt, fence }, effects);
+    }
+}

@@ -1,0 +1,146 @@
+//! The leader's work with its wall clock: it dates each entry, and lists the dates of schedules that are due.
+//!
+//! # Invariants
+//!
+//! * The state makes every decision. A list of dates that is old or comes twice changes nothing.
+//! * One list is in flight at a time, so schedules do not crowd out other commands.
+
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Replica;
+use crate::effects::Effects;
+use crate::mutants::{Bug, is_on};
+use crate::state::{Answer, Command, NextDate, TokenHash};
+use crate::types::{Epoch, Nanos, UnixTime};
+use crate::version::Version;
+
+/// The wall clock of a node, and the progress of its work for schedules.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct WallClock {
+    /// The date of the present step, if the caller has told it.
+    date: Option<UnixTime>,
+    cron: Cron,
+    /// The epoch of the last applied entry with a date.
+    dated: Epoch,
+    /// No list is proposed before this time, because one is in flight.
+    busy_until: Nanos,
+    /// The time of the next look for schedules with a wrong date, and the last schedule of the look before.
+    review: (Nanos, Option<Arc<str>>),
+    /// The time at which the next date is due.
+    wake_at: Nanos,
+}
+
+/// The function for cron expressions. It is no state, so all of them are equal.
+#[derive(Clone, Copy, Debug)]
+struct Cron(NextDate);
+
+impl WallClock {
+    /// Returns the time at which there are dates to list.
+    pub(super) fn next_deadline(&self) -> Nanos {
+        self.wake_at
+    }
+}
+
+impl Default for WallClock {
+    fn default() -> Self {
+        let (cron, review) = (Cron(|_, _, _| None), (Nanos(0), None));
+        Self { date: None, cron, dated: Epoch(0), busy_until: Nanos(0), review, wake_at: Nanos::NEVER }
+    }
+}
+
+impl Replica {
+    /// Sets the function that computes the dates of cron expressions. Without it, only intervals have dates.
+    #[must_use]
+    pub fn with_cron(mut self, cron: NextDate) -> Self {
+        self.wall_clock.cron = Cron(cron);
+        self
+    }
+
+    /// Sets the date by the wall clock of this node. Call it before each step.
+    pub fn set_date(&mut self, date: UnixTime) {
+        self.wall_clock.date = Some(date);
+    }
+
+    /// Returns the date for the next entry, if the cluster has dates.
+    pub(super) fn entry_date(&self) -> Option<UnixTime> {
+        self.wall_clock.date.filter(|_| self.state.version() >= Version::V4)
+    }
+
+    /// Returns true if the entries that this node has not applied yet may raise the version to one with dates.
+    pub(super) fn may_need_dates(&self) -> bool {
+        self.state.version() < Version::V4 && self.speaks >= Version::V4 && !self.consensus.is_at_work()
+    }
+
+    /// Returns the command with which the next entry begins.
+    pub(super) fn date_command(&self) -> Option<Command> {
+        self.entry_date().filter(|_| !is_on(Bug::TellsNoDate)).map(Command::Date)
+    }
+
+    /// Proposes the dates of schedules that are due, if this node is the master.
+    pub(super) fn propose_ticks(&mut self, now: Nanos) {
+        self.wall_clock.wake_at = Nanos::NEVER;
+        let Some(date) = self.entry_date().filter(|_| self.mastering.is_some()) else { return };
+        let (Cron(cron), clock) = (self.wall_clock.cron, &mut self.wall_clock);
+        if now >= clock.busy_until {
+            let mut due = Vec::new();
+            if self.state.next_date().is_some_and(|next| next <= date) {
+                due = self.state.due_dates(date, cron);
+            }
+            if now >= clock.review.0 {
+                let (ahead, last) = self.state.dates_ahead(clock.review.1.as_deref(), date, cron);
+                // A wrong clock moves all schedules, so the next look follows at once.
+                clock.review = (if ahead.is_empty() { now + REVIEW_EVERY } else { now }, last);
+                due.extend(ahead);
+            }
+            if !due.is_empty() {
+                clock.busy_until = now + self.profile.election_timeout;
+                // If there is no room, the dates are listed again after that time.
+                let _ = self.batch.push(Command::Ticks(due), None, self.state.version());
+            }
+        }
+        if let Some(next) = self.state.next_date() {
+            // Heartbeats wake a leader more often, so the limit only keeps the sum small.
+            let wait = Duration::from_millis(next.0.saturating_sub(date.0)).min(REVIEW_EVERY);
+            clock.wake_at = (now + wait).max(clock.busy_until);
+        }
+    }
+
+    /// Follows an applied command of an entry from this epoch.
+    pub(super) fn note_dates(&mut self, epoch: Epoch, command: &Command, answer: &Answer, effects: &mut Effects) {
+        match (command, answer) {
+            (Command::Date(_), _) => self.wall_clock.dated = epoch,
+            (Command::Ticks(_), &Answer::Count(stuck)) => {
+                self.wall_clock.busy_until = Nanos(0);
+                if stuck > 0 && self.mastering.is_some() {
+                    let why = "the cluster is full, or this node finds no next date for them";
+                    effects.note(format!("{stuck} schedules submit no task and try again later: {why}"));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Answers a query about tokens. Until the present leader has told the date, that of the state may be from before
+    /// an outage. The clock of this node then counts, too.
+    pub(super) fn tokens(&self, with: Option<&TokenHash>) -> Answer {
+        let is_current = self.wall_clock.dated == self.consensus.epoch() && self.is_master_fresh(self.now);
+        self.state.tokens_at(with, self.wall_clock.date.filter(|_| !is_current).unwrap_or_default())
+    }
+}
+
+impl PartialEq for Cron {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Cron {}
+
+impl Hash for Cron {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// The time between two looks for schedules with a wrong date.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);

@@ -1,0 +1,73 @@
+//! The parts of the state that depend on the date: plans, tokens and schedules.
+
+use std::sync::Arc;
+
+use super::bounds::Shares;
+use super::calendar::Now;
+use super::tasks::schedules::Submitter;
+use super::{Answer, ClusterChange, DueDates, NextDate, State, Step, TokenHash};
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClusterTime, UnixTime};
+
+impl State {
+    /// Returns the date of the last entry, if a leader has told the date.
+    #[must_use]
+    pub fn date(&self) -> Option<UnixTime> {
+        self.now().date
+    }
+
+    /// Answers [`Query::Tokens`](super::Query::Tokens) for a reader that knows that this date has come.
+    #[must_use]
+    pub fn tokens_at(&self, with: Option<&TokenHash>, date: UnixTime) -> Answer {
+        let now = self.now();
+        Answer::Tokens(self.tokens.list(with, Now { date: now.date.max(Some(date)), ..now }))
+    }
+
+    /// Returns the first date at which a schedule is due.
+    #[must_use]
+    pub fn next_date(&self) -> Option<UnixTime> {
+        self.schedules.next_date()
+    }
+
+    /// Lists the first dates of schedules that are due, for [`Command::Ticks`](super::Command::Ticks).
+    #[must_use]
+    pub fn due_dates(&self, now: UnixTime, cron: NextDate) -> Vec<DueDates> {
+        self.schedules.due(now, cron)
+    }
+
+    /// Looks at some schedules after this name, and lists those that a wrong clock has moved into the future. Also
+    /// returns the name to continue with.
+    #[must_use]
+    pub fn dates_ahead(&self, after: Option<&str>, now: UnixTime, cron: NextDate) -> (Vec<DueDates>, Option<Arc<str>>) {
+        self.schedules.ahead(after, now, cron)
+    }
+
+    pub(super) fn now(&self) -> Now {
+        self.calendar.now(self.time)
+    }
+
+    /// Records the date of the present entry. `previous` is the time of the entry before it.
+    pub(super) fn observe_date(&mut self, date: UnixTime, previous: ClusterTime) {
+        let is_first = self.calendar.is_empty();
+        if is_on(Bug::KeepsWrongDate) && self.date() > Some(date) {
+            return;
+        }
+        if self.calendar.observe(date, previous, self.time) {
+            self.tasks.set_date(date, self.time);
+        }
+        if is_first {
+            let now = self.now();
+            self.tokens.set_dates(now);
+            self.joins.set_dates(now);
+        }
+    }
+
+    /// Decides about dates of schedules. Returns the number of schedules that could not go on.
+    pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
+        let room = self.quota.left(self.bytes());
+        let share = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks;
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        let submitter = &mut Submitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, step };
+        self.schedules.decide(due, &self.calendar, submitter)
+    }
+}

@@ -1,0 +1,108 @@
+//! The needs of the tasks that name limits, and which of these tasks cannot start.
+//!
+//! A need is **blocked** if its kind is paused, or if no worker offers its kind and labels.
+//!
+//! # Invariants
+//!
+//! * `blocked` follows from the needs, the paused kinds and the offers.
+//! * A change of a pause or an offer visits each need once, and no task.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::state::{Need, Offer};
+use crate::types::NodeId;
+
+/// The needs, and the facts that block them. Needs have no tenant here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Needs {
+    /// The number of tasks with each need that have not ended. No number is zero.
+    counts: OrdMap<Arc<Need>, u64>,
+    blocked: OrdSet<Arc<Need>>,
+    paused_kinds: OrdSet<Arc<str>>,
+    /// The offers of the workers that may get tasks.
+    offers: OrdMap<NodeId, Arc<Offer>>,
+    /// False in version 3, in which only pauses block.
+    follows_offers: bool,
+}
+
+impl Needs {
+    /// Counts a task. Returns the need that all such tasks share.
+    pub(super) fn add(&mut self, need: Arc<Need>) -> Arc<Need> {
+        let need = self.counts.get_key_value(&need).map_or(need, |(known, _)| known.clone());
+        let count = self.counts.entry(need.clone()).or_default();
+        *count += 1;
+        if *count == 1 && self.cannot_start(&need) {
+            self.blocked.insert(need.clone());
+        }
+        need
+    }
+
+    /// Stops counting a task.
+    pub(super) fn remove(&mut self, need: &Arc<Need>) {
+        let Some(count) = self.counts.get_mut(need) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.counts.remove(need);
+            self.blocked.remove(need);
+        }
+    }
+
+    /// Returns true if no task with this need can start.
+    pub(super) fn is_blocked(&self, need: &Arc<Need>) -> bool {
+        self.blocked.contains(need)
+    }
+
+    /// Records whether a kind is paused. Returns the needs for which that makes a difference.
+    pub(super) fn pause(&mut self, kind: &str, is_paused: bool) -> Vec<Arc<Need>> {
+        if is_paused {
+            self.paused_kinds.insert(kind.into());
+        } else {
+            self.paused_kinds.remove(kind);
+        }
+        self.review()
+    }
+
+    /// Records the offer of a worker, or that it gets no tasks. Returns the needs for which that makes a difference.
+    pub(super) fn offer(&mut self, node: NodeId, offer: Option<&Offer>) -> Vec<Arc<Need>> {
+        if self.offers.get(&node).map(|known| &**known) == offer {
+            return Vec::new();
+        }
+        match offer {
+            Some(offer) => self.offers.insert(node, Arc::new(offer.clone())),
+            None => self.offers.remove(&node),
+        };
+        self.review()
+    }
+
+    /// Lets the offers count from here on. Returns the needs for which that makes a difference.
+    pub(super) fn follow_offers(&mut self) -> Vec<Arc<Need>> {
+        self.follows_offers = true;
+        self.review()
+    }
+
+    fn review(&mut self) -> Vec<Arc<Need>> {
+        let changed = self.counts.keys().filter(|need| self.cannot_start(need) != self.is_blocked(need));
+        let changed: Vec<_> = changed.cloned().collect();
+        for need in &changed {
+            if self.blocked.remove(need).is_none() {
+                self.blocked.insert(need.clone());
+            }
+        }
+        changed
+    }
+
+    fn cannot_start(&self, need: &Need) -> bool {
+        self.paused_kinds.contains(need.kind.as_str())
+            || (self.follows_offers && !self.offers.values().any(|offer| need.is_met_by(offer)))
+    }
+}
+
+#[cfg(test)]
+impl Needs {
+    /// Returns the same pauses and offers without any task.
+    pub(super) fn without_tasks(&self) -> Self {
+        Self { counts: OrdMap::new(), blocked: OrdSet::new(), ..self.clone() }
+    }
+}

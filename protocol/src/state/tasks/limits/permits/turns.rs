@@ -1,0 +1,138 @@
+//! The order of the lines: tenants take turns, and old tasks move up.
+//!
+//! All lines must have one order, or two tasks could wait for each other. So a task gets its **seat** when it lines up:
+//! a priority and a turn. The turn is one after that of the tenant's last task in line, and after that of the first
+//! task in line. A tenant with one task therefore waits for about one task of each other tenant.
+//!
+//! One of [`AGED_EVERY`] admissions, on average, gives its priority to the oldest task that it has passed.
+//!
+//! # Invariants
+//!
+//! * The seat of a task does not change while the task is in a line.
+//! * A task that was submitted in version 3 has no seat. It stands before the others of its priority, oldest first.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+use super::{LimitedTask, Permits, Stage};
+use crate::state::digest::{Tag, fingerprint};
+use crate::types::TaskId;
+
+/// The priority and the turn of a task in line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct Seat {
+    /// The priority of the task, or a higher one if the task is old.
+    priority: i32,
+    turn: u64,
+}
+
+/// The place of a task in all lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub(super) priority: Reverse<i32>,
+    turn: u64,
+    pub(super) task: TaskId,
+}
+
+/// The tasks in line, also those behind a key, by limit and tenant.
+pub(super) type Turns = OrdSet<(Arc<str>, Arc<str>, Position)>;
+
+impl Seat {
+    /// Returns the seat before all others with this priority.
+    pub(in crate::state::tasks) fn first(priority: i32) -> Self {
+        Self { priority, turn: 0 }
+    }
+}
+
+impl Position {
+    /// Returns the position before all tasks with this priority.
+    pub(super) fn before(priority: i32) -> Self {
+        Self { priority: Reverse(priority), turn: 0, task: TaskId(0) }
+    }
+
+    /// Returns the position after all tasks with this priority.
+    pub(super) fn after(priority: i32) -> Self {
+        Self { priority: Reverse(priority), turn: u64::MAX, task: TaskId(u64::MAX) }
+    }
+}
+
+impl LimitedTask {
+    pub(super) fn position(&self, task: TaskId) -> Position {
+        let Seat { priority, turn } = self.seat.unwrap_or(Seat::first(self.priority));
+        Position { priority: Reverse(priority), turn, task }
+    }
+}
+
+impl Permits {
+    /// Returns the seat of a task that lines up. `before` is its stage until then. A task that has had its turn already
+    /// goes to the front.
+    pub(super) fn next_seat(&self, task: &LimitedTask, before: Stage) -> Option<Seat> {
+        task.seat?;
+        let priority = task.priority;
+        let fronts = task.names.iter().filter_map(|name| self.first_with(name, priority));
+        let lasts = task.names.iter().filter_map(|name| {
+            let end = (name.clone(), task.tenant.clone(), Position::after(priority));
+            let (limit, tenant, last) = self.turns.get_prev(&end)?;
+            Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
+        });
+        let turn = match before {
+            Stage::Later(_) | Stage::Admitted => fronts.map(|front| front.turn).min().unwrap_or(0),
+            _ => fronts.chain(lasts).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
+        };
+        Some(Seat { priority, turn })
+    }
+
+    /// Adds a task that stands in line to the turns of its tenant, or removes it.
+    pub(super) fn note_turn(&mut self, id: TaskId, task: &LimitedTask, is_in_line: bool) {
+        for name in task.names.iter().filter(|_| task.seat.is_some()) {
+            let entry = (name.clone(), task.tenant.clone(), task.position(id));
+            if is_in_line {
+                self.turns.insert(entry);
+            } else {
+                self.turns.remove(&entry);
+            }
+        }
+    }
+
+    /// Sometimes lets the oldest task move up that an admitted one has passed because of its priority.
+    pub(super) fn age(&mut self, id: TaskId, admitted: &LimitedTask) {
+        // A hash needs no counter in the state, and no pattern of ids can avoid it.
+        if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(AGED_EVERY) {
+            return;
+        }
+        let priority = admitted.priority;
+        let fronts = admitted.names.iter().flat_map(|name| self.fronts_below(name, priority));
+        let Some(oldest) = fronts.map(|front| front.task).min().filter(|oldest| *oldest < id) else { return };
+        let Some(task) = self.tasks.get(&oldest).filter(|task| task.seat.is_some()).cloned() else { return };
+        self.step_out(oldest, &task);
+        if let Some(task) = self.edit(oldest, |task| task.seat = Some(Seat::first(priority))) {
+            self.stand(oldest, &task);
+        }
+    }
+
+    /// Returns the first task with this priority in a line.
+    fn first_with(&self, name: &Arc<str>, priority: i32) -> Option<Position> {
+        let (line, first) = self.lines.get_next(&(name.clone(), Position::before(priority)))?;
+        Some(*first).filter(|first| line == name && first.priority.0 == priority)
+    }
+
+    /// Returns the first tasks of the lowest priorities in a line, as far as they are below this one.
+    fn fronts_below<'a>(&'a self, name: &'a Arc<str>, priority: i32) -> impl Iterator<Item = Position> + 'a {
+        let before = move |end: Position| {
+            let (line, last) = self.lines.get_prev(&(name.clone(), end))?;
+            Some(last.priority.0).filter(|found| line == name && *found < priority)
+        };
+        let priorities =
+            std::iter::successors(before(Position::after(i32::MIN)), move |&lower| before(Position::before(lower)));
+        priorities.take(PRIORITIES_MAX).filter_map(move |lower| self.first_with(name, lower))
+    }
+}
+
+/// One of this number of admissions lets an old task move up. The master uses the same number for its placements.
+const AGED_EVERY: u64 = 8;
+
+/// The number of priorities of a line among which the oldest task is looked for, from the lowest one up.
+const PRIORITIES_MAX: usize = 16;

@@ -1,0 +1,58 @@
+//! Tests of the rules that version 4 has for the life of a task: dates, stops, and turns under a limit.
+
+mod dates;
+mod stops;
+mod turns;
+
+use super::*;
+use crate::types::UnixTime;
+use crate::version::Build;
+
+const DATE: u64 = 1_800_000_000_000;
+const HOUR: u64 = 3_600_000;
+
+impl World {
+    /// Returns a cluster of version 4 that knows the date. Its worker runs the kind `a`.
+    fn dated() -> Self {
+        let mut world = Self::new();
+        (2..=Version::V4.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+        world.worker = world.offer(1, &["a"]);
+        world.tell(DATE);
+        world
+    }
+
+    /// Opens or changes the session of a node.
+    fn offer(&mut self, node: u64, kinds: &[&str]) -> SessionId {
+        let labels = [(Build::LABEL.to_owned(), Build { speaks: Version::V4, release: "1".into() }.to_label())].into();
+        let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
+        let offer = Offer { label: format!("n{node}"), slots: 4, kinds, labels };
+        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
+        self.master(MasterCommand::OpenNode { node: NodeId(node), incarnation, offer, ttl }).try_into().unwrap()
+    }
+
+    fn tell(&mut self, date: u64) {
+        self.apply(Command::Date(UnixTime(date)));
+    }
+
+    fn submit_with(&mut self, spec: TaskSpec, plan: TaskPlan) -> TaskId {
+        let answer = self.client(Operation::SubmitPlanned { tasks: vec![spec], plans: [(0, plan)].into() });
+        Vec::<Submitted>::try_from(answer).unwrap()[0].task
+    }
+
+    /// Continues with the state from a snapshot image, which must be the same.
+    fn reload(&mut self) {
+        let mut restore = Restore::default();
+        self.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
+        let restored = restore.finish().unwrap();
+        assert_eq!(restored, self.state);
+        self.state = restored;
+    }
+}
+
+fn task() -> TaskSpec {
+    TaskSpec::new("a", "")
+}
+
+fn keyed() -> TaskPlan {
+    TaskPlan { limits: TaskLimits { one_per: Some("k".into()), ..TaskLimits::default() }, ..TaskPlan::default() }
+}

@@ -1,0 +1,124 @@
+//! Checks of the date in the log (D16), and of the dates of schedules since version 4 (D11).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::state::{Answer, ClusterChange, Command, Missed, Query, ScheduleView, Skips, State, Timing};
+use protocol::version::Version;
+use protocol::{ClusterTime, UnixTime};
+
+use crate::checks::check::Verdict;
+use crate::checks::oracle::Oracle;
+
+/// The dates that leaders have told.
+#[derive(Default)]
+pub struct Dates {
+    /// True if the present leader has begun in a cluster with dates.
+    is_required: bool,
+    /// The last date, with the time of its entry.
+    told: Option<(UnixTime, ClusterTime)>,
+    /// The dates before this one passed while the cluster was out.
+    out_until: UnixTime,
+    /// The schedules that have gone back with a clock. A date that comes again may find its task by the once key.
+    returned: BTreeSet<String>,
+}
+
+/// All schedules with their skipped dates, by name.
+pub type Schedules = BTreeMap<String, (ScheduleView, Skips)>;
+
+impl Oracle {
+    /// Follows the first entry of an epoch.
+    pub fn begin_dates(&mut self) {
+        self.dates.is_required = self.version() >= Version::V4;
+    }
+
+    /// Checks that an entry begins with the date.
+    pub fn has_date(&self, commands: &[Command]) -> Verdict {
+        let has_date = matches!(commands.first(), Some(Command::Date(_)));
+        if has_date || !self.dates.is_required { Ok(()) } else { Err("D16 an entry has no date".into()) }
+    }
+
+    /// Checks that the state has the date of the leader, whatever it had before.
+    pub fn follow_date(&mut self, command: &Command) -> Verdict {
+        let &Command::Date(date) = command else { return Ok(()) };
+        let time = self.state.time();
+        let has_jumped = |(last, at): (UnixTime, ClusterTime)| date.0 > last.0 + (time.0 - at.0) + OUTAGE_MS;
+        let was_out = self.dates.told.replace((date, time)).is_some_and(has_jumped);
+        self.dates.out_until = if was_out { date } else { self.dates.out_until.min(date) };
+        match self.state.date() {
+            Some(known) if known.0.abs_diff(date.0) <= TOLERANCE_MS => Ok(()),
+            known => Err(format!("D16 the leader has told {date}, and the state has {known:?}")),
+        }
+    }
+
+    /// Checks that each date that a command has passed has a task or is counted as skipped, that none comes early, and
+    /// that no missed date is skipped by a schedule that makes up for all. `before` has the schedules before the command.
+    pub fn every_date_is_accounted_for(
+        &mut self,
+        command: &Command,
+        before: &Schedules,
+        changes: &[ClusterChange],
+    ) -> Verdict {
+        let Command::Ticks(due) = command else { return Ok(()) };
+        let now = self.state.date().ok_or("D16 dates were decided without the date")?;
+        let (mut least, mut expected) = (0, 0);
+        for (name, (view, skips)) in schedules(&self.state) {
+            let (old, old_skips) = &before[&name];
+            self.ticks.move_on(&name, view.next);
+            if view.next < old.next {
+                self.dates.returned.insert(name.clone());
+            }
+            // A schedule that follows a clock back or forth passes no date.
+            let has_dates = due.iter().any(|due| due.name == name && !due.dates.is_empty());
+            let Timing::Every(span) = view.schedule.timing else { unreachable!("the simulator has only intervals") };
+            if !has_dates || view.next < old.next {
+                continue;
+            }
+            let span_ms = span.as_millis() as u64;
+            let (passed, last) = ((view.next.0 - old.next.0) / span_ms, UnixTime(view.next.0 - span_ms));
+            let skipped = view.skipped - old.skipped;
+            if skipped != count(&skips) - count(old_skips)
+                || skipped > passed
+                || (view.next.0 - old.next.0) % span_ms > 0
+            {
+                return Err(format!(
+                    "D11 {name} went from {} to {} and skipped {skipped}: {skips:?}",
+                    old.next, view.next
+                ));
+            }
+            if passed > 0 && (view.is_paused || last.0 > now.0 + TOLERANCE_MS) {
+                return Err(format!("D11 {name} passed {last} at {now}, paused: {}", view.is_paused));
+            }
+            let has_overlapped = last < self.dates.out_until && skips.overlap > old_skips.overlap;
+            if view.schedule.missed == Missed::All && (skips.missed > old_skips.missed || has_overlapped) {
+                return Err(format!("D11 {name} makes up for all missed dates, and skipped some up to {last}"));
+            }
+            expected += passed - skipped;
+            least += if self.dates.returned.contains(&name) { 0 } else { passed - skipped };
+        }
+        match changes.iter().filter(|change| matches!(change, ClusterChange::Submitted(_))).count() as u64 {
+            submitted if (least..=expected).contains(&submitted) => Ok(()),
+            submitted => Err(format!("D11 {expected} dates were not skipped, and {submitted} tasks were submitted")),
+        }
+    }
+}
+
+/// Returns all schedules of a state.
+pub fn schedules(state: &State) -> Schedules {
+    let views: Vec<ScheduleView> = content(state.query(&Query::Schedules { after: None, limit: 1_000 }));
+    let skips: Vec<Skips> = content(state.query(&Query::Skips(views.iter().map(|view| view.name.clone()).collect())));
+    views.into_iter().zip(skips).map(|(view, skips)| (view.name.clone(), (view, skips))).collect()
+}
+
+fn content<T: TryFrom<Answer, Error: std::fmt::Debug>>(answer: Answer) -> T {
+    answer.try_into().expect("the answer fits the query")
+}
+
+fn count(skips: &Skips) -> u64 {
+    skips.overlap + skips.missed + skips.draining
+}
+
+/// The difference between the date of the leader and that of the state that is allowed, in milliseconds.
+const TOLERANCE_MS: u64 = 10;
+
+/// The jump of the date that is certainly an outage, in milliseconds.
+const OUTAGE_MS: u64 = 2_000;
