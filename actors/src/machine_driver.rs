@@ -122,7 +122,7 @@ macro_rules! machine {
 
 machine!(replica::Replica, replica::Input, Replica, tell_date);
 machine!(master::Mastership, master::Input, Master);
-machine!(worker::Worker, worker::Input, Worker);
+machine!(worker::Workers, worker::Input, Worker);
 machine!(client::Client, client::Input, Client);
 
 fn tell_date(replica: &mut replica::Replica) {

@@ -213,6 +213,7 @@ impl Views {
             Event::Start(_)
             | Event::Abort { .. }
             | Event::Drained
+            | Event::Outside(..)
             | Event::Completed { .. }
             | Event::Kept { .. }
             | Event::Ended { .. } => {

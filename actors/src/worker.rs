@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::effects::{Event, Local};
 use protocol::state::Outcome;
-use protocol::worker::{AbortCause, Input, Run, Worker as Machine};
+use protocol::worker::{AbortCause, Address, Input, News, Run, Workers as Machine};
 use protocol::{Fence, SessionId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
@@ -14,13 +14,17 @@ use crate::links::Credit;
 use crate::machine_driver::MachineDriver;
 use crate::outbound::Outbound;
 
-/// Runs attempts. Both methods must return at once and do the work elsewhere, because they run on the thread that sends
+/// Runs attempts. All methods must return at once and do the work elsewhere, because they run on the thread that sends
 /// heartbeats.
 pub trait Executor: Send + Sync + 'static {
     /// Starts an attempt and reports through `done` how it ended.
     fn start(&self, run: Run, done: Done);
     /// Stops an attempt. A failure that it reports later is ignored. A success may still be recorded.
     fn abort(&self, fence: Fence, why: AbortCause);
+    /// Passes an attempt on to an outside worker. An executor that registers none need not implement this.
+    fn relay(&self, _worker: Address, _run: Run, _done: Done) {}
+    /// Handles other news of an outside worker.
+    fn hear(&self, _worker: Address, _news: News) {}
 }
 
 /// Reports the result of one attempt. If it is dropped without a result, the attempt has failed.
@@ -33,6 +37,14 @@ impl Done {
     /// Reports how the attempt ended.
     pub fn finish(mut self, outcome: Outcome) {
         self.report(outcome);
+    }
+
+    /// Returns a function that tells the worker whether the attempt lends its slot.
+    pub fn lender(&self) -> impl Fn(bool) + Send + Sync + use<> {
+        let (fence, outbound) = (self.fence, self.outbound.clone());
+        move |is_waiting| {
+            outbound.iter().for_each(|outbound| outbound.deliver(Local::Worker(Input::Lend { fence, is_waiting })));
+        }
     }
 
     fn report(&mut self, outcome: Outcome) {
@@ -108,6 +120,11 @@ impl Actor for Worker {
                 let done = Done { fence: run.grant.fence, outbound: Some(outbound.clone()) };
                 executor.start(run, done);
             }
+            Event::Outside(worker, News::Start(run)) => {
+                let done = Done { fence: run.grant.fence, outbound: Some(outbound.clone()) };
+                executor.relay(worker, run, done);
+            }
+            Event::Outside(worker, news) => executor.hear(worker, news),
             Event::Abort { attempt, fence, why } => {
                 tracing::info!(%attempt, %fence, ?why, "attempt stopped");
                 executor.abort(fence, why);

@@ -142,7 +142,7 @@ enum Verb {
     /// Limit how many tasks run at once, or start in a time
     #[command(subcommand)]
     Limit(limit::Verb),
-    /// Run tasks with a program in any language; drain the worker of a node before a restart
+    /// Run tasks with a program in any language; list such workers; drain a worker before a restart
     #[command(subcommand)]
     Worker(worker::Verb),
     /// Create the secret that protects the traffic between nodes, or print the authority that follows from it

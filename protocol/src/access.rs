@@ -323,7 +323,7 @@ impl Judge<'_> {
     fn query(&mut self, query: &Query) -> Result<(), Forbidden> {
         use ClientRole::{Admin, Observer};
         match query {
-            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) | Query::Unmet(task) | Query::Stopping(task) => {
+            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) | Query::Unmet(task) | Query::Stopping(task) | Query::Runners(task) => {
                 self.task(Observer, *task)
             }
             Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
@@ -368,6 +368,8 @@ impl Judge<'_> {
             | Query::Pauses
             | Query::Room
             | Query::Calendar
+            | Query::OutsideWorkers { .. }
+            | Query::OutsideAttempts(_)
             // The hash proves that its sender knows the token.
             | Query::Tokens { with: Some(_) } => self.need(Observer, Scope::Common),
             Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::Tokens { with: None } => {

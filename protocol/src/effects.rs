@@ -87,6 +87,8 @@ pub enum Event {
         /// The reason.
         why: worker::AbortCause,
     },
+    /// News of an outside worker at this node.
+    Outside(worker::Address, worker::News),
     /// The worker was told to drain, and it holds no attempts any more.
     Drained,
     /// A call of the local client has its result.

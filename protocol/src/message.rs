@@ -36,6 +36,10 @@ pub enum Body {
     Response(client::Response),
     /// Replica to replica: chunks of a snapshot.
     Image(image::Message),
+    /// Master to the node of an outside worker. Only sent since version 4.
+    ToOutside(worker::Address, master::ToWorker),
+    /// The node of an outside worker to the master. Only sent since version 4.
+    FromOutside(worker::FromOutside),
 }
 
 /// The priority class of a message. Each link has one flow-control window per class.
@@ -74,8 +78,9 @@ const HELD_MAX: usize = 64;
 /// Returns true if an append carries nothing but a few session renewals, so that no client waits for it.
 fn is_upkeep(message: &consensus::Message) -> bool {
     let is_renewal = |payload: &Payload| match payload {
-        Payload::Commands(bytes) => wire::decode::<Vec<Command>>(bytes, UPKEEP_BYTES_MAX)
-            .is_ok_and(|commands| commands.iter().all(|command| matches!(command, Command::Renew { .. }))),
+        Payload::Commands(bytes) => wire::decode::<Vec<Command>>(bytes, UPKEEP_BYTES_MAX).is_ok_and(|commands| {
+            commands.iter().all(|command| matches!(command, Command::Date(_) | Command::Renew { .. }))
+        }),
         Payload::Noop | Payload::Config(_) => false,
     };
     match message {
@@ -145,7 +150,8 @@ mod tests {
         let renew = Command::Renew { sessions: vec![session; 3] };
         let write = Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation: Operation::Close };
         assert_eq!(append(vec![]), Class::Control);
-        assert_eq!(append(vec![vec![renew.clone()], vec![renew.clone(), renew.clone()]]), Class::Control);
+        let date = Command::Date(crate::UnixTime(1));
+        assert_eq!(append(vec![vec![date, renew.clone()], vec![renew.clone(), renew.clone()]]), Class::Control);
         assert_eq!(append(vec![vec![renew.clone()], vec![renew.clone(), write.clone()]]), Class::Data);
         assert_eq!(append(vec![vec![write]]), Class::Data);
         assert_eq!(append(vec![vec![Command::Renew { sessions: vec![session; 100] }]]), Class::Data);

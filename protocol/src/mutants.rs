@@ -223,6 +223,12 @@ deliberate_bugs! {
     EvidenceFreesPermits,
     /// Lets a worker confirm a stop before the handler has returned (D14).
     ConfirmsStopEarly,
+    /// Renews the lease of an outside worker although its session may end before (D19).
+    LeaseOutlivesSession,
+    /// Lets the master obey the node that an outside worker has left (D18).
+    HearsFormerNode,
+    /// Starts an attempt at the new node of an outside worker, although the worker may have had it before (D18).
+    ForgetsLastFence,
     /// Stores the checkpoint of an attempt that was replaced (D15).
     ReportsWithoutFence,
     /// Leaves the date out of the entries, so that decisions use an old one or none (D16).

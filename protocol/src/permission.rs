@@ -13,7 +13,7 @@ use crate::access::{Access, ClientRole, judge};
 use crate::client::Request;
 use crate::message::Body;
 use crate::types::NodeId;
-use crate::worker::ToMaster;
+use crate::worker::{FromOutside, ToMaster};
 use crate::{consensus, founding, image, master};
 
 /// The kind of a process at the other end of a link. With a secret, its certificate proves it.
@@ -39,7 +39,7 @@ pub fn may_send(sender: Sender, from: NodeId, message: &Body) -> bool {
 
 fn may_worker_send(from: NodeId, message: &Body) -> bool {
     match message {
-        Body::ToMaster(message) => match message {
+        Body::ToMaster(message) | Body::FromOutside(FromOutside { message, .. }) => match message {
             ToMaster::Hello { .. }
             | ToMaster::Renew { .. }
             | ToMaster::Finish { .. }
@@ -76,7 +76,7 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
         Body::Image(message) => match message {
             image::Message::Want { .. } | image::Message::Chunk { .. } | image::Message::Gone { .. } => false,
         },
-        Body::ToWorker(message) => match message {
+        Body::ToWorker(message) | Body::ToOutside(_, message) => match message {
             master::ToWorker::Here { .. }
             | master::ToWorker::Welcome { .. }
             | master::ToWorker::Unknown { .. }

@@ -14,6 +14,10 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
         Body::Founding(message) => Local::Replica(replica::Input::Founding { from, message }),
         Body::ToWorker(message) => Local::Worker(worker::Input::Message { from, message }),
         Body::ToMaster(message) => Local::Master(master::Input::Message { from, incarnation, message }),
+        Body::ToOutside(to, message) => {
+            Local::Worker(worker::Input::Outside(to, worker::OutsideInput::Message { from, message }))
+        }
+        Body::FromOutside(message) => Local::Master(master::Input::Outside { from, incarnation, message }),
         Body::Request(request) => Local::Replica(replica::Input::Request { from, request }),
         Body::Response(response) if response.origin.node == to => Local::Client(client::Input::Response(response)),
         Body::Response(response) => Local::Replica(replica::Input::Response(response)),
@@ -48,12 +52,12 @@ pub fn worker_up(node: NodeId, incarnation: Incarnation) -> Vec<Local> {
 /// only about dispatches.
 #[must_use]
 pub fn unsent(to: NodeId, body: &Body) -> Option<Local> {
-    match body {
-        Body::ToWorker(master::ToWorker::Dispatch { grant, .. }) => {
-            Some(Local::Master(master::Input::Unsent { node: to, task: grant.attempt.task, fence: grant.fence }))
-        }
-        _ => None,
-    }
+    let (node, grant) = match body {
+        Body::ToWorker(master::ToWorker::Dispatch { grant, .. }) => (to, grant),
+        Body::ToOutside(address, master::ToWorker::Dispatch { grant, .. }) => (address.worker, grant),
+        _ => return None,
+    };
+    Some(Local::Master(master::Input::Unsent { node, task: grant.attempt.task, fence: grant.fence }))
 }
 
 /// Returns the input for a link that has room again.

@@ -158,7 +158,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let views =
         Views { mastership: mastership.clone(), links: Arc::clone(&links), fatal: fatal.clone(), workers, violations };
     let master = master::Mastership::new(node, profile);
-    let worker = worker::Worker::new(worker::Config { node, incarnation, offer, profile }, now);
+    let worker = worker::Workers::new(worker::Config { node, incarnation, offer, profile }, now);
     let client = client::Client::new(client_config(node, true, profile, now));
 
     let (supervisor, _) = Supervisor::spawn(None, Supervisor, fatal.clone()).await.expect("it cannot fail to begin");

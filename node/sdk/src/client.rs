@@ -32,6 +32,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 pub use self::internals::ClientInternals;
 use crate::coordination::session::Session;
 use crate::error::{self, Error};
+use crate::handler::slot::Slot;
 
 /// A client of the cluster. Cheap to clone.
 ///
@@ -63,6 +64,8 @@ pub struct Client {
     /// Permits for requests that claim or release a right. Such a request continues after its caller has stopped
     /// waiting.
     ways: Arc<Semaphore>,
+    /// The slot of the attempt that has got this client.
+    pub(crate) slot: Slot,
 }
 
 /// Transport of calls to the client state machine, which may run in this process or behind a connection.
@@ -100,7 +103,21 @@ impl Client {
     #[doc(hidden)]
     pub fn new(backend: Arc<dyn Backend>, profile: Profile) -> Self {
         let (shared, ways) = (Arc::default(), Arc::new(Semaphore::new(WAYS)));
-        Self { backend, timeout: TIMEOUT, profile, shared, consistency: Consistency::Linearizable, ways }
+        Self {
+            backend,
+            timeout: TIMEOUT,
+            profile,
+            shared,
+            consistency: Consistency::Linearizable,
+            ways,
+            slot: Slot::default(),
+        }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lending(self, slot: Slot) -> Self {
+        Self { slot, ..self }
     }
 
     /// Returns a client that reads the state of the asked node, even if there is no quorum. Newer writes may be

@@ -12,6 +12,8 @@
 //!   may begin it, because the worker keeps the attempt until it has ended here.
 //! * An attempt that exceeds its time limit is stopped in the same way and counts as failed. Its return value is stored
 //!   as its output.
+//! * For an outside worker, the time limit begins when the program has the attempt, and the time to end when it knows
+//!   that it must stop.
 //! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
 //! * No function here blocks the caller, which is the control plane.
 
@@ -27,9 +29,10 @@ use protocol::Fence;
 use protocol::access::attached_to;
 use protocol::state::Outcome;
 use protocol::wire::MAX_VALUE;
-use protocol::worker::{AbortCause, GRACE, Run};
+use protocol::worker::{AbortCause, Address, GRACE, News, Run};
 use sdk::client::Client;
 use sdk::handler::reports::Reports;
+use sdk::handler::slot::Slot;
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::{Ending, TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
@@ -40,7 +43,7 @@ use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use crate::tasks::http_workers::HttpWorkers;
+use crate::tasks::http_workers::{HttpWorkers, Pace};
 
 /// The handlers of a node and its running attempts.
 pub(crate) struct Handlers {
@@ -65,6 +68,14 @@ pub(crate) struct Handlers {
 pub(crate) type ClientPlace = Arc<SetOnce<Client>>;
 
 type Running = Mutex<HashMap<Fence, Stop>>;
+
+/// The handler of an attempt, and its circumstances.
+struct Work {
+    handler: Arc<dyn RawHandler>,
+    slot: Slot,
+    /// `None` unless an outside worker runs the attempt.
+    pace: Option<Arc<Pace>>,
+}
 
 /// The signals that stop an attempt.
 #[derive(Clone)]
@@ -123,13 +134,17 @@ impl Handlers {
     }
 
     /// Starts an attempt. `finish` is called when the attempt ends by itself.
-    pub(crate) fn start(&self, run: Run, finish: impl FnOnce(Outcome) + Send + 'static) {
-        let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant));
+    pub(crate) fn start(&self, run: Run, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
+        let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
         let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relay) else {
             // This should not happen, because the worker offers exactly these kinds.
             finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
             return;
         };
+        self.spawn(run, Work { handler, slot, pace: None }, finish);
+    }
+
+    fn spawn(&self, run: Run, work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
         let fence = run.grant.fence;
         let cancel = self.cancel.child_token();
         let ending = Ending::from(cancel.clone());
@@ -144,8 +159,11 @@ impl Handlers {
         let reports = Reports::new(log.unwrap_or_default());
         let until_end = reports.until_end();
         self.runtime.spawn(async move {
+            // The program of an outside worker may have the attempt already, so only its handler can tell of the end.
+            let cancel = if work.pace.is_some() { at_once.clone() } else { cancel };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
+            let client = client.lending(work.slot.clone());
             let span = if is_tracing {
                 // An attempt that loses its right meanwhile must not begin.
                 let Some(span) = cancel.run_until_cancelled(Box::pin(AttemptSpan::begin(&client, &run))).await else {
@@ -156,7 +174,7 @@ impl Handlers {
                 AttemptSpan::default()
             };
             let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports).in_trace(span.traceparent());
-            let work = span.around(attend(handler, &cx, run.grant.payload, run.grant.timeout, at_once));
+            let work = span.around(attend(work, &cx, run.grant.payload, run.grant.timeout, at_once));
             let end = match owner {
                 Some((session, attachments)) => attachments.run((session, cx.task()), cx.cancelled(), work).await,
                 None => Some(work.await),
@@ -196,26 +214,36 @@ impl Drop for Handlers {
 
 /// Runs the handler until it returns, or until shortly after it lost its right to run or exceeded its time limit.
 async fn attend(
-    handler: Arc<dyn RawHandler>,
+    Work { handler, slot, pace }: Work,
     cx: &TaskCx,
     payload: Bytes,
     limit: Duration,
     at_once: CancellationToken,
 ) -> End {
-    let work = AssertUnwindSafe(async { handler.run(cx, payload).await }).catch_unwind();
+    let work = AssertUnwindSafe(slot.scope(async { handler.run(cx, payload).await })).catch_unwind();
     let deadline = async {
         cx.cancelled().await;
         let hurry = async {
             at_once.cancelled().await;
             tokio::time::sleep(GRACE).await;
         };
+        let grace = async {
+            if let Some(pace) = &pace {
+                pace.is_told.cancelled().await;
+            }
+            tokio::time::sleep(cx.grace()).await;
+        };
         tokio::select! {
-            () = tokio::time::sleep(cx.grace()) => {}
+            () = grace => {}
             () = hurry => {}
         }
     };
     let late = async {
-        tokio::time::sleep(limit).await;
+        let ran = match &pace {
+            Some(pace) => *pace.began.wait().await,
+            None => Duration::ZERO,
+        };
+        tokio::time::sleep(limit.saturating_sub(ran)).await;
         // An attempt that was cancelled before is not late.
         let is_late = !cx.is_cancelled();
         if is_late {
@@ -293,7 +321,17 @@ fn lock(running: &Running) -> MutexGuard<'_, HashMap<Fence, Stop>> {
 
 impl actors::Executor for Handlers {
     fn start(&self, run: Run, done: actors::Done) {
-        Self::start(self, run, move |outcome| done.finish(outcome));
+        Self::start(self, run, Slot::new(done.lender()), move |outcome| done.finish(outcome));
+    }
+
+    fn relay(&self, worker: Address, run: Run, done: actors::Done) {
+        let Some(workers) = &self.http_workers else { return };
+        let (handler, pace) = workers.handler(&run.grant, Some(worker));
+        self.spawn(run, Work { handler, slot: Slot::default(), pace: Some(pace) }, move |outcome| done.finish(outcome));
+    }
+
+    fn hear(&self, worker: Address, news: News) {
+        self.http_workers.iter().for_each(|workers| workers.hear(worker, news.clone()));
     }
 
     fn abort(&self, fence: Fence, why: AbortCause) {
@@ -401,7 +439,7 @@ mod tests {
 
     fn start_run(handlers: &Handlers, run: Run) -> oneshot::Receiver<Outcome> {
         let (sender, receiver) = oneshot::channel();
-        handlers.start(run, move |outcome| drop(sender.send(outcome)));
+        handlers.start(run, Slot::default(), move |outcome| drop(sender.send(outcome)));
         receiver
     }
 

@@ -18,6 +18,7 @@ use protocol::worker::{AbortCause, Run};
 use protocol::{Attempt, Fence, SessionId};
 use sdk::client::Backend;
 use sdk::error::Error;
+use sdk::handler::slot::Slot;
 use tokio::sync::watch;
 
 use crate::tasks::executor::Handlers;
@@ -159,7 +160,7 @@ impl Executor for Recorded<Handlers> {
     fn start(&self, run: Run, done: Done) {
         let (index, attempt, recorder) = (self.index, run.grant.attempt, self.recorder.clone());
         recorder.lock().starts.push(Start { index, at: recorder.now(), run: run.clone() });
-        Handlers::start(&self.inner, run, move |outcome| {
+        Handlers::start(&self.inner, run, Slot::new(done.lender()), move |outcome| {
             let finish = Finish { index, at: recorder.now(), attempt, outcome: outcome.clone() };
             recorder.lock().finishes.push(finish);
             done.finish(outcome);

@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 78] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 81] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -75,8 +75,11 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 78] = [
     ("RequestBody::Read::LimitWait", Observer, LookedUp),
     ("RequestBody::Read::Unmet", Observer, LookedUp),
     ("RequestBody::Read::Stopping", Observer, LookedUp),
+    ("RequestBody::Read::Runners", Observer, LookedUp),
     ("RequestBody::Read::Skips", Observer, Refused),
     ("RequestBody::Read::Calendar", Observer, Allowed),
+    ("RequestBody::Read::OutsideWorkers", Observer, Allowed),
+    ("RequestBody::Read::OutsideAttempts", Observer, Allowed),
     ("RequestBody::Read::Kinds", Observer, Refused),
     ("RequestBody::Read::Pauses", Observer, Allowed),
     ("RequestBody::Read::Tasks", Observer, Refused),

@@ -36,6 +36,10 @@ impl Access {
             Answer::Rights(rights) => rights.retain(|line| self.covers(&line.right.name)),
             Answer::Sessions(sessions) => sessions.retain(|view| self.covers(&view.about.label)),
             Answer::Nodes(nodes) => nodes.iter_mut().for_each(|view| self.hide_in_offer(&mut view.offer)),
+            Answer::OutsideWorkers(page) => {
+                page.workers.iter_mut().for_each(|view| self.hide_in_offer(&mut view.worker.offer));
+                page.workers.retain(|view| !view.worker.offer.kinds.is_empty());
+            }
             Answer::Keys(page) => page.entries.retain(|(key, _)| self.covers_key(key)),
             Answer::Changes(found) => found.changes.retain(|change| self.covers_key(&change.key)),
             // These are about the objects that the request has named, and `judge` has decided about those names.
@@ -48,6 +52,7 @@ impl Access {
             | Answer::TreeChanged(_)
             | Answer::Path(_)
             | Answer::Tokens(_)
+            | Answer::Runners(_)
             | Answer::Refused(_)
             // These have only ids, numbers and nodes.
             | Answer::Ok
@@ -58,6 +63,7 @@ impl Access {
             | Answer::Calendar(_)
             | Answer::Skips(_)
             | Answer::Stopping(_)
+            | Answer::OutsideAttempts(_)
             | Answer::Purged { .. }
             | Answer::Written(_)
             | Answer::Claimed(_)

@@ -67,6 +67,7 @@ impl Master {
     }
 
     pub(super) fn on_assigned(&mut self, granted: LiveTask, effects: &mut Effects) {
+        let granted = self.with_worker(granted);
         let task = granted.id;
         self.unreserve(task);
         let Some(grant) = granted.assigned else { return };
@@ -121,7 +122,7 @@ impl Master {
         for (fence, attempt) in held {
             let is_granted = grants.binary_search(&(fence, attempt.task)).is_ok();
             if !is_granted && self.finishes.get(&(attempt.task, fence)).is_none() {
-                effects.send(node, ToWorker::Cancel { epoch: self.epoch, attempt, fence });
+                self.send(node, ToWorker::Cancel { epoch: self.epoch, attempt, fence }, effects);
             }
         }
     }
@@ -168,7 +169,7 @@ impl Master {
             },
         };
         self.live_tasks.set_dispatch(task, DispatchState::OnThisLink);
-        effects.send(grant.node, message);
+        self.send(grant.node, message, effects);
     }
 
     /// Records that a dispatch was not sent. If the link never reports that it has room again, the worker's next report
@@ -225,8 +226,9 @@ impl Master {
 
     /// Records the grant of a worker, and the time at which the attempt has run for too long.
     pub(super) fn hold(&mut self, task: TaskId, grant: &Assigned, timeout: Duration) {
-        self.workers.entry(grant.node).or_default().grants.insert(grant.fence, task);
-        if !timeout.is_zero() {
+        let worker = self.workers.entry(grant.node).or_default();
+        worker.grants.insert(grant.fence, task);
+        if !timeout.is_zero() && worker.route.is_none() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
         }
     }

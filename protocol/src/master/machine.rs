@@ -101,7 +101,7 @@ impl Master {
             openings: Decisions::default(),
             releases: Decisions::default(),
             finishes: Decisions::default(),
-            stopping: view.stopping.iter().map(|stopping| (stopping.fence, *stopping)).collect(),
+            stopping: BTreeMap::new(),
             stops: Decisions::default(),
             endings: Decisions::default(),
             releasing: Decisions::default(),
@@ -130,7 +130,9 @@ impl Master {
             }
             master.open(session);
         }
+        view.stopping.into_iter().for_each(|stopping| master.on_stopping(stopping, effects));
         for task in view.tasks {
+            let task = master.with_worker(task);
             if let Some(grant) = task.assigned {
                 master.hold(task.id, &grant, task.spec.timeout);
             }
@@ -198,7 +200,7 @@ impl Master {
         if now >= self.hold_until {
             let time = self.clock.time(now);
             for (ticket, kind, node, session) in placement::place_incoming(self.ground(time), incoming) {
-                self.faults.on_placed(&kind, node, time);
+                self.faults.on_placed(&kind, self.location(node), time);
                 self.tickets.insert(ticket, node);
                 self.workers.entry(node).or_default().expected += 1;
                 commands.push(Command::Master(MasterCommand::AssignSubmitted { ticket, session }));
@@ -315,7 +317,7 @@ impl Master {
                 if self.live_tasks.granted(task).is_some_and(|(_, grant, _)| grant.fence == fence) {
                     self.live_tasks.set_dispatch(task, DispatchState::Judged);
                     if let Some((node, outcome)) = &finish {
-                        self.learn(now, task, *node, outcome);
+                        self.learn(now, task, self.location(*node), outcome);
                     }
                 }
                 if let Some((node, _)) = finish {
@@ -337,6 +339,9 @@ impl Master {
             ClusterChange::NodeOpened(session) => self.on_node_opened(*session, effects),
             ClusterChange::NotOpened { node, why } => {
                 self.say(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
+                if self.openings.get(&node).is_some_and(|opening| opening.outside.is_some()) {
+                    self.openings.remove(&node);
+                }
             }
             ClusterChange::Renewed(renewed) => {
                 for (session, deadline) in renewed {
@@ -355,7 +360,6 @@ impl Master {
     }
 
     fn propose_noted(&mut self, now: Nanos, commands: &mut Vec<Command>) {
-        let ttl = self.profile.session;
         // Results come first, before commands in the same entry that end the grants of these attempts. If there may be
         // such commands, all results must be in this entry.
         let finish = |((task, fence), (_, outcome)): (_, &(NodeId, Outcome))| {
@@ -381,8 +385,14 @@ impl Master {
         commands
             .extend(self.releasing.take_fresh().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))));
         commands.extend(self.openings.take_fresh().map(|(node, opening)| {
-            let Opening { incarnation, offer, .. } = opening.clone();
-            Command::Master(MasterCommand::OpenNode { node, incarnation, offer, ttl })
+            let Opening { incarnation, offer, outside, .. } = opening.clone();
+            Command::Master(match outside.map(Box::new) {
+                None => MasterCommand::OpenNode { node, incarnation, offer, ttl: self.profile.session },
+                Some(outside) => {
+                    let ttl = outside.program.session_ttl(&self.profile);
+                    MasterCommand::OpenOutside { worker: node, moves: incarnation, offer, ttl, outside }
+                }
+            })
         }));
     }
 
@@ -441,7 +451,7 @@ impl Master {
         self.had_no_room = placements.len() == limit;
         for placement in placements {
             let attempts = self.live_tasks.item(placement.task).map_or(0, |item| item.task.attempts);
-            self.faults.on_placed(&placement.kind, placement.node, time);
+            self.faults.on_placed(&placement.kind, self.location(placement.node), time);
             let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
             self.live_tasks.reserve(placement.task, placement.node);
             self.workers.entry(placement.node).or_default().reserved.insert(placement.task, placement.kind);
@@ -475,9 +485,10 @@ impl Master {
             return;
         }
         self.here_at = now + self.profile.renewal;
+        self.forget_outside();
         for (&node, worker) in &self.workers {
             if worker.is_linked && worker.greeted.is_none() {
-                effects.send(node, ToWorker::Here { epoch: self.epoch });
+                self.send(node, ToWorker::Here { epoch: self.epoch }, effects);
             }
         }
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::{ClusterChange, Delivery, MasterView, Refused, Ticket, WaitingTasks};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
-use crate::worker::ToMaster;
+use crate::worker::{FromOutside, ToMaster};
 
 /// Inputs of the master.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -64,6 +64,15 @@ pub enum Input {
         /// The message.
         message: ToMaster,
     },
+    /// A message that a node sends for an outside worker.
+    Outside {
+        /// The authenticated node.
+        from: NodeId,
+        /// The incarnation of its process, from the envelope.
+        incarnation: Incarnation,
+        /// The message.
+        message: FromOutside,
+    },
     /// A link to a node came up.
     LinkUp {
         /// The peer.
@@ -80,7 +89,7 @@ pub enum Input {
     },
     /// A dispatch was not sent, because the link to the node had no room.
     Unsent {
-        /// The node of the worker.
+        /// The node of the worker, or the id of an outside worker.
         node: NodeId,
         /// The task.
         task: TaskId,

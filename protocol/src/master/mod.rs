@@ -24,6 +24,7 @@ mod live_tasks;
 mod machine;
 mod message;
 mod order;
+mod outside;
 mod placement;
 mod sessions;
 mod stops;
@@ -89,6 +90,7 @@ impl Mastership {
             Input::Writable { node } => {
                 if let Some(master) = &mut self.master {
                     master.on_writable(node, effects);
+                    master.outside_at(node).into_iter().for_each(|worker| master.on_writable(worker, effects));
                 }
             }
             Input::Message { from, incarnation, message } => {
@@ -96,6 +98,13 @@ impl Mastership {
                     && let Some(master) = &mut self.master
                 {
                     master.on_message(now, from, incarnation, message, effects);
+                }
+            }
+            Input::Outside { from, incarnation, message } => {
+                if self.is_linked(from, incarnation)
+                    && let Some(master) = &mut self.master
+                {
+                    master.on_outside(now, from, message, effects);
                 }
             }
             Input::Applied { epoch, time, waiting, changes } => {

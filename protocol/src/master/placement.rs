@@ -62,6 +62,8 @@ impl Ground<'_> {
 /// A worker that is present, with or without room.
 struct Candidate<'a> {
     node: NodeId,
+    /// The node at which its attempts run. Failures count against that node, also those of an outside worker.
+    location: NodeId,
     session: SessionId,
     offer: &'a Offer,
     load: usize,
@@ -229,7 +231,8 @@ fn isolate(ground: Ground<'_>, candidates: &mut [Candidate<'_>], limit: usize) -
 fn candidates<'a>(ground: Ground<'a>) -> Vec<Candidate<'a>> {
     let pauses = ground.live_tasks.pauses();
     let present = ground.workers.iter().filter(|(node, _)| !pauses.is_drained(**node)).filter_map(|(&node, worker)| {
-        let session = worker.present(ground.now)?;
+        let location = worker.route.map_or(node, |route| route.via);
+        let session = worker.present(ground.now).filter(|_| !pauses.is_drained(location))?;
         let mut room = Room::of(&session.offer);
         if room.is_shared() {
             let granted = worker.grants.values().filter_map(|&task| ground.live_tasks.item(task));
@@ -238,6 +241,7 @@ fn candidates<'a>(ground: Ground<'a>) -> Vec<Candidate<'a>> {
         }
         Some(Candidate {
             node,
+            location,
             session: session.session,
             offer: &session.offer,
             load: worker.load(),
@@ -276,7 +280,7 @@ impl Choice {
         }
         let mut probes = Vec::new();
         let ranked = fit.map(|place| {
-            let node = candidates[place].node;
+            let node = candidates[place].location;
             let fault = faults.and_then(|nodes| nodes.get(&node));
             let trust = fault.map_or(Trust::Full, |fault| fault.trust(ground.now));
             let is_avoided = wish.avoids.contains(&node);
@@ -319,7 +323,7 @@ impl Choice {
             let (left, right) = (&candidates[left], &candidates[right]);
             // Compares load/slots of both without a fraction.
             let share = (left.load * right.slots).cmp(&(right.load * left.slots));
-            let is_own = (left.node == own).cmp(&(right.node == own));
+            let is_own = (left.location == own).cmp(&(right.location == own));
             left_rank.cmp(&right_rank).then(share).then(is_own).then(left.node.cmp(&right.node))
         });
         best.map(|&(_, place)| place)

@@ -9,15 +9,18 @@
 use super::live_tasks::DispatchState;
 use super::machine::Master;
 use super::message::ToWorker;
-use super::worker_state::{Asked, Opening, Report};
+use super::worker_state::{Asked, Opening, Report, Route};
 use crate::effects::Effects;
+use crate::message::Body;
 use crate::state::bounds::check_offer;
 use crate::state::{Begun, Command, Failing, NodeSession, Offer};
 use crate::types::{ClusterTime, Fence, Nanos, NodeId, SessionId};
+use crate::worker::Address;
 
 impl Master {
     /// Handles a new link to a node, and announces the master to it.
     pub(super) fn on_link_up(&mut self, node: NodeId, effects: &mut Effects) {
+        self.unlink_outside(node);
         self.relink(node, true);
         effects.send(node, ToWorker::Here { epoch: self.epoch });
     }
@@ -27,6 +30,15 @@ impl Master {
     pub(super) fn on_link_down(&mut self, node: NodeId) {
         self.openings.remove(&node);
         self.relink(node, false);
+        self.unlink_outside(node);
+    }
+
+    /// Treats the outside workers at a node as unreachable, until that node speaks for them again.
+    fn unlink_outside(&mut self, node: NodeId) {
+        for worker in self.outside_at(node) {
+            self.openings.remove(&worker);
+            self.relink(worker, false);
+        }
     }
 
     /// Handles the hello of a worker. Its attempts are dispatched after the welcome. If its session has ended by its
@@ -42,7 +54,8 @@ impl Master {
         if known.is_some_and(|known| known > incarnation) {
             return;
         }
-        if known.is_some_and(|known| known < incarnation) {
+        let outside = self.workers.get(&node).and_then(|worker| worker.outside());
+        if outside.is_none() && known.is_some_and(|known| known < incarnation) {
             self.spare(now, node);
         }
         let worker = self.workers.entry(node).or_default();
@@ -58,7 +71,7 @@ impl Master {
             self.renew_at = Some(now);
         }
         if !is_known {
-            self.decide_opening(node, Opening { incarnation, offer, sent: Some(sent), at });
+            self.decide_opening(node, Opening { incarnation, offer, outside, sent: Some(sent), at });
         }
         self.reconcile(report, None, effects);
     }
@@ -76,7 +89,7 @@ impl Master {
         let at = self.clock.time(now);
         let worker = self.workers.entry(node).or_default();
         if worker.session_of(incarnation).is_none_or(|own| own.session != session) {
-            effects.send(node, ToWorker::Unknown { epoch: self.epoch });
+            self.send(node, ToWorker::Unknown { epoch: self.epoch }, effects);
             return;
         }
         worker.asked = Some(Asked { sent, at });
@@ -171,6 +184,9 @@ impl Master {
     pub(super) fn open(&mut self, session: NodeSession) {
         self.sessions.insert(session.session, session.node);
         let worker = self.workers.entry(session.node).or_default();
+        if worker.route.is_none_or(|route| route.moves < session.incarnation) {
+            worker.route = session.via.map(|via| Route { via, moves: session.incarnation });
+        }
         if let Some(old) = worker.session.replace(session)
             && worker.session.as_ref().is_some_and(|new| new.session != old.session)
         {
@@ -184,7 +200,15 @@ impl Master {
     /// hello.
     pub(super) fn say(&self, node: NodeId, message: ToWorker, effects: &mut Effects) {
         if self.workers.get(&node).is_some_and(|worker| worker.is_linked) {
-            effects.send(node, message);
+            self.send(node, message, effects);
+        }
+    }
+
+    /// Sends a message to the worker of a node, or to the node of an outside worker.
+    pub(super) fn send(&self, worker: NodeId, message: ToWorker, effects: &mut Effects) {
+        match self.workers.get(&worker).and_then(|known| known.route) {
+            Some(Route { via, moves }) => effects.send(via, Body::ToOutside(Address { worker, moves }, message)),
+            None => effects.send(worker, message),
         }
     }
 
@@ -199,7 +223,7 @@ impl Master {
         let failing = self.faults.failing();
         let mut changed = Vec::new();
         for (&node, worker) in &self.workers {
-            let Some(session) = &worker.session else { continue };
+            let Some(session) = worker.session.as_ref().filter(|_| worker.route.is_none()) else { continue };
             let (before, after) = (Failing::of(&session.offer), failing.get(&node));
             if before.as_ref().map(|before| before.since) == after.map(|(_, fault)| fault.since) {
                 continue;
@@ -223,7 +247,11 @@ impl Master {
             };
             if check_offer(&offer).is_ok() && self.openings.get(&node).is_none() {
                 let at = self.clock.time(now);
-                changed.push((node, Opening { incarnation: session.incarnation, offer, sent: None, at }, line));
+                changed.push((
+                    node,
+                    Opening { incarnation: session.incarnation, offer, outside: None, sent: None, at },
+                    line,
+                ));
             }
         }
         for (node, opening, line) in changed {
@@ -258,7 +286,7 @@ impl Master {
         }
     }
 
-    fn relink(&mut self, node: NodeId, is_linked: bool) {
+    pub(super) fn relink(&mut self, node: NodeId, is_linked: bool) {
         self.workers.entry(node).or_default().relink(is_linked);
         for (fence, task) in self.grants_of(node) {
             match self.live_tasks.granted(task) {

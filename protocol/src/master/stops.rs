@@ -13,7 +13,9 @@ use crate::types::{Fence, NodeId, TaskId};
 
 impl Master {
     /// Handles an attempt that has lost its grant and may still run.
-    pub(super) fn on_stopping(&mut self, stopping: StoppingAttempt, effects: &mut Effects) {
+    pub(super) fn on_stopping(&mut self, mut stopping: StoppingAttempt, effects: &mut Effects) {
+        // The state names only the node of an outside worker.
+        stopping.node = self.sessions.get(&stopping.session).copied().unwrap_or(stopping.node);
         self.stopping.insert(stopping.fence, stopping);
         self.ask_to_stop(&stopping, effects);
     }

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::state::{NodeSession, Offer};
+use crate::state::{NodeSession, Offer, Outside, Program};
 use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::Held;
 
@@ -17,6 +17,10 @@ use crate::worker::Held;
 pub(super) struct WorkerState {
     /// Its session, if it has one.
     pub(super) session: Option<NodeSession>,
+    /// The way to an outside worker. `None` for the worker of a node.
+    pub(super) route: Option<Route>,
+    /// The process of an outside worker, from its last `Hello`.
+    pub(super) program: Option<Program>,
     /// True if messages can reach it.
     pub(super) is_linked: bool,
     /// The incarnation that sent `Hello` on the present link, in this epoch.
@@ -41,6 +45,14 @@ pub(super) struct WorkerState {
     pub(super) proposed: Option<Asked>,
 }
 
+/// The node that speaks for an outside worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Route {
+    pub(super) via: NodeId,
+    /// The number of the worker's moves until it came there.
+    pub(super) moves: Incarnation,
+}
+
 /// A worker's request to renew its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Asked {
@@ -55,6 +67,8 @@ pub(super) struct Asked {
 pub(super) struct Opening {
     pub(super) incarnation: Incarnation,
     pub(super) offer: Offer,
+    /// `None` for the worker of a node.
+    pub(super) outside: Option<Outside>,
     /// The time at which the worker asked for it, by its clock; `None` if the master itself changes the offer.
     pub(super) sent: Option<Nanos>,
     /// The time at which the request arrived, by cluster time.
@@ -91,6 +105,11 @@ impl WorkerState {
             && self.is_welcome
             && !self.is_dead
             && self.greeted.and_then(|run| self.session_of(run)).is_some_and(|own| own.session == session)
+    }
+
+    /// Returns the node and the process of an outside worker.
+    pub(super) fn outside(&self) -> Option<Outside> {
+        Some(Outside { via: self.route?.via, program: self.program.clone()? })
     }
 
     /// Returns the number of attempts that it has or will have.

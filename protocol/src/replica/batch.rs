@@ -179,6 +179,7 @@ fn size_of(command: &Command) -> usize {
 fn size_of_decision(decision: &MasterCommand) -> usize {
     match decision {
         MasterCommand::OpenNode { offer, .. } => offer.size(),
+        MasterCommand::OpenOutside { offer, outside, .. } => offer.size() + 40 + outside.program.host.len(),
         MasterCommand::Finish { outcome, .. } => outcome.size(),
         MasterCommand::EndNode { begun, .. } => begun.size(),
         MasterCommand::EndReleased(_)

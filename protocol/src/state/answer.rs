@@ -14,8 +14,9 @@ use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
     Agenda, Calendar, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker,
-    KeyPage, KindView, LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, Roster, ScheduleView,
-    SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
+    KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, RightLine,
+    RightView, Roster, Runner, ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView,
+    Transacted, TreeResults, Value,
 };
 use crate::types::{ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 
@@ -147,6 +148,12 @@ pub enum Answer {
     Skips(Vec<Skips>),
     /// The stopping attempt of a task, if it has one.
     Stopping(Option<StoppingAttempt>),
+    /// The outside workers of a task, by the numbers of their attempts.
+    Runners(Vec<(u32, Runner)>),
+    /// Some outside workers.
+    OutsideWorkers(OutsidePage),
+    /// The attempts of an outside worker. `None` if it has no session.
+    OutsideAttempts(Option<OutsideAttempts>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

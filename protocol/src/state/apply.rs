@@ -7,16 +7,17 @@ use std::time::Duration;
 use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares, storable};
 use super::clients::Admission;
 use super::keys::WriteContext;
+use super::nodes::Run;
 use super::tasks::effects::Metadata;
 use super::tasks::schedules::{Schedules, Submitter};
 use super::{
-    About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, Offer, OpenSession, Operation,
-    Outcome, PauseOperation, Refused, ReleaseCause, RightOperation, RosterChange, ScheduleOperation, State, Step,
-    Submitted, Ticket, TreeChange,
+    About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, OpenSession, Operation, Outcome,
+    Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, State, Step, Submitted, Ticket,
+    TreeChange,
 };
 use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
-use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Revision, SessionId, TaskId};
+use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
 
 impl State {
@@ -226,8 +227,8 @@ impl State {
                 if let Some(kind) = operation.kind() {
                     self.tasks.pause_kind(kind, self.pauses.is_paused(kind));
                 }
-                if let PauseOperation::DrainWorker(node) | PauseOperation::ResumeWorker(node) = operation {
-                    self.review_offer(*node);
+                if operation.kind().is_none() {
+                    self.review_offers();
                 }
                 Ok(answer)
             }
@@ -237,8 +238,8 @@ impl State {
     /// Tells the tasks which of them the worker on a node can run, after its session or its drain has changed.
     fn review_offer(&mut self, node: NodeId) {
         let session = self.nodes.of_node(node).and_then(|(session, _)| self.nodes.sessions().get(session));
-        let offer = session.map(|session| &session.holder.offer);
-        self.tasks.set_offer(node, offer.filter(|offer| offer.slots > 0 && !self.pauses.is_drained(node)));
+        let run = session.map(|session| &session.holder).filter(|run| run.offer.slots > 0 && !self.is_drained(run));
+        self.tasks.set_offer(node, run.map(|run| &run.offer));
     }
 
     /// Does the same for all nodes with a session.
@@ -345,24 +346,18 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let (task, result) = match command {
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
-                let result = self.open_node((*node, *incarnation), offer, *ttl, changes);
-                if let Err(why) = &result {
-                    changes.push(ClusterChange::NotOpened { node: *node, why: why.clone() });
-                }
-                return result;
+                let run = Run { node: *node, incarnation: *incarnation, offer: offer.clone(), outside: None };
+                return self.open_node(run, *ttl, changes).inspect_err(|why| not_opened(*node, why, changes));
+            }
+            MasterCommand::OpenOutside { worker, moves, offer, ttl, outside } => {
+                let (offer, outside) = (offer.clone(), Some((**outside).clone()));
+                let run = Run { node: *worker, incarnation: *moves, offer, outside };
+                return self.open_outside(run, *ttl, changes).inspect_err(|why| not_opened(*worker, why, changes));
             }
             MasterCommand::EndNode { session, begun } => (None, self.say_goodbye(*session, begun, changes)),
             MasterCommand::EndReleased(host) => return self.end_released(*host, changes),
             MasterCommand::Assign { attempt, session } => {
-                let result = match self.nodes.sessions().get(*session) {
-                    Some(run) => {
-                        let (tasks, node) = (&mut self.tasks, run.holder.node);
-                        let allowed = self.pauses.check_grant(attempt.task, node, tasks);
-                        allowed.and_then(|()| tasks.assign(*attempt, *session, node, step))
-                    }
-                    None => Err(Refused::SessionExpired),
-                };
-                (Some(attempt.task), result.map(|()| Answer::Ok))
+                (Some(attempt.task), self.assign(*attempt, *session, changes))
             }
             MasterCommand::AssignSubmitted { ticket, session } => {
                 return self.assign_submitted(*ticket, *session, changes);
@@ -397,42 +392,48 @@ impl State {
         session: SessionId,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         // With a once key, the submission may have found an older task, for which the master has not chosen this worker.
         let task = match self.clients.answer(ticket.client, ticket.seq) {
             Some(Answer::Submitted(tasks)) => tasks.get(ticket.place as usize).filter(|submitted| submitted.fresh),
             _ => None,
         };
-        let result = match (task, self.nodes.sessions().get(session)) {
-            (Some(&Submitted { task, .. }), Some(run)) => {
-                let (tasks, node) = (&mut self.tasks, run.holder.node);
-                let allowed = self.pauses.check_grant(task, node, tasks);
-                allowed.and_then(|()| tasks.assign(Attempt { task, number: 1 }, session, node, step))
-            }
-            (None, _) => Err(Refused::NotFound),
-            (_, None) => Err(Refused::SessionExpired),
+        let result = match task {
+            Some(&Submitted { task, .. }) => self.assign(Attempt { task, number: 1 }, session, changes),
+            None => Err(Refused::NotFound),
         };
         changes.push(ClusterChange::Redeemed { ticket });
-        result.map(|()| Answer::Ok)
+        result
     }
 
-    fn open_node(
+    fn assign(
         &mut self,
-        run @ (node, incarnation): (NodeId, Incarnation),
-        offer: &Offer,
-        ttl: Duration,
+        attempt: Attempt,
+        session: SessionId,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        self.nodes.check(node, offer, ttl)?;
-        self.check_build(offer)?;
+        let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
+        self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.tasks.assign(attempt, session, run.location(), step)?;
+        if run.outside.is_some() {
+            self.tasks
+                .set_runner(attempt, Runner { worker: run.node, name: run.offer.label.clone(), via: run.location() });
+        }
+        Ok(Answer::Ok)
+    }
+
+    fn open_node(&mut self, run: Run, ttl: Duration, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        let Run { node, incarnation, .. } = run;
+        self.nodes.check(&run, ttl)?;
+        self.check_build(&run.offer)?;
         // The link to a removed worker may still be open for a moment.
         if self.joins.is_removed(node) {
             return Err(Refused::Invalid("an operator has removed this worker".into()));
         }
         let session = match self.nodes.of_node(node) {
             Some((_, newer)) if newer > incarnation => return Err(Refused::SessionExpired),
-            Some((session, same)) if same == incarnation || is_on(Bug::RunsShareSessions) => {
-                self.nodes.update(session, self.time, offer, ttl);
+            Some((session, known)) if known == incarnation || is_on(Bug::RunsShareSessions) => {
+                self.nodes.update(session, self.time, Run { incarnation: known, ..run }, ttl);
                 session
             }
             older => {
@@ -441,13 +442,23 @@ impl State {
                 }
                 self.end_hosted(Host { node, incarnation }, changes);
                 self.revision = self.revision.next();
-                self.nodes.open(self.revision, self.time, run, offer, ttl)
+                self.nodes.open(self.revision, self.time, run, ttl)
             }
         };
+        Ok(self.announce_session(node, session, changes))
+    }
+
+    /// Tells the tasks and the master of a session that was opened or changed.
+    pub(super) fn announce_session(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Answer {
         self.review_offer(node);
-        let opened = self.nodes.sessions().get(session).expect("it was opened above").for_master(session);
+        let opened = self.nodes.sessions().get(session).expect("it was just opened").for_master(session);
         changes.push(ClusterChange::NodeOpened(Box::new(opened)));
-        Ok(Answer::Registered(session))
+        Answer::Registered(session)
     }
 
     fn say_goodbye(
@@ -469,8 +480,11 @@ impl State {
         cause: impl Fn(Fence) -> ReleaseCause,
         changes: &mut Vec<ClusterChange>,
     ) {
-        let Some(node) = self.nodes.close(session) else { return };
-        changes.push(ClusterChange::NodeEnded { session, node });
+        let Some(Run { node, outside, .. }) = self.nodes.close(session) else { return };
+        changes.push(ClusterChange::NodeEnded { session, node, via: outside.as_ref().map(|outside| outside.via) });
+        if outside.is_some() {
+            self.pauses.forget_worker(node);
+        }
         self.review_offer(node);
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.end_session(session, cause, step);
@@ -501,6 +515,10 @@ impl State {
             .flatten()
             .min()
     }
+}
+
+fn not_opened(node: NodeId, why: &Refused, changes: &mut Vec<ClusterChange>) {
+    changes.push(ClusterChange::NotOpened { node, why: why.clone() });
 }
 
 /// The number of tasks that wait for permits and are handled by any command, beside those that it has caused.

@@ -37,6 +37,10 @@ pub const MAX_JOIN_TOKENS: usize = 1_024;
 pub const MAX_WORKERS: usize = 4_096;
 /// The greatest total size of what all nodes offer, in bytes. The list of all nodes must fit into one message.
 pub const MAX_OFFERED: usize = 1024 * 1024;
+/// The greatest number of outside workers.
+pub const MAX_OUTSIDE: usize = 4_096;
+/// The greatest total size of what all outside workers offer, in bytes.
+pub const MAX_OFFERED_OUTSIDE: usize = 32 * 1024 * 1024;
 /// The greatest number of labels that a node can have or a task can require.
 pub const MAX_LABELS: usize = 64;
 /// The greatest number of task kinds that a node can have handlers for.
@@ -474,6 +478,9 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Task(_)
         | Query::Calendar
         | Query::Unmet(_)
+        | Query::Runners(_)
+        | Query::OutsideWorkers { .. }
+        | Query::OutsideAttempts(_)
         | Query::Stopping(_)
         | Query::Await(_)
         | Query::Tasks { .. }

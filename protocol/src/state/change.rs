@@ -54,7 +54,7 @@ pub struct Assigned {
     pub number: u32,
     /// The fence of the grant.
     pub fence: Fence,
-    /// The worker.
+    /// The node of the worker. The master puts the id of an outside worker here.
     pub node: NodeId,
     /// The worker's session.
     pub session: SessionId,
@@ -62,7 +62,7 @@ pub struct Assigned {
     pub since: ClusterTime,
 }
 
-/// A node's live session.
+/// The live session of a node or of an outside worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NodeSession {
     /// The node.
@@ -77,6 +77,8 @@ pub struct NodeSession {
     pub ttl: Duration,
     /// The time at which the session expires unless it is renewed.
     pub deadline: ClusterTime,
+    /// The node through which an outside worker works. `None` for a node.
+    pub via: Option<NodeId>,
 }
 
 /// One change of the state. The master, or a client that watches, must know it.
@@ -142,8 +144,10 @@ pub enum ClusterChange {
     NodeEnded {
         /// The session.
         session: SessionId,
-        /// The node.
+        /// The node or the outside worker.
         node: NodeId,
+        /// The node through which an outside worker has worked.
+        via: Option<NodeId>,
     },
     /// A client's session ended, and everything that it owned with it. This is for watching clients, not for the master.
     ClientEnded {

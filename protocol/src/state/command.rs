@@ -17,7 +17,7 @@ use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
     AttemptReport, CounterOperation, Delete, DueDates, Host, Join, LimitOperation, NewJoinToken, OpenSession, Outcome,
-    PauseOperation, Purge, Put, ReleaseCause, RightOperation, ScheduleOperation, TaskPlan, TaskSpec, Ticket,
+    Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation, ScheduleOperation, TaskPlan, TaskSpec, Ticket,
     TokenOperation, Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
@@ -295,6 +295,20 @@ pub enum MasterCommand {
         task: TaskId,
         /// The fence of the attempt.
         fence: Fence,
+    },
+    /// Opens the session of an outside worker, or changes and renews it. Changes nothing if the worker has moved again,
+    /// or if it has moved and its session has ended. Since [`Version::V4`].
+    OpenOutside {
+        /// The worker.
+        worker: NodeId,
+        /// The number of its moves to another node.
+        moves: Incarnation,
+        /// Its name, slots, task kinds and labels.
+        offer: Offer,
+        /// Time to live of the session without a renewal.
+        ttl: Duration,
+        /// Its node and its process.
+        outside: Box<Outside>,
     },
 }
 

@@ -127,6 +127,10 @@ pub(super) enum Tag {
     Unmet,
     /// The choice of the admissions that let an old task move up. This is not content.
     Aging,
+    /// The node and the process of an outside worker.
+    Outside,
+    /// The outside worker of an attempt.
+    Runner,
 }
 
 /// Returns the hash of the canonical encoding of a value.

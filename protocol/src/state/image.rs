@@ -6,8 +6,8 @@
 //! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, and the
 //!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
-//! 4. node sessions, tasks, stopping attempts, the date, the plans, undo records and unmet needs of tasks, limits, the
-//!    tasks that name limits, the date of the tree, and keys;
+//! 4. sessions of nodes and outside workers, tasks, stopping attempts, the date, the plans, undo records, unmet needs
+//!    and runners of tasks, limits, the tasks that name limits, the date of the tree, and keys;
 //! 5. rights, each with its items and claims;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
@@ -32,10 +32,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::bounds::{MAX_KIND, MAX_NODES, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_offer, check_size};
+use super::bounds::{MAX_KIND, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_size};
 use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
+use super::nodes::Run;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::schedules::{ScheduleRecord, Tally};
 use super::tasks::{Conditions, LimitedTask, PackedTask, Record, Seat, Totals, Undoing, Unmet, Window};
@@ -44,9 +45,10 @@ use super::tree::Password;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Roster, StoppingAttempt, TaskSpec, TokenHash, Value,
+    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Outside, Roster, Runner, StoppingAttempt, TaskSpec,
+    TokenHash, Value,
 };
-use crate::types::{ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
+use crate::types::{Attempt, ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
 use crate::wire::{self, WireError};
 
@@ -218,6 +220,18 @@ pub(super) enum Item {
     SeatedTask(TaskId, LimitedTask, Seat),
     /// The tasks that a dead task still waited for. The tasks come before.
     Unmet(TaskId, Unmet),
+    /// The session of an outside worker.
+    Outside {
+        id: SessionId,
+        ttl: Duration,
+        deadline: ClusterTime,
+        worker: NodeId,
+        moves: Incarnation,
+        offer: Offer,
+        outside: Outside,
+    },
+    /// The outside worker of an attempt. The tasks come before.
+    Runner(Attempt, Runner),
 }
 
 /// A record on its way into an image.
@@ -323,10 +337,13 @@ impl Restore {
                 state.clients.restore_reply(client, seq, answer) && state.clients.bytes() <= 2 * MAX_REPLY_BYTES
             }
             Item::Node { id, ttl, deadline, node, incarnation, offer } => {
-                check_offer(&offer).is_ok()
-                    && state.nodes.restore(id, ttl, deadline, (node, incarnation), &offer)
-                    && state.nodes.sessions().len() <= MAX_NODES
+                state.nodes.restore(id, ttl, deadline, Run { node, incarnation, offer, outside: None })
             }
+            Item::Outside { id, ttl, deadline, worker, moves, offer, outside } => {
+                let run = Run { node: worker, incarnation: moves, offer, outside: Some(outside) };
+                state.nodes.restore(id, ttl, deadline, run)
+            }
+            Item::Runner(attempt, runner) => state.tasks.restore_runner(attempt, runner),
             Item::Payload(payload) => {
                 self.payload = Some(payload);
                 true

@@ -29,6 +29,7 @@ mod image;
 mod joins;
 mod keys;
 mod nodes;
+mod outside;
 mod owners;
 mod query;
 mod rights;
@@ -55,6 +56,7 @@ pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use image::{ImageError, Restore};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
+pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
 pub use owners::{About, Host, OpenSession, SessionView};
 pub use query::Query;
 pub use rights::{
@@ -95,9 +97,9 @@ pub use self::tasks::encodings;
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
     AttemptReport, Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView,
-    LimitWait, Need, Outcome, Place, PlanView, Purge, Rate, ReleaseCause, ReturnedTasks, Setbacks, StoppingAttempt,
-    Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView, Ticket,
-    WaitingTasks, When, replay_key, replayed_task,
+    LimitWait, Need, Outcome, Place, PlanView, Purge, Rate, ReleaseCause, ReturnedTasks, Runner, Setbacks,
+    StoppingAttempt, Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView,
+    Ticket, WaitingTasks, When, replay_key, replayed_task,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
@@ -181,9 +183,10 @@ impl State {
             Query::Freeze { .. } | Query::FrozenChunk { .. } => {
                 Answer::Refused(Refused::Invalid("only a replica freezes its state".into()))
             }
-            Query::Nodes | Query::AwaitNodes { .. } => Answer::Nodes(
-                self.nodes.sessions().iter().map(|(id, session)| session.view(id, self.tasks.held_by(id))).collect(),
-            ),
+            Query::Nodes | Query::AwaitNodes { .. } => Answer::Nodes(self.node_views()),
+            Query::OutsideWorkers { after, limit } => Answer::OutsideWorkers(self.outside_page(*after, *limit)),
+            Query::OutsideAttempts(worker) => Answer::OutsideAttempts(self.outside_attempts(*worker)),
+            Query::Runners(task) => Answer::Runners(self.tasks.runners_of(*task)),
             Query::Sessions { after, limit } => {
                 let owned = |session| (self.keys.owned_by(session), self.rights.owned_by(session));
                 Answer::Sessions(self.clients.page(*after, *limit, self.time, owned))

@@ -1,20 +1,21 @@
-//! Node sessions: the node processes that can hold attempts.
+//! Node sessions: the node processes and the outside workers that can hold attempts.
 //!
 //! # Invariants
 //!
 //! * A node has at most one session, which belongs to its newest known process.
 //! * A newer process over the same data folder is proof that the older one is dead (F12). An older process never gets a session again.
 
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
 
-use super::bounds::{MAX_NODES, MAX_OFFERED, check_offer, check_ttl};
+use super::bounds::{MAX_NODES, MAX_OFFERED, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, check_offer, check_ttl};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
-use crate::state::{NodeSession, NodeView, Offer, Refused};
+use crate::state::{NodeSession, NodeView, Offer, Outside, Refused};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
 
 /// The live node sessions.
@@ -22,12 +23,19 @@ use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
 pub(super) struct Nodes {
     sessions: Sessions<Run>,
     by_node: OrdMap<NodeId, SessionId>,
-    /// The total size of all offers, in bytes.
-    offered: usize,
+    of_nodes: Totals,
+    of_outside: Totals,
     digest: Sum,
 }
 
-/// One process of a node, as it described itself.
+/// The number of some sessions, and the total size of their offers in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Totals {
+    count: usize,
+    offered: usize,
+}
+
+/// One process of a node or an outside worker, as it described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     /// The node.
@@ -36,62 +44,61 @@ pub(super) struct Run {
     pub(super) incarnation: Incarnation,
     /// The slots, task kinds and labels that the node offers.
     pub(super) offer: Offer,
-    digest: u64,
+    /// `None` for a node.
+    pub(super) outside: Option<Outside>,
 }
 
 impl Nodes {
-    /// Refuses an offer or time to live that is invalid, or for which there is no room.
-    pub(super) fn check(&self, node: NodeId, offer: &Offer, ttl: Duration) -> Result<(), Refused> {
-        check_offer(offer)?;
+    /// Refuses a process or time to live that is invalid, or for which there is no room.
+    pub(super) fn check(&self, run: &Run, ttl: Duration) -> Result<(), Refused> {
+        check_offer(&run.offer)?;
         check_ttl(ttl)?;
-        if self.sessions.len() >= MAX_NODES && !self.by_node.contains_key(&node) {
-            return Err(Refused::Quota(format!("the cluster is full: it has {MAX_NODES} nodes")));
+        let known = self.by_node.get(&run.node).and_then(|id| self.sessions.get(*id)).map(|known| &known.holder);
+        if known.is_some_and(|known| known.outside.is_some() != run.outside.is_some()) {
+            return Err(Refused::Invalid(format!("the id {} is in use", run.node)));
         }
-        let known = self.by_node.get(&node).and_then(|id| self.sessions.get(*id));
-        let others = self.offered - known.map_or(0, |known| known.holder.offer.size());
-        if others + offer.size() > MAX_OFFERED {
-            let words = "kinds and labels of all nodes may take";
-            return Err(Refused::Quota(format!("the cluster is full: {words} {} KiB together", MAX_OFFERED >> 10)));
+        let (totals, most, most_offered, what) = match &run.outside {
+            None => (self.of_nodes, MAX_NODES, MAX_OFFERED, "nodes"),
+            Some(outside) => {
+                outside.program.check()?;
+                (self.of_outside, MAX_OUTSIDE, MAX_OFFERED_OUTSIDE, "outside workers")
+            }
+        };
+        if totals.count >= most && known.is_none() {
+            return Err(Refused::Quota(format!("the cluster is full: it has {most} {what}")));
+        }
+        if totals.offered - known.map_or(0, |known| known.offer.size()) + run.offer.size() > most_offered {
+            let words = format!("kinds and labels of all {what} may take");
+            return Err(Refused::Quota(format!("the cluster is full: {words} {} KiB together", most_offered >> 10)));
         }
         Ok(())
     }
 
-    /// Opens a session for a node that has none. The revision becomes the session's id.
-    pub(super) fn open(
-        &mut self,
-        revision: Revision,
-        now: ClusterTime,
-        (node, incarnation): (NodeId, Incarnation),
-        offer: &Offer,
-        ttl: Duration,
-    ) -> SessionId {
-        let id = SessionId::from(revision);
-        let run = Run::new(id, node, incarnation, offer);
-        self.digest.add(run.digest);
-        self.offered += offer.size();
+    /// Opens a session for a process that has none. The revision becomes the session's id.
+    pub(super) fn open(&mut self, revision: Revision, now: ClusterTime, run: Run, ttl: Duration) -> SessionId {
+        let (id, node) = (SessionId::from(revision), run.node);
+        self.count(id, &run);
         self.sessions.open(id, ttl, now, run);
         let earlier = self.by_node.insert(node, id);
         assert!(earlier.is_none(), "node {node} has two sessions");
         id
     }
 
-    /// Replaces the offer of a process that has a session already, and renews the session.
-    pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, offer: &Offer, ttl: Duration) {
+    /// Replaces the description of a process that has a session already, and renews the session.
+    pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, run: Run, ttl: Duration) {
         self.sessions.revive(id, ttl, now);
-        let Some(run) = self.sessions.holder_mut(id) else { return };
-        self.digest.remove(run.digest);
-        self.offered = self.offered - run.offer.size() + offer.size();
-        *run = Run::new(id, run.node, run.incarnation, offer);
-        self.digest.add(run.digest);
+        self.count(id, &run);
+        let known = self.sessions.holder_mut(id).expect("the caller has found it");
+        let old = std::mem::replace(known, run);
+        self.uncount(id, &old);
     }
 
-    /// Ends a session and returns its node.
-    pub(super) fn close(&mut self, id: SessionId) -> Option<NodeId> {
+    /// Ends a session and returns its process.
+    pub(super) fn close(&mut self, id: SessionId) -> Option<Run> {
         let run = self.sessions.close(id)?.holder;
         self.by_node.remove(&run.node);
-        self.digest.remove(run.digest);
-        self.offered -= run.offer.size();
-        Some(run.node)
+        self.uncount(id, &run);
+        Some(run)
     }
 
     /// See [`Sessions::renew`].
@@ -105,28 +112,32 @@ impl Nodes {
         self.sessions.get(id).map(|session| (id, session.holder.incarnation))
     }
 
-    /// Adds a session from a snapshot image. Returns false if it contradicts the sessions that exist.
-    pub(super) fn restore(
-        &mut self,
-        id: SessionId,
-        ttl: Duration,
-        deadline: ClusterTime,
-        (node, incarnation): (NodeId, Incarnation),
-        offer: &Offer,
-    ) -> bool {
-        let run = Run::new(id, node, incarnation, offer);
-        self.digest.add(run.digest);
-        self.offered += offer.size();
-        let is_first = self.by_node.insert(node, id).is_none();
-        self.sessions.restore(id, Session { ttl, deadline, holder: run }) && is_first
+    /// Returns the sessions of the processes with greater ids than this, in the order of these ids.
+    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = (SessionId, &Session<Run>)> {
+        let ids = self.by_node.range((Bound::Excluded(node), Bound::Unbounded));
+        ids.filter_map(|(_, &id)| Some((id, self.sessions.get(id)?)))
+    }
+
+    /// Adds a session from a snapshot image. Returns false if it is invalid, or contradicts the sessions that exist.
+    pub(super) fn restore(&mut self, id: SessionId, ttl: Duration, deadline: ClusterTime, run: Run) -> bool {
+        let is_sound = check_offer(&run.offer).is_ok() && run.outside.iter().all(|it| it.program.check().is_ok());
+        self.count(id, &run);
+        let is_first = self.by_node.insert(run.node, id).is_none();
+        let has_room = self.of_nodes.count <= MAX_NODES
+            && self.of_outside.count <= MAX_OUTSIDE
+            && self.of_outside.offered <= MAX_OFFERED_OUTSIDE;
+        self.sessions.restore(id, Session { ttl, deadline, holder: run }) && is_sound && is_first && has_room
     }
 
     /// Returns all sessions as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.sessions.into_iter().map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
-            let Run { node, incarnation, offer, .. } = holder;
-            Item::Node { id, ttl, deadline, node, incarnation, offer }
+            let Run { node, incarnation, offer, outside } = holder;
+            match outside {
+                None => Item::Node { id, ttl, deadline, node, incarnation, offer },
+                Some(outside) => Item::Outside { id, ttl, deadline, worker: node, moves: incarnation, offer, outside },
+            }
         })
     }
 
@@ -139,21 +150,47 @@ impl Nodes {
     pub(super) fn digest(&self) -> u64 {
         self.digest.value().wrapping_add(self.sessions.digest().value())
     }
+
+    fn count(&mut self, id: SessionId, run: &Run) {
+        self.digest.add(run.digest(id));
+        let totals = self.totals_of(run);
+        (totals.count, totals.offered) = (totals.count + 1, totals.offered + run.offer.size());
+    }
+
+    fn uncount(&mut self, id: SessionId, run: &Run) {
+        self.digest.remove(run.digest(id));
+        let totals = self.totals_of(run);
+        (totals.count, totals.offered) = (totals.count - 1, totals.offered - run.offer.size());
+    }
+
+    fn totals_of(&mut self, run: &Run) -> &mut Totals {
+        if run.outside.is_some() { &mut self.of_outside } else { &mut self.of_nodes }
+    }
 }
 
 impl Run {
-    fn new(id: SessionId, node: NodeId, incarnation: Incarnation, offer: &Offer) -> Self {
-        let digest = digest(id, node, incarnation, offer);
-        Self { node, incarnation, offer: offer.clone(), digest }
+    /// Returns the node at which its attempts run.
+    pub(super) fn location(&self) -> NodeId {
+        self.outside.as_ref().map_or(self.node, |outside| outside.via)
+    }
+
+    fn digest(&self, id: SessionId) -> u64 {
+        let outside = self.outside.as_ref().map_or(0, |outside| fingerprint(Tag::Outside, &(id, outside)));
+        digest(id, self.node, self.incarnation, &self.offer).wrapping_add(outside)
     }
 }
 
 impl Offer {
     /// Returns the approximate size of the offer in a message or in the log, in bytes.
     pub(crate) fn size(&self) -> usize {
-        let kinds = self.kinds.iter().map(|kind| kind.len() + WORD_BYTES);
+        let kinds = self.kinds.iter().map(|kind| Self::size_of(kind));
         let labels = self.labels.iter().map(|(name, value)| name.len() + value.len() + 2 * WORD_BYTES);
         self.label.len() + kinds.chain(labels).sum::<usize>()
+    }
+
+    /// Returns the part of that size that one kind takes.
+    pub(super) fn size_of(kind: &str) -> usize {
+        kind.len() + WORD_BYTES
     }
 }
 
@@ -170,8 +207,9 @@ impl NodeView {
 impl Session<Run> {
     /// Returns the session as the master sees it.
     pub(super) fn for_master(&self, id: SessionId) -> NodeSession {
-        let Run { node, incarnation, ref offer, .. } = self.holder;
-        NodeSession { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, deadline: self.deadline }
+        let Run { node, incarnation, offer, outside } = self.holder.clone();
+        let via = outside.map(|outside| outside.via);
+        NodeSession { node, incarnation, session: id, offer, ttl: self.ttl, deadline: self.deadline, via }
     }
 
     /// Returns the session as users see it.
@@ -193,17 +231,10 @@ impl Nodes {
     /// Computes hashes, sizes and indexes again from the sessions, and compares them.
     pub(super) fn assert_coherent(&self) {
         self.sessions.assert_coherent();
-        let mut digest = Sum::default();
-        let mut by_node = OrdMap::new();
-        let mut offered = 0;
-        for (id, session) in self.sessions.iter() {
-            let run = &session.holder;
-            digest.add(Run::new(id, run.node, run.incarnation, &run.offer).digest);
-            by_node.insert(run.node, id);
-            offered += run.offer.size();
+        let mut fresh = Self::default();
+        for (id, Session { ttl, deadline, holder }) in self.sessions.iter() {
+            assert!(fresh.restore(id, *ttl, *deadline, holder.clone()));
         }
-        assert_eq!(offered, self.offered, "what is offered was counted wrongly");
-        assert_eq!(digest, self.digest, "the digest of the nodes drifted");
-        assert_eq!(by_node, self.by_node, "the index of nodes drifted");
+        assert_eq!(&fresh, self, "the hash, the totals or the index of the nodes drifted");
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, NodeView, Refused};
 use crate::events::EventsAfter;
 use crate::state::{FrozenId, List, ReadPath, RightId, TaskFilter, TaskRange, TokenHash, Watch};
-use crate::types::{ClaimId, Fence, Revision, SessionId, TaskId};
+use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
 #[cfg(doc)]
 use crate::version::Version;
 
@@ -204,6 +204,17 @@ pub enum Query {
     /// The attempt of a task that has lost its grant and may still run. Answered with [`Answer::Stopping`]. Since
     /// [`Version::V4`].
     Stopping(TaskId),
+    /// The outside workers that have got attempts of a task. Answered with [`Answer::Runners`]. Since [`Version::V4`].
+    Runners(TaskId),
+    /// Outside workers. Answered with [`Answer::OutsideWorkers`]. Since [`Version::V4`].
+    OutsideWorkers {
+        /// Only workers with greater ids than this.
+        after: NodeId,
+        /// The greatest number of workers in the answer.
+        limit: u32,
+    },
+    /// The attempts of an outside worker. Answered with [`Answer::OutsideAttempts`]. Since [`Version::V4`].
+    OutsideAttempts(NodeId),
 }
 
 impl Query {

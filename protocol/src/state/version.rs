@@ -2,7 +2,6 @@
 
 use super::State;
 use super::digest::{Tag, fingerprint};
-use super::nodes::Run;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Offer, Refused};
 use crate::types::{Incarnation, NodeId};
@@ -18,9 +17,9 @@ impl State {
     /// Returns the number of nodes with a session that speak this version, and the number of all nodes with a session.
     #[must_use]
     pub fn speakers(&self, version: Version) -> (usize, usize) {
-        let sessions = self.nodes.sessions();
-        let speaks = |run: &Run| Build::of(&run.offer).speaks >= version;
-        (sessions.iter().filter(|(_, session)| speaks(&session.holder)).count(), sessions.len())
+        let nodes =
+            || self.nodes.sessions().iter().map(|(_, session)| &session.holder).filter(|run| run.outside.is_none());
+        (nodes().filter(|run| Build::of(&run.offer).speaks >= version).count(), nodes().count())
     }
 
     /// Returns true if this node has a session and speaks this version.

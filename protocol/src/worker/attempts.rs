@@ -6,7 +6,7 @@
 //! * At most [`GONE_MAX`] gone attempts are remembered, those with the highest fences. An attempt with a lower fence
 //!   may have started here; nothing else is known of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::message::Held;
 use crate::state::{Begun, Outcome};
@@ -16,6 +16,8 @@ use crate::types::{Attempt, Fence, Nanos};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Attempts {
     running: BTreeMap<Fence, Running>,
+    /// Those of them that wait for other tasks.
+    waiting: BTreeSet<Fence>,
     ended: BTreeMap<Fence, Ended>,
     gone: BTreeMap<Fence, Gone>,
     /// Handlers that were told to stop and have not returned.
@@ -75,14 +77,14 @@ impl Attempts {
 
     /// Records the result of an attempt. The attempt may have ended without running.
     pub(super) fn end(&mut self, fence: Fence, ended: Ended) {
-        self.running.remove(&fence);
+        self.take(fence);
         self.gone.remove(&fence);
         self.ended.insert(fence, ended);
     }
 
     /// Records that a handler is told to stop. A result that it had ready before may still be reported.
     pub(super) fn stop(&mut self, fence: Fence) -> Option<Running> {
-        let running = self.running.remove(&fence)?;
+        let running = self.take(fence)?;
         self.bury(fence, Gone { attempt: running.attempt, end: End::Stopped });
         self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
@@ -90,10 +92,36 @@ impl Attempts {
 
     /// Records that an attempt will not start, although it is granted and its handler waits.
     pub(super) fn call_off(&mut self, fence: Fence) -> Option<Running> {
-        let running = self.running.remove(&fence)?;
+        let running = self.take(fence)?;
         self.decline(fence, running.attempt);
         self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
+    }
+
+    /// Sets the time at which a running attempt must stop.
+    pub(super) fn limit(&mut self, fence: Fence, deadline: Nanos) {
+        if let Some(running) = self.running.get_mut(&fence).filter(|running| !running.is_late) {
+            running.deadline = deadline;
+        }
+    }
+
+    /// Records whether a running attempt waits for another task.
+    pub(super) fn set_waiting(&mut self, fence: Fence, is_waiting: bool) {
+        if is_waiting && self.running.contains_key(&fence) {
+            self.waiting.insert(fence);
+        } else {
+            self.waiting.remove(&fence);
+        }
+    }
+
+    /// Returns the number of running attempts that wait for other tasks.
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Records that all attempts up to this fence may have started, although nothing else is known of them.
+    pub(super) fn forget_through(&mut self, fence: Fence) {
+        self.forgotten = self.forgotten.max(fence);
     }
 
     /// Records that a running attempt has exceeded its time limit. It stays held until its handler has returned.
@@ -175,6 +203,11 @@ impl Attempts {
         let stopped = self.gone.iter().filter(|(_, gone)| gone.end == End::Stopped).map(|(fence, _)| fence);
         let fences = self.running.keys().chain(self.ended.keys()).chain(stopped).copied().collect();
         Begun { through: self.forgotten, fences }
+    }
+
+    fn take(&mut self, fence: Fence) -> Option<Running> {
+        self.waiting.remove(&fence);
+        self.running.remove(&fence)
     }
 
     fn bury(&mut self, fence: Fence, gone: Gone) {

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use super::attempts::{Attempts, Ended, Running, Stopping};
 use super::message::{AbortCause, Config, Input, Run, ToMaster};
+use super::outside::Moved;
 use super::shares::Share;
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
@@ -46,6 +47,11 @@ pub struct Worker {
     run_state: RunState,
     /// The slots and kinds of the programs outside of this node. `None` if there never were any.
     shares: Option<Vec<Share>>,
+    /// The number of slots that waiting handlers lend, and the highest such number so far.
+    lent: u32,
+    most_lent: u32,
+    /// True if the attempts run in a program outside of this node.
+    is_outside: bool,
 }
 
 /// The worker's session.
@@ -84,6 +90,9 @@ impl Worker {
             speak_at: now,
             run_state: RunState::Working,
             shares: None,
+            lent: 0,
+            most_lent: 0,
+            is_outside: false,
         }
     }
 
@@ -103,7 +112,10 @@ impl Worker {
             Input::Tick => {}
             Input::Shares(shares) => self.on_shares(now, shares),
             Input::Lost { fence, may_have_started } => self.on_lost(fence, may_have_started, effects),
+            Input::Lend { fence, is_waiting } => self.attempts.set_waiting(fence, is_waiting),
+            Input::Began { .. } | Input::Outside(..) => {}
         }
+        self.lend(now);
         self.speak(now, effects);
     }
 
@@ -135,6 +147,54 @@ impl Worker {
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.session.map(|session| session.id)
+    }
+
+    // ---- for outside workers ----
+
+    /// Creates the state machine of an outside worker, which knows the same master and links as this one.
+    pub(super) fn beside(&self, config: Config, now: Nanos) -> Self {
+        let (links, epoch, master) = (self.links.clone(), self.epoch, self.master);
+        Self { links, epoch, master, is_outside: true, ..Self::new(config, now) }
+    }
+
+    /// Continues the session and the attempts of a program that has moved here. The master must confirm that by `end`.
+    pub(super) fn adopt(&mut self, Moved { session, held, last_fence }: Moved, end: Nanos, effects: &mut Effects) {
+        self.session = Some(Session { id: session, end });
+        if !is_on(Bug::ForgetsLastFence) {
+            self.attempts.forget_through(last_fence);
+        }
+        held.into_iter().for_each(|grant| self.start(grant, Nanos::NEVER, effects));
+    }
+
+    /// Begins the time limit of an attempt that its program has had for the time `ran`.
+    pub(super) fn limit(&mut self, now: Nanos, fence: Fence, limit: Duration, ran: Duration) {
+        if !limit.is_zero() {
+            self.attempts.limit(fence, now + limit.saturating_sub(ran) + LAST_WORDS);
+        }
+    }
+
+    pub(super) fn set_slots(&mut self, now: Nanos, slots: u32) {
+        if std::mem::replace(&mut self.config.offer.slots, slots) != slots {
+            self.meet_again(now);
+        }
+    }
+
+    pub(super) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(super) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// Returns the end of the session by this node's clock.
+    pub(super) fn session_end(&self) -> Option<Nanos> {
+        self.session.map(|session| session.end)
+    }
+
+    /// Returns the reason why the cluster refuses this worker, if it does.
+    pub(super) fn refusal(&self) -> Option<&Refused> {
+        self.refused.as_ref()
     }
 
     // ---- time ----
@@ -172,7 +232,7 @@ impl Worker {
     }
 
     /// Ends all handlers at once, because their session has ended. Those that are stopping lose the rest of their time.
-    fn abort_all(&mut self, effects: &mut Effects) {
+    pub(super) fn abort_all(&mut self, effects: &mut Effects) {
         for (&fence, &Stopping { attempt, .. }) in self.attempts.stopping() {
             effects.publish.push(Event::Abort { attempt, fence, why: AbortCause::SessionLost });
         }
@@ -283,9 +343,13 @@ impl Worker {
             self.say(ToMaster::Finish { task: attempt.task, fence, outcome: ended.outcome.clone() }, effects);
             return;
         }
-        let offer = self.full_offer();
-        let has_room = self.running() < offer.slots as usize && self.attempts.ended().len() < ENDED_MAX;
-        let has_handler = offer.kinds.contains(&grant.kind);
+        let shares = self.shares.iter().flatten();
+        // The master may have granted it for a slot that was lent until a moment ago.
+        let slots = shares.clone().map(|share| share.slots).chain([self.config.offer.slots, self.most_lent]);
+        let has_room =
+            self.running() < slots.fold(0, u32::saturating_add) as usize && self.attempts.ended().len() < ENDED_MAX;
+        let has_handler =
+            shares.map(|share| &share.kinds).chain([&self.config.offer.kinds]).any(|kinds| kinds.contains(&grant.kind));
         // The master may have granted it before it heard that the program for this kind is gone.
         let was_offered = !has_handler && self.shares.is_some();
         if self.run_state != RunState::Working || !has_room || is_known || was_offered {
@@ -300,8 +364,13 @@ impl Worker {
         }
         // The executor stops the attempt in time and reports its output. This later deadline applies only if the
         // executor reports nothing.
-        let deadline = if grant.timeout.is_zero() { Nanos::NEVER } else { now + grant.timeout + LAST_WORDS };
-        self.attempts.start(fence, Running { attempt, deadline, is_late: false });
+        let is_timed = !grant.timeout.is_zero() && !self.is_outside;
+        let deadline = if is_timed { now + grant.timeout + LAST_WORDS } else { Nanos::NEVER };
+        self.start(grant, deadline, effects);
+    }
+
+    fn start(&mut self, grant: Grant, deadline: Nanos, effects: &mut Effects) {
+        self.attempts.start(grant.fence, Running { attempt: grant.attempt, deadline, is_late: false });
         effects.publish.push(Event::Start(Run { grant, epoch: self.epoch }));
     }
 
@@ -340,6 +409,17 @@ impl Worker {
         if self.shares.as_ref() != Some(&shares) {
             self.shares = Some(shares);
             self.meet_again(now); // The `Hello` has the new offer.
+        }
+    }
+
+    /// Offers one more slot for each handler that waits for another task (D20).
+    fn lend(&mut self, now: Nanos) {
+        let lent = u32::try_from(self.attempts.waiting()).map_or(LENT_MAX, |waiting| waiting.min(LENT_MAX));
+        if std::mem::replace(&mut self.lent, lent) != lent {
+            self.most_lent = self.most_lent.max(lent);
+            self.is_welcome = false;
+            // A `Hello` names all attempts, so a worker with many of them collects its changes for longer.
+            self.speak_at = self.speak_at.min(now + HELLO_PAUSE * lent);
         }
     }
 
@@ -471,15 +551,13 @@ impl Worker {
         self.master.filter(|master| *master == self.config.node || self.links.contains(master))
     }
 
-    /// Returns what this node and the programs outside of it can run.
-    fn full_offer(&self) -> Offer {
-        let mut offer = self.config.offer.clone();
-        Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
-        offer
-    }
-
+    /// Returns what this node and its shares can run.
     fn offer(&self) -> Offer {
-        let mut offer = self.full_offer();
+        let mut offer = self.config.offer.clone();
+        if offer.slots > 0 {
+            offer.slots = offer.slots.saturating_add(self.lent);
+        }
+        Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
         if self.run_state != RunState::Working {
             offer.slots = 0;
         }
@@ -527,6 +605,12 @@ pub const GRACE: Duration = Duration::from_millis(100);
 
 /// Time that an attempt has to end and to report its output, after its timeout or after its node was told to stop.
 pub const LAST_WORDS: Duration = Duration::from_secs(2);
+
+/// The greatest number of slots that the handlers of one worker lend.
+pub const LENT_MAX: u32 = 16_384;
+
+/// The delay of a `Hello` for each lent slot.
+const HELLO_PAUSE: Duration = Duration::from_micros(2);
 
 /// Size in bytes above which a link has no room for two results at once.
 const LARGE: usize = 224 * 1024;

@@ -5,8 +5,11 @@
 //! * A message about an attempt names its fence, because the log judges by the fence alone (F13).
 //! * Times in messages are read from the worker's clock. The master sends them back unchanged.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
+use super::outside::{Address, OutsideInput};
 use super::shares::Share;
 use crate::master::{Grant, ToWorker};
 use crate::state::{Begun, Offer, Outcome};
@@ -58,6 +61,35 @@ pub enum Input {
         /// False if the attempt certainly never started.
         may_have_started: bool,
     },
+    /// The handler of an attempt begins or ceases to wait for another task. Meanwhile, its slot is lent to others.
+    Lend {
+        /// The fence of the attempt's grant.
+        fence: Fence,
+        /// True if it waits from now on.
+        is_waiting: bool,
+    },
+    /// The program of an outside worker has this attempt, so its time limit runs.
+    Began {
+        /// The fence of the attempt's grant.
+        fence: Fence,
+        /// The time for which it has run already, before a move.
+        ran: Duration,
+    },
+    /// An input for an outside worker.
+    Outside(Address, OutsideInput),
+}
+
+impl Input {
+    /// Returns the fence of the attempt whose handler has sent this input, if one has.
+    pub(super) fn fence(&self) -> Option<Fence> {
+        match *self {
+            Self::Finished { fence, .. }
+            | Self::Lost { fence, .. }
+            | Self::Lend { fence, .. }
+            | Self::Began { fence, .. } => Some(fence),
+            _ => None,
+        }
+    }
 }
 
 /// Order to the executor to start an attempt.

@@ -6,6 +6,8 @@
 //! 3. It reports the result of each attempt until the log has judged it, that is, recorded or refused it. This may take
 //!    several masters.
 //!
+//! A node also runs one such state machine for each outside worker: see [`Workers`].
+//!
 //! # Invariants
 //!
 //! * Messages from an epoch below the highest one seen are ignored (F8).
@@ -18,11 +20,15 @@
 mod attempts;
 mod machine;
 mod message;
+mod outside;
 mod shares;
 #[cfg(test)]
 mod tests;
+mod workers;
 
-pub use machine::{GRACE, LAST_WORDS, Worker};
+pub use machine::{GRACE, LAST_WORDS, LENT_MAX, Worker};
 pub use message::{AbortCause, Config, Held, Input, Run, ToMaster};
+pub use outside::{Address, FromOutside, Moved, News, OutsideInput, Registration};
 pub(crate) use shares::Room;
 pub use shares::Share;
+pub use workers::Workers;

@@ -1,7 +1,7 @@
 //! Slots of a worker that belong to certain kinds of task.
 //!
-//! Programs outside of a node can run attempts that are granted to the node. Each program has its own kinds and its own
-//! number of slots. So the node offers more kinds and more slots, and labels say which slots belong to which kinds. All
+//! In cluster version 3, outside workers run attempts that are granted to their node. Each has its own kinds and
+//! its own number of slots. So the node offers more kinds and more slots, and labels say which slots belong to which kinds. All
 //! other kinds use the rest.
 //!
 //! # Invariants

@@ -17,7 +17,7 @@ use protocol::master::Mastership;
 use protocol::replica::{Remembered, Replica, Successor};
 use protocol::state::{Offer, Outcome, State, TaskEffect};
 use protocol::version::{Build, Version};
-use protocol::worker::Worker;
+use protocol::worker::Workers;
 use protocol::{
     Attempt, ClusterId, Fence, Incarnation, LogId, Nanos, NodeId, Profile, SessionId, TaskId, UnixTime, client,
     replica, worker,
@@ -28,6 +28,7 @@ use crate::calls::guards::Guards;
 use crate::gateway::Server;
 use crate::options::MS;
 use crate::travel::place;
+use crate::world::programs::Relayed;
 
 /// A state machine of a host, or another source of inputs for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +76,8 @@ pub struct Host {
     pub running: BTreeMap<Fence, SessionId>,
     /// Handlers that have not returned, also if they were told to stop. One that has lost its session ends at once.
     pub handlers: BTreeMap<Fence, TaskId>,
+    /// The attempts that it holds for outside workers.
+    pub relayed: BTreeMap<Fence, Relayed>,
     /// The error of its wall clock in milliseconds, and the global time at which it is corrected.
     pub wrong_clock: Option<(i64, u64)>,
     /// The sessions on which its application relies, each with its end in global time.
@@ -106,7 +109,7 @@ pub struct Machines {
     /// The master, on a node.
     pub mastership: Option<Mastership>,
     /// The worker, on a node.
-    pub worker: Option<Worker>,
+    pub worker: Option<Workers>,
     /// The client.
     pub client: client::Client,
     /// Holds back messages until the data that they depend on is durable.
@@ -257,6 +260,7 @@ impl Host {
             lost: Vec::new(),
             running: BTreeMap::new(),
             handlers: BTreeMap::new(),
+            relayed: BTreeMap::new(),
             wrong_clock: None,
             kept: BTreeMap::new(),
             guards: Guards::default(),
@@ -318,7 +322,7 @@ impl Host {
             let offer = Offer { label: format!("n{node}"), slots: setup.slots, kinds, labels };
             let incarnation = Incarnation(self.run);
             let config = worker::Config { node, incarnation, offer, profile: setup.profile };
-            machines.worker = Some(Worker::new(config, now));
+            machines.worker = Some(Workers::new(config, now));
         }
         self.machines = Some(machines);
         self.wakes = [u64::MAX; 4];
@@ -333,6 +337,7 @@ impl Host {
         self.is_leaving = false;
         self.running.clear();
         self.handlers.clear();
+        self.relayed.clear();
         self.kept.clear();
         self.guards = Guards::default();
         self.asleep_since = None;
@@ -415,7 +420,7 @@ impl Host {
         match part {
             Part::Replica => machines.replica.as_ref().map_or(Nanos::NEVER, Replica::next_deadline),
             Part::Master => machines.mastership.as_ref().map_or(Nanos::NEVER, Mastership::next_deadline),
-            Part::Worker => machines.worker.as_ref().map_or(Nanos::NEVER, Worker::next_deadline),
+            Part::Worker => machines.worker.as_ref().map_or(Nanos::NEVER, Workers::next_deadline),
             _ => machines.client.next_deadline(),
         }
     }
@@ -439,7 +444,7 @@ impl Host {
     }
 
     /// Returns the worker, if the host is a node that is up.
-    pub fn worker(&self) -> Option<&Worker> {
+    pub fn worker(&self) -> Option<&Workers> {
         self.machines.as_ref().and_then(|machines| machines.worker.as_ref())
     }
 

@@ -21,9 +21,8 @@ fn every_deliberate_bug_is_found() {
     // Other tests find these bugs. `StaysOutbid` needs a founder that is outbid by a node that no longer exists. Random
     // runs rarely have this case, but the search in `founding` finds it. The two bugs of task placement break no
     // invariant here, because tasks and nodes fail at random anyway. `protocol/tests/machines` has worlds for them.
-    // `EvidenceFreesPermits` needs evidence against a worker that lives, which only a script gives.
-    let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether, Bug::EvidenceFreesPermits];
-    let is_for_chance = |bug: &Bug| !elsewhere.contains(bug);
+    let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether];
+    let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && SCRIPTED.iter().all(|(other, ..)| other != bug);
     let bugs = asked().map_or_else(|| Bug::ALL.iter().copied().filter(is_for_chance).collect(), |bug| vec![bug]);
     // Number of seeds in which the swarm must find a bug: about a minute of processor time in the profile `sim`.
     let seeds = crate::number("TENURE_SEEDS").unwrap_or(1_400);
@@ -55,12 +54,21 @@ fn every_deliberate_bug_is_found() {
 }
 
 #[test]
-fn every_deliberate_bug_with_false_evidence_is_found() {
-    set(Some(Bug::EvidenceFreesPermits));
-    let played = panic::catch_unwind(|| play(include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")));
-    let why = played.expect_err("the script breaks an invariant").downcast::<String>().expect("a message");
-    assert!(why.contains("D14"), "{why}");
+fn every_deliberate_bug_of_a_rare_order_is_found() {
+    for (bug, rule, script) in SCRIPTED {
+        set(Some(bug));
+        let why = panic::catch_unwind(|| play(script)).expect_err(&format!("{bug:?} breaks an invariant"));
+        let why = why.downcast::<String>().expect("a message");
+        assert!(why.contains(rule), "{bug:?}: {why}");
+    }
 }
+
+/// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
+const SCRIPTED: [(Bug, &str, &str); 3] = [
+    (Bug::EvidenceFreesPermits, "D14", include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")),
+    (Bug::LeaseOutlivesSession, "D19", include_str!("scripts/tasks/d19_a_node_without_a_master_renews_no_lease.txt")),
+    (Bug::ForgetsLastFence, "I5", include_str!("scripts/tasks/d18_a_move_repeats_no_attempt.txt")),
+];
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
 /// need a cluster that has some, and bugs of the tree need ZooKeeper's clients.
@@ -100,6 +108,9 @@ fn options(bug: Bug, seed: u64) -> Options {
         | Bug::ObeysOldConnections
         | Bug::PlainIgnoresAccess
         | Bug::ReadsOldTree => Options::draw_with_zookeeper(seed),
+        Bug::HearsFormerNode => {
+            Options { programs: 4, cut: 40, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn }
+        }
         // A node must be cut off for longer than a session, while it keeps a client.
         Bug::RepliesWithoutLease => {
             Options { strike: 100 * MS, cut: 40, heal: 10, zookeeper: Some(8), ..Options::draw_with_zookeeper(seed) }

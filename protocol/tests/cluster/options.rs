@@ -140,6 +140,8 @@ pub struct Options {
     /// Calls about tasks that wait for a time, for others or for limits, about schedules, and orders of operators. With
     /// them, handlers also add undo records.
     pub plans: u64,
+    /// The number of outside workers. They register as soon as the cluster has version 4.
+    pub programs: usize,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
     pub zookeeper: Option<usize>,
     /// The end of the faults.
@@ -204,6 +206,7 @@ impl Options {
             starvation: None,
             backlog: None,
             plans: 0,
+            programs: 0,
             zookeeper: None,
             faults: 10 * SECOND,
             end: 40 * SECOND,
@@ -219,6 +222,7 @@ impl Options {
         let nodes = dice.pick(&[1, 3, 3, 3, 3, 4, 4, 5]);
         let drawn = Self {
             nodes,
+            programs: 1 + seed as usize % 2,
             voters: dice.pick(&[None, None, Some(3)]),
             outside: dice.between(1, 2) as usize,
             loss: dice.pick(&[0, 0, 20, 100, 300]),

@@ -183,6 +183,8 @@ impl Stage {
                 let at = self.host(words.plain[0]);
                 self.world.hand_on(at, Part::Application, Local::Worker(worker::Input::Stop));
             }
+            "outside" => self.world.start_program(self.host(words.plain[0])),
+            "silence" => self.world.programs[0].cut_until = self.world.time + span(words.plain[0]),
             "heal" => self.world.heal(),
             "hold-up" => {
                 let part = match words.plain[1] {
@@ -358,7 +360,8 @@ impl Stage {
     fn submit(&mut self, words: &Words) {
         let names: Vec<String> = words.plain[1..].iter().map(|name| (*name).to_owned()).collect();
         let kind = words.named.get("kind").copied().unwrap_or("quick").to_owned();
-        let place = words.named.get("at").map(|name| format!("n{}", self.host(name) + 1));
+        let label = |name: &&str| if *name == "outside" { (*name).into() } else { format!("n{}", self.host(name) + 1) };
+        let place = words.named.get("at").map(label);
         let is_once = words.named.get("run") == Some(&"once");
         let key = words.named.get("key").map(|key| (*key).to_owned());
         let timeout = Duration::from_millis(words.number("timeout", 0));
@@ -440,6 +443,9 @@ impl Stage {
             let line = match seen {
                 Seen::Said(at, event) => self.said(at, event),
                 Seen::Decided(decided) => self.decided(decided),
+                Seen::Fetched(attempt, at) => {
+                    Some(format!("{} starts in the program, through {}", self.attempt(attempt), self.name(at)))
+                }
                 Seen::Line(line) => Some(line),
             };
             lines.extend(line);
@@ -471,6 +477,7 @@ impl Stage {
                 let name = self.world.check.oracle.owners.label(session).unwrap_or("a session");
                 Some(format!("{name} is over for {who}: {why:?}"))
             }
+            Event::Outside(_, worker::News::Silent) => Some(format!("the program is silent for {who}")),
             Event::Drained => Some(format!("{who} is drained")),
             _ => None,
         }

@@ -229,15 +229,15 @@ pub fn are_compatible(one: Option<ClusterId>, other: Option<ClusterId>) -> bool 
 
 /// Returns true if a message keeps its order on a link and is lost with it (F8).
 pub fn is_ordered(body: &Body) -> bool {
-    matches!(body, Body::ToWorker(_) | Body::ToMaster(_))
+    matches!(body, Body::ToWorker(_) | Body::ToMaster(_) | Body::ToOutside(..) | Body::FromOutside(_))
 }
 
 /// Returns the state machine that sends this kind of message.
 fn source(body: &Body) -> Part {
     match body {
         Body::Consensus(_) | Body::Founding(_) | Body::Image(_) | Body::Response(_) => Part::Replica,
-        Body::ToWorker(_) => Part::Master,
-        Body::ToMaster(_) => Part::Worker,
+        Body::ToWorker(_) | Body::ToOutside(..) => Part::Master,
+        Body::ToMaster(_) | Body::FromOutside(_) => Part::Worker,
         Body::Request(_) => Part::Client,
     }
 }

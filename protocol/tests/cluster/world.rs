@@ -11,6 +11,7 @@
 
 mod application;
 mod inside;
+pub mod programs;
 
 use std::collections::BTreeMap;
 
@@ -18,10 +19,11 @@ use protocol::effects::{Authority, Effects, Event, Local, Role};
 use protocol::message::Body;
 use protocol::state::{Outcome, RightId};
 use protocol::{
-    ClaimId, ClusterId, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, TaskId, client, master, replica, route,
-    worker,
+    Attempt, ClaimId, ClusterId, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, TaskId, client, master, replica,
+    route, worker,
 };
 
+use self::programs::{Program, ToProgram};
 use crate::beginning;
 use crate::calls::work::History;
 use crate::checks::check::{Checker, Verdict, mix};
@@ -52,6 +54,8 @@ pub struct World {
     pub sinks: BTreeMap<RightId, Fence>,
     /// The clients of the ZooKeeper gateways.
     pub zookeeper: Clients,
+    /// The outside workers.
+    pub programs: Vec<Program>,
     /// Number of steps of work under rights.
     pub worked: u64,
     /// Random numbers.
@@ -87,7 +91,9 @@ pub enum Seen {
     Said(usize, Event),
     /// A decision of the log.
     Decided(Decided),
-    /// A line about a client of a ZooKeeper gateway.
+    /// An outside worker begins an attempt, which it has fetched from this host.
+    Fetched(Attempt, usize),
+    /// A line about a client of a ZooKeeper gateway, or about an outside worker.
     Line(String),
 }
 
@@ -150,6 +156,8 @@ pub(crate) enum Happening {
     Server { at: usize, run: u64, what: ToServer },
     /// An event of one of ZooKeeper's clients.
     Client { client: usize, what: ToClient },
+    /// An event of an outside worker.
+    Program { program: usize, what: ToProgram },
 }
 
 impl World {
@@ -181,6 +189,7 @@ impl World {
             history: History::new(),
             sinks: BTreeMap::new(),
             zookeeper: Clients::default(),
+            programs: Vec::new(),
             worked: 0,
             dice,
             steps: 0,
@@ -224,6 +233,7 @@ impl World {
         self.plan_beginning();
         self.plan_loads();
         self.start_zookeeper_clients();
+        (0..self.options.programs).for_each(|at| self.start_program(at));
     }
 
     /// Runs the simulation until this time.
@@ -353,6 +363,7 @@ impl World {
                 }
             }
             Happening::Client { client, what } => self.step_zookeeper_client(client, what),
+            Happening::Program { program, what } => self.step_program(program, what),
         }
     }
 
@@ -598,6 +609,7 @@ impl Happening {
             | Self::Corrected
             | Self::Starve { .. }
             | Self::Client { .. }
+            | Self::Program { .. }
             | Self::Strike => None,
         }
     }

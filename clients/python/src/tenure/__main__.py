@@ -22,11 +22,15 @@ def main(words: list[str] | None = None) -> int:
     worker = verbs.add_parser("worker", help="run the functions of modules that are marked with @tenure.task")
     worker.add_argument("modules", nargs="+", metavar="MODULE", help="name of a module, or path of its file")
     worker.add_argument("--slots", type=int, default=4, help="number of tasks that run at the same time [default: 4]")
+    worker.add_argument("--name", help="name in `tenure worker ls` and in histories [default: HOST:PID]")
+    worker.add_argument(
+        "--label", type=_label, action="append", default=[], metavar="KEY=VALUE", help="a label that tasks can need"
+    )
     args = parser.parse_args(words)
     functions = [function for name in args.modules for function in _load(name)]
     if not functions:
         parser.error("no function of these modules is marked with @tenure.task")
-    running = Worker(functions, slots=args.slots, note=_say)
+    running = Worker(functions, slots=args.slots, name=args.name, labels=dict(args.label), note=_say)
     own = process()
 
     def stop(kind: int, _frame: object) -> None:
@@ -44,6 +48,13 @@ def main(words: list[str] | None = None) -> int:
         _say(f"error: {error}")
         return 3 if error.code == "unreachable" else 1
     return 0
+
+
+def _label(text: str) -> tuple[str, str]:
+    key, separator, value = text.partition("=")
+    if not key or not separator:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a label; use KEY=VALUE")
+    return key, value
 
 
 def _say(line: str) -> None:

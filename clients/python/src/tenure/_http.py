@@ -117,11 +117,13 @@ class Transport:
         wait: float = 0.0,
         node: str | None = None,
         timeout: float | None = None,
+        first: int | None = None,
+        once: bool = False,
     ) -> Reply:
         """Send a request to one node after the other until one answers.
 
         ``wait`` is the time that a good answer may take because the node waits for something. With ``node``, only that
-        node is asked.
+        node is asked. ``first`` is the place of the node to begin with. With ``once``, no node is asked again.
         """
         repeatable = method == "GET" if repeatable is None else repeatable
         nodes = (node,) if node else self.place.nodes
@@ -130,9 +132,9 @@ class Transport:
         pause = 0.02
         while True:
             reached = False
-            first = 0 if node else self._first
+            begin = 0 if node else self._first if first is None else first
             for step in range(len(nodes)):
-                place = (first + step) % len(nodes)
+                place = (begin + step) % len(nodes)
                 left = end - time.monotonic()
                 if left <= 0:
                     break
@@ -161,7 +163,7 @@ class Transport:
                 failure = _problem(reply)
                 if not isinstance(failure, Unavailable) or (failure.maybe_applied and not repeatable):
                     raise failure
-            if time.monotonic() + pause >= end or (not reached and pause > 1.0):
+            if once or time.monotonic() + pause >= end or (not reached and pause > 1.0):
                 raise failure or _silence(nodes, _Unreached("no answer in time", sent=False))
             time.sleep(pause * random.uniform(0.5, 1.0))
             pause = min(pause * 2, 0.5) if reached else pause * 2

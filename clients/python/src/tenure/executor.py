@@ -20,6 +20,7 @@ from ._fork import OwnFuture, PerProcess, process
 from .client import Client
 from .errors import TenureError, Unavailable
 from .submitted import describe
+from .tasks import lend_slot
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
@@ -138,6 +139,8 @@ class _Sender:
             if self._is_closed:
                 raise RuntimeError(_CLOSED)
             self.start()
+            # There are many ways to wait for a future, so a task lends its slot as long as it has open ones.
+            future.add_done_callback(lend_slot())
             self._new.append((future, new, size))
             self._changed.notify_all()
         return future

@@ -14,7 +14,7 @@ from ._ends import PATIENCE, Ends
 from ._fields import millis, moment, result_of
 from ._http import escape
 from .errors import Unavailable
-from .tasks import TaskFunction
+from .tasks import TaskFunction, lend_slot
 
 if TYPE_CHECKING:
     #: A date, or a time from now.
@@ -36,6 +36,7 @@ class Task:
     def __await__(self) -> Generator[Any, None, Any]:
         # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
         future: Future[Any] = Future()
+        future.add_done_callback(lend_slot())
         self._ends.add([(self.id, future)])
         return asyncio.wrap_future(future).__await__()
 
@@ -50,8 +51,16 @@ class Task:
     def result(self, timeout: float | None = None) -> Any:
         """Wait until the task has ended, and return its result.
 
-        Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds.
+        Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds. A task that
+        waits here lends its slot meanwhile.
         """
+        take_back = lend_slot()
+        try:
+            return self._result(timeout)
+        finally:
+            take_back()
+
+    def _result(self, timeout: float | None) -> Any:
         end = None if timeout is None else time.monotonic() + timeout
         heard: float | None = None
         while True:

@@ -157,6 +157,10 @@ class Attempt:
         self.on_stop: Callable[[], object] | None = None
         #: The last reported progress: a fraction from 0 to 1, and a text.
         self.reported: tuple[float | None, str] | None = None
+        #: The number of its waits for other tasks. While there are any, its slot is lent.
+        self._waits = 0
+        self._counting = PerProcess(threading.Lock)
+        self._on_wait: Callable[[], object] | None = None
         self._checkpoint = checkpoint
         self._save = save
         self._undo = undo
@@ -169,6 +173,12 @@ class Attempt:
         self.stopped.set()
         if self.on_stop is not None:
             self.on_stop()
+
+    def _count_wait(self, change: int) -> None:
+        with self._counting.get():
+            self._waits += change
+        if self._on_wait is not None:
+            self._on_wait()
 
     def resume(self, default: T) -> T:
         """Return the last checkpoint of an earlier attempt, or ``default``."""
@@ -235,6 +245,15 @@ def current() -> Attempt:
         attempt = Attempt(task="t0", attempt="t0#1", fence=0, once_key="t0")
         _CURRENT.set(attempt)
     return attempt
+
+
+def lend_slot() -> Callable[..., None]:
+    """Lend the slot of the calling attempt, if there is one, until the returned function is called."""
+    attempt = _CURRENT.get(None)
+    if attempt is None:
+        return lambda *_: None
+    attempt._count_wait(1)
+    return lambda *_: attempt._count_wait(-1)
 
 
 def run_sync(function: TaskFunction[Any, Any], attempt: Attempt, args: Sequence[Any]) -> Any:

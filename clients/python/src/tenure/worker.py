@@ -1,7 +1,7 @@
-"""A worker: runs tasks with functions of this process, for a node of the cluster.
+"""A worker: runs tasks with functions of this process.
 
-A worker registers at one node. If this node dies, the worker registers at another one. Attempts that it has then go on,
-but the cluster refuses their results, because they run again elsewhere.
+A worker registers at any node. If this node dies, the worker goes on at another one with its attempts. If it reaches none
+before its lease ends, it tells its attempts to stop, because they run again elsewhere, and registers anew.
 
 A function runs once for a fence, even if a node of an older release sends the attempt again. If a report does not get
 through, a short failure with the reason takes its place.
@@ -12,19 +12,22 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import os
+import socket
 import threading
 import time
 import traceback
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from ._fields import decoded, encoded
-from ._fork import ending_children
+from ._fork import ending_children, process
 from ._http import may_pass
+from ._link import Link
 from ._loop import LoopThread
 from ._tokens import masked
 from .client import Client
@@ -34,7 +37,7 @@ from .tasks import Attempt, Fatal, TaskFunction, run_async, run_sync
 
 
 class Worker:
-    """Runs the tasks of these functions, at most ``slots`` at the same time."""
+    """Runs the tasks of these functions, at most ``slots`` at the same time, beside those that wait for other tasks."""
 
     def __init__(
         self,
@@ -43,6 +46,8 @@ class Worker:
         slots: int = 4,
         client: Client | None = None,
         ttl: float = 10.0,
+        name: str | None = None,
+        labels: Mapping[str, str] | None = None,
         note: Callable[[str], None] = lambda line: None,
     ) -> None:
         self._functions = {function.kind: function for function in functions}
@@ -51,6 +56,8 @@ class Worker:
         self._client = client or Client()
         self._slots = slots
         self._ttl = ttl
+        self._name = name
+        self._labels = dict(labels or {})
         self._note = note
         self._is_stopping = threading.Event()
         self._loop: LoopThread | None = None
@@ -75,7 +82,7 @@ class Worker:
                     self._is_stopping.wait(0.5)
                     continue
                 is_known = True
-                self._note(f"runs {', '.join(sorted(self._functions))} for the node at {place.node}")
+                self._note(f"runs {', '.join(sorted(self._functions))} for the node at {place.link.node}")
                 # Functions that ignore the loss of their node go on in its threads, and must not keep the slots.
                 places = [*(old for old in places if old.is_busy), place]
                 place.serve()
@@ -85,6 +92,18 @@ class Worker:
                 place.pool.shutdown()
             if self._loop is not None:
                 self._loop.close()
+
+    def _description(self) -> dict[str, Any]:
+        host, pid = socket.gethostname(), os.getpid()
+        return {
+            "kinds": sorted(self._functions),
+            "slots": self._slots,
+            "ttl_ms": int(self._ttl * 1000),
+            "name": self._name or f"{host}:{pid}",
+            "host": host,
+            "pid": pid,
+            **({"labels": self._labels} if self._labels else {}),
+        }
 
     def _call(self, function: TaskFunction[Any, Any], attempt: Attempt, args: list[Any]) -> Any:
         if not inspect.iscoroutinefunction(function.function):
@@ -104,19 +123,17 @@ class Worker:
 
 
 class _Place:
-    """The registration of a worker at one node."""
+    """The work under one registration."""
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
-        self._http = worker._client._http
-        body = {"kinds": sorted(worker._functions), "slots": worker._slots, "ttl_ms": int(worker._ttl * 1000)}
-        # A registration that nobody knows, because the answer was lost, expires.
-        reply = self._http.send("POST", "/v1/workers", body, repeatable=True)
-        registered = reply.json()
-        self.node = reply.node
-        self._path = f"/v1/workers/{registered['worker']}"
-        self._ttl: float = registered["ttl_ms"] / 1000
+        self.link = Link(worker._client._http, worker._description())
+        self._ttl = self.link.ttl
         self._running: dict[int, Attempt] = {}
+        #: The time at which each of them began.
+        self._since: dict[int, float] = {}
+        self._last_fence = 0
+        self._is_draining = False
         #: The fences of the last attempts that have ended.
         self._ended: deque[int] = deque(maxlen=ENDED_MAX)
         #: The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
@@ -125,105 +142,108 @@ class _Place:
         self._refusal = ""
         self._changed = threading.Condition()
         self._is_lost = threading.Event()
-        self._heard = time.monotonic()
-        self.pool = ThreadPoolExecutor(worker._slots, thread_name_prefix="tenure-task")
+        # Threads are started when they are needed.
+        self.pool = ThreadPoolExecutor(worker._slots + LENT_MAX, thread_name_prefix="tenure-task")
         worker._start_loop()
 
     @property
     def is_busy(self) -> bool:
-        """True if a function still runs for this node."""
+        """True if a function still runs under this registration."""
         with self._changed:
             return bool(self._running)
 
-    def _ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
-        return self._http.send("POST", f"{self._path}/{verb}", body, repeatable=True, node=self.node, **options).json()
-
-    def _insist(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
-        """Send a request, and repeat it a few times if a proxy gives an answer of unknown meaning."""
-        for pause in PROXY_PAUSES:
-            try:
-                return self._ask(verb, body, **options)
-            except TenureError as error:
-                if error.code != "internal":
-                    raise
-            time.sleep(pause)
-        return self._ask(verb, body, **options)
-
     def serve(self) -> None:
-        """Run attempts until the worker stops, or until it should register at another node."""
+        """Run attempts until the worker stops, or until it should register anew."""
         threading.Thread(target=self._keep, name="tenure-heartbeat", daemon=True).start()
         stopping = self._worker._is_stopping
         try:
             while not stopping.is_set() and not self._is_lost.is_set():
                 with self._changed:
-                    free = self._worker._slots - len(self._running)
-                    if free <= 0:
+                    waiting = [fence for fence, attempt in self._running.items() if attempt._waits > 0]
+                    waiting = waiting[:LENT_MAX] if self.link.can_move else []
+                    free = self._worker._slots - len(self._running) + len(waiting)
+                    if free <= 0 or not self.link.is_settled.is_set():
                         self._changed.wait(0.2)
                         continue
-                    held = list(self._running)
-                if not self._fetch(free, held):
+                    body = {"max": free, "held": list(self._running), **({"waiting": waiting} if waiting else {})}
+                    moves = self.link.moves
+                if not self._fetch(body, moves):
                     break
             if not self._is_lost.is_set():
                 self._leave()
         finally:
             self._is_lost.set()
 
-    def _fetch(self, free: int, held: list[int]) -> bool:
-        """Start new attempts. Returns false if the worker should leave this node."""
+    def _fetch(self, body: dict[str, Any], moves: int) -> bool:
+        """Start new attempts. Returns false if the worker should end its registration."""
         # Short, so that a worker that stops does not wait for long.
         wait = min(1.0, self._ttl / 2)
         try:
-            body = {"max": free, "wait_ms": int(wait * 1000), "held": held}
             key = {"Idempotency-Key": str(self._answers)}
-            polled = self._ask("poll", body, headers=key, wait=wait, timeout=self._ttl / 2)
+            body = {**body, "wait_ms": int(wait * 1000)}
+            polled = self.link.ask("poll", body, headers=key, wait=wait, timeout=self._ttl / 2, once=True)
         except NotFound:
-            return False
+            return self.link.can_move and not self._is_lost.wait(0.2)
         except TenureError as error:
             if not may_pass(error):
                 raise
             if error.code != "unreachable" and error.message != self._refusal:
                 self._refusal = error.message
                 self._worker._note(f"asks for tasks again: {error}")
-            if error.code == "unreachable" and time.monotonic() - self._heard > self._ttl / 4:
-                # Its process has probably ended, and with it its right to run these attempts.
-                self._lose()
             return not self._is_lost.wait(0.2)
-        self._heard = time.monotonic()
-        self._answers += 1
-        stays = not polled.get("is_leaving")
-        for given in polled["tasks"]:
+        with self._changed:
+            if self.link.moves != moves or self._is_lost.is_set():
+                return True  # The next node does not know that the worker has these attempts.
+            self._answers += 1
+            started = [self._start(given) for given in polled["tasks"]]
+        if polled.get("is_leaving"):
+            return self.link.can_move and not self._is_lost.wait(0.2)
+        return all(started)
+
+    def _start(self, given: dict[str, Any]) -> bool:
+        """Start an attempt, unless it runs already. Returns false if it has ended already."""
+        fence = given["fence"]
+        if fence in self._running:
+            return True
+        if fence in self._ended:
+            # No report gets through. The node takes the attempt back when this registration ends.
+            self._worker._note(f"{given['attempt']}: the node has sent it again, but it does not run twice")
+            return False
+        attempt = self._running[fence] = Attempt(
+            task=given["id"],
+            attempt=given["attempt"],
+            fence=fence,
+            once_key=given["once_key"],
+            checkpoint=decoded(given, "checkpoint") if given.get("checkpoint") is not None else None,
+            save=lambda data: self._save(fence, data),
+            previous=given.get("previous"),
+            undo=partial(self._undo, fence),
+            write=partial(self._write, fence),
+        )
+        attempt._on_wait = partial(self._wake, process())
+        self._since[fence], self._last_fence = time.monotonic(), max(self._last_fence, fence)
+        self.pool.submit(self._run, given, attempt)
+        return True
+
+    def _wake(self, own: object) -> None:
+        if process() == own:  # In a forked child, the lock may be held for ever.
             with self._changed:
-                if given["fence"] in self._running:
-                    continue
-                if given["fence"] in self._ended:
-                    # No report gets through. The node takes the attempt back when this registration ends.
-                    self._worker._note(f"{given['attempt']}: the node has sent it again, but it does not run twice")
-                    stays = False
-                    continue
-                attempt = self._running[given["fence"]] = Attempt(
-                    task=given["id"],
-                    attempt=given["attempt"],
-                    fence=given["fence"],
-                    once_key=given["once_key"],
-                    checkpoint=decoded(given, "checkpoint") if given.get("checkpoint") is not None else None,
-                    save=lambda data, fence=given["fence"]: self._save(fence, data),
-                    previous=given.get("previous"),
-                    undo=partial(self._undo, given["fence"]),
-                    write=partial(self._write, given["fence"]),
-                )
-            self.pool.submit(self._run, given, attempt)
-        return stays
+                self._changed.notify_all()
 
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
         try:
-            with suppress(TenureError):  # Attempts that the node gives to this worker meanwhile are handed back below.
-                self._ask("drain", {}, timeout=self._ttl / 2)
+            self._drain()
             with self._changed:
                 self._changed.wait_for(lambda: not self._running or self._is_lost.is_set())
-            self._http.send("DELETE", self._path, node=self.node, repeatable=True, timeout=self._ttl)
+            self.link.close()
         except TenureError:
             pass  # The node notices it later.
+
+    def _drain(self) -> None:
+        self._is_draining = True
+        with suppress(TenureError):  # Attempts that the node gives to this worker are handed back at its end.
+            self.link.ask("drain", {}, timeout=self._ttl / 4)
 
     def _run(self, given: dict[str, Any], attempt: Attempt) -> None:
         try:
@@ -238,12 +258,13 @@ class _Place:
             with self._changed:
                 self._ended.append(attempt.fence)
                 self._running.pop(attempt.fence, None)
+                self._since.pop(attempt.fence, None)
                 self._changed.notify_all()
 
     def _deliver(self, verb: str, report: dict[str, Any]) -> None:
         """Send a report. If it does not get through, the attempt fails with the reason."""
         try:
-            self._insist(verb, report, timeout=2 * self._ttl)
+            self.link.insist(verb, report, timeout=2 * self._ttl)
         except Lost:
             raise
         except Exception as error:  # Also an effect that has no JSON form.
@@ -252,7 +273,7 @@ class _Place:
             else:
                 message, retry = report["message"], report["retry"]
             why = {"message": _sendable(message[:SHORT_MESSAGE_MAX]).decode(), "retry": retry}
-            self._insist("fail", {"attempt": report["attempt"], "fence": report["fence"], **why}, timeout=2 * self._ttl)
+            self.link.insist("fail", {"attempt": report["attempt"], "fence": report["fence"], **why}, timeout=2 * self._ttl)
             raise
 
     def _report(self, given: dict[str, Any], attempt: Attempt) -> tuple[str, dict[str, Any]]:
@@ -278,58 +299,88 @@ class _Place:
         return "complete", {**report, **encoded(output, "output"), "effects": attempt.effects}
 
     def _save(self, fence: int, data: bytes) -> None:
-        self._insist("checkpoint", {"fence": fence, **encoded(data, "checkpoint")})
+        self.link.insist("checkpoint", {"fence": fence, **encoded(data, "checkpoint")})
 
     def _undo(self, fence: int, kind: str | TaskFunction[Any, Any], args: Sequence[Any]) -> None:
         new = describe(kind, args, {})
         payload = "" if new["payload"] is None else json.dumps(new["payload"])
-        self._insist("undo", {"fence": fence, "kind": new["kind"], "payload": payload})
+        self.link.insist("undo", {"fence": fence, "kind": new["kind"], "payload": payload})
 
     def _write(self, fence: int, offset: int, output: bytes) -> None:
         # A lost line is no reason to fail. The node notes the gap.
         with suppress(TenureError):
-            self._ask("log", {"fence": fence, "offset": offset, **encoded(output, "output")}, timeout=self._ttl / 2)
+            self.link.ask("log", {"fence": fence, "offset": offset, **encoded(output, "output")}, timeout=self._ttl / 2)
 
     def _keep(self) -> None:
-        """Tell the node that this worker lives until the node is lost or the worker has left."""
+        """Renew the lease until it ends or the worker has left."""
         try:
             self._beat()
         except Exception as error:
-            self._worker._note(f"the heartbeats for the node at {self.node} have ended: {error!r}")
+            self._worker._note(f"the heartbeats for the node at {self.link.node} have ended: {error!r}")
         finally:
             # However this thread ends, nothing may run without it.
             self._lose()
 
     def _beat(self) -> None:
-        """Send heartbeats, and stop the attempts that must stop."""
-        heard, wait = time.monotonic(), min(1.0, self._ttl / 10)
-        while not self._is_lost.is_set():
-            asked = time.monotonic()
+        """Send heartbeats, stop the attempts that must stop, and move if the node fails."""
+        # Clocks may differ by a tenth, and functions need a moment to stop.
+        lease, wait = self._ttl / 1.1 - min(1.5, self._ttl / 6), min(1.0, self._ttl / 10)
+        end = time.monotonic() + lease
+        while not self._is_lost.is_set() and (asked := time.monotonic()) < end:
             with self._changed:
                 held = [fence for fence, attempt in self._running.items() if not attempt.stopped.is_set()]
                 reported = [(fence, attempt.reported) for fence, attempt in self._running.items()]
             body: dict[str, Any] = {"held": held, "wait_ms": int(wait * 1000)}
             body["progress"] = [{"fence": fence, "fraction": now[0], "text": now[1]} for fence, now in reported if now]
             try:
-                left = max(0.1, heard + self._ttl - asked - wait)
-                orders = self._ask("heartbeat", body, wait=wait, timeout=left)
+                left = max(0.01, end - asked - wait)
+                patience = min(left, self._ttl / 5) if self.link.can_move else left
+                orders = self.link.ask("heartbeat", body, wait=wait, timeout=patience, once=True)
             except Exception as error:
-                if may_pass(error) and time.monotonic() - heard < self._ttl:
-                    time.sleep(0.2)
-                    continue
-                return
-            heard = asked
+                if not may_pass(error) and not (isinstance(error, NotFound) and self.link.can_move):
+                    return
+                end = self._move(end, lease) or end
+                continue
+            end = asked + lease
             with self._changed:
                 stopped = [self._running[fence] for fence in orders["stop"] if fence in self._running]
             for attempt in stopped:
                 attempt.stop()
+            if orders.get("is_leaving") or not self.link.is_settled.is_set():
+                # The present node still renews the lease, so the search must not use it up.
+                end = self._move(min(end, time.monotonic() + self._ttl / 4), lease) or end
+
+    def _move(self, until: float, lease: float) -> float | None:
+        """Go on at any node that accepts the worker until this time. Returns the new end of the lease, if one does."""
+        try:
+            asked = self.link.move(self._begin_move, until) if self.link.can_move else None
+        except TenureError:
+            self._lose()
+            return None
+        if asked is None:
+            self._is_lost.wait(max(0.0, min(0.2, self._ttl / 10, until - time.monotonic())))
+            return None
+        self._worker._note(f"goes on at the node at {self.link.node}")
+        if self._is_draining:
+            self._drain()
+        self._wake(process())
+        return asked + lease
+
+    def _begin_move(self) -> dict[str, Any]:
+        with self._changed:
+            self.link.moves += 1
+            self.link.is_settled.clear()
+            now = time.monotonic()
+            held = [{"fence": fence, "ran_ms": int((now - since) * 1000)} for fence, since in self._since.items()]
+            return {"moves": self.link.moves, "held": held, "last_fence": self._last_fence}
 
     def _lose(self) -> None:
-        """Stop all attempts, because the node is lost."""
+        """Stop all attempts, because the lease has ended."""
         with self._changed:
             if not self._is_lost.is_set():
-                self._worker._note(f"the node at {self.node} is lost; its tasks run again")
+                self._worker._note(f"the node at {self.link.node} is lost; its tasks run again")
             self._is_lost.set()
+            self.link.can_move = False
             for attempt in self._running.values():
                 attempt.stop()
             self._changed.notify_all()
@@ -357,8 +408,8 @@ TRACE_MAX = 64 * 1024
 #: Length of the reason in a failure that replaces a report.
 SHORT_MESSAGE_MAX = 256
 
-#: The pauses in seconds between the repetitions of a request that a proxy has refused.
-PROXY_PAUSES = (0.2, 0.4, 0.8)
+#: Number of attempts that may wait for other tasks without a slot. Each has a thread.
+LENT_MAX = 4096
 
-#: Number of ended attempts that are remembered. A node has no more slots for workers.
+#: Number of ended attempts that are remembered. A worker has no more slots.
 ENDED_MAX = 4096

@@ -177,6 +177,12 @@ impl Cluster {
         self
     }
 
+    /// Asks the address with this index first, counted round the list.
+    #[must_use]
+    pub fn beginning_at(self, index: usize) -> Self {
+        Self { preferred: Arc::new(AtomicUsize::new(index % self.nodes.len().max(1))), ..self }
+    }
+
     /// Returns the addresses.
     #[must_use]
     pub fn nodes(&self) -> &[String] {

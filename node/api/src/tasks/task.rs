@@ -471,6 +471,13 @@ pub struct TaskEvent {
     /// The name of that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// The id of the outside worker that got the attempt. Only in the answer about a single task, if the request does
+    /// not wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker: Option<String>,
+    /// The name of that worker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_name: Option<String>,
     /// The reason why the attempt was taken back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<ReleaseCause>,

@@ -1,15 +1,21 @@
 //! Programs that run tasks: `/v1/workers`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::endpoint::{Body, Name};
+use crate::pages::PageQuery;
 use crate::types::{Encoding, Schema, TaskProgress, TaskState};
 
 endpoints! {
     group "workers";
 
-    /// Register a program that runs tasks.
+    /// List the workers outside of the nodes.
+    LIST: Endpoint<(), PageQuery, Workers> = GET "/v1/workers", "listWorkers";
+
+    /// Register a program that runs tasks, or move it to this node.
     REGISTER: Endpoint<(), Body<NewWorker>, RegisteredWorker> = POST "/v1/workers", "registerWorker", repeatable {
         .status(201, "The worker must send a request to this node at least every `ttl_ms`.")
     };
@@ -50,6 +56,52 @@ endpoints! {
     REMOVE: Endpoint<Name, (), ChangedWorker> = DELETE "/v1/workers/{id}", "removeWorker";
 }
 
+rows!(Workers<Worker> in workers, next |page, _| page.next.as_deref());
+
+/// One page of the workers outside of the nodes, in the order of their ids.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct Workers<T = Worker> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The workers.
+    pub workers: Vec<T>,
+    /// The value of `after` for the next page, if there may be more workers.
+    pub next: Option<String>,
+}
+
+/// A worker outside of the nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Worker {
+    /// Its public id.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// The name of its machine, if it has told it.
+    pub host: Option<String>,
+    /// Its process id, if it has told it.
+    pub pid: Option<u32>,
+    /// The kinds of task that it runs.
+    pub kinds: Vec<String>,
+    /// Its labels, including those of its node.
+    pub labels: BTreeMap<String, String>,
+    /// The number of attempts that it takes at the same time. It is 0 while it ends or does not poll.
+    pub slots: u32,
+    /// The number of attempts that it has.
+    pub assigned: u32,
+    /// True if an operator has drained it or its node.
+    pub is_drained: bool,
+    /// Its session, such as `s42`.
+    pub session: String,
+    /// The id of the node through which it works.
+    pub node: String,
+    /// The name of that node.
+    pub label: String,
+}
+
 /// A program that runs tasks of these kinds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -63,6 +115,48 @@ pub struct NewWorker {
     /// Time for which it may be silent. After that, its tasks run again elsewhere. The default is ten seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// Its name in lists and histories. The default is the beginning of its public id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The name of its machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// Its process id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pid: Option<u32>,
+    /// Labels that tasks can need. It also has those of its node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// Its registration at another node, if it goes on here with its attempts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resume: Option<ResumedWorker>,
+}
+
+/// A worker that moves to another node. It must ignore the answers to all polls that it has sent before.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ResumedWorker {
+    /// The secret id of the worker.
+    pub worker: String,
+    /// The number of its tries to move, including this one.
+    pub moves: u64,
+    /// All attempts that it has, also those that stop or whose report is not answered.
+    pub held: Vec<HeldAttempt>,
+    /// The highest fence that it has ever got, or 0.
+    pub last_fence: u64,
+}
+
+/// An attempt that a worker brings to another node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct HeldAttempt {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The time since the worker got it, which counts for its time limit.
+    #[serde(default)]
+    pub ran_ms: u64,
 }
 
 /// A program that has registered.
@@ -72,8 +166,11 @@ pub struct NewWorker {
 pub struct RegisteredWorker {
     /// The schema of this document.
     pub schema: Schema,
-    /// The id of the worker. Only this node knows it.
+    /// The secret id of the worker, for its requests.
     pub worker: String,
+    /// Its public id. It is missing in cluster version 3, where a worker cannot move and lends no slots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// Time for which the worker may be silent.
     pub ttl_ms: u64,
     /// The id of the node.
@@ -95,6 +192,9 @@ pub struct PollTasks {
     /// one that has got them, with the same `Idempotency-Key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Vec<u64>>,
+    /// The fences of those attempts that wait for other tasks. They take no slot meanwhile.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waiting: Vec<u64>,
 }
 
 /// Attempts for a worker.
@@ -106,7 +206,7 @@ pub struct PolledTasks {
     pub schema: Schema,
     /// The attempts. There are none if the wait has expired.
     pub tasks: Vec<PolledTask>,
-    /// True if the node is shutting down. The worker should end its attempts and register at another node.
+    /// True if the node is shutting down. The worker should move to another node, or end its attempts and register there.
     pub is_leaving: bool,
 }
 
@@ -231,6 +331,8 @@ pub struct WorkerOrders {
     /// The fences of the attempts that must stop: the task was cancelled, or its time is over, or another worker may run
     /// it.
     pub stop: Vec<u64>,
+    /// True if the node is shutting down.
+    pub is_leaving: bool,
 }
 
 /// The result of an attempt.

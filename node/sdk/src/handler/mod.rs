@@ -5,6 +5,7 @@ pub mod exec;
 pub mod janitor;
 pub mod lost_attempt;
 pub mod reports;
+pub mod slot;
 pub mod task;
 pub mod task_cx;
 pub mod task_error;

@@ -8,14 +8,15 @@ use std::time::Duration;
 use api::types::{Budget, Explanation, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
-    Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView, PauseView,
-    PlanView, Query, Rate, ReleaseCause, StoppingAttempt, TaskState, TaskView,
+    Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView,
+    OutsideView, PauseView, PlanView, Query, Rate, ReleaseCause, StoppingAttempt, TaskState, TaskView,
 };
 use protocol::version::Version;
 use protocol::{ClusterTime, NodeId, TaskId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
+use crate::tasks::outside;
 
 impl Client {
     /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
@@ -43,7 +44,7 @@ pub struct Facts {
     pub(crate) stopping: Option<StoppingAttempt>,
     /// The kinds of task and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
-    /// The nodes that have a session.
+    /// The nodes that have a session. If the task waits, the outside workers follow.
     pub(crate) nodes: Vec<NodeView>,
     pub(crate) now: ClusterTime,
     /// The names of nodes, for display.
@@ -67,8 +68,8 @@ impl Facts {
 
     async fn read_from(client: &Client, task: TaskId) -> Result<Self, Error> {
         let view = client.wait(task, Duration::ZERO).await?;
-        let nodes = client.nodes().await?;
-        let (description, plan, limits, pauses) = match client.require(Version::V3).await {
+        let mut nodes = client.nodes().await?;
+        let (description, plan, limits, mut pauses) = match client.require(Version::V3).await {
             Ok(()) => {
                 let description = client.describe(&[task]).await?.pop().flatten();
                 let (plan, limits) = (client.plan_of(task).await?, client.limit_wait(task).await?);
@@ -82,6 +83,9 @@ impl Facts {
         } else {
             None
         };
+        if matches!(view.state, TaskState::Pending { .. }) {
+            separate(outside::all(client).await?, &mut nodes, &mut pauses);
+        }
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
         Ok(Self { task: view, description, plan, limits, stopping, pauses, nodes, now, names, unled: None })
@@ -374,6 +378,20 @@ impl Facts {
 
     fn name(&self, node: NodeId) -> String {
         self.names.get(&node).filter(|name| !name.is_empty()).cloned().unwrap_or_else(|| short(node))
+    }
+}
+
+/// Lists the outside workers beside the nodes, whose views include them.
+fn separate(workers: Vec<OutsideView>, nodes: &mut Vec<NodeView>, pauses: &mut PauseView) {
+    for OutsideView { worker, outside, is_drained } in workers {
+        if let Some(node) = nodes.iter_mut().find(|node| node.node == outside.via) {
+            let slots = if pauses.workers.contains(&worker.node) { 0 } else { worker.offer.slots };
+            node.offer.slots = node.offer.slots.saturating_sub(slots);
+            node.assigned = node.assigned.saturating_sub(worker.assigned);
+            node.offer.kinds.retain(|kind| !worker.offer.kinds.contains(kind));
+        }
+        pauses.workers.extend(is_drained.then_some(worker.node));
+        nodes.push(worker);
     }
 }
 

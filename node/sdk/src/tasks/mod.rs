@@ -4,6 +4,7 @@ pub mod attached;
 pub mod dead_tasks;
 pub mod explanation;
 pub mod limits;
+pub mod outside;
 pub mod pauses;
 pub mod replays;
 pub mod schedules;

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
+use crate::tasks::outside;
 
 impl Client {
     /// Lists the kinds of task that have unfinished tasks or are paused, in the order of their names, at most `limit`.
@@ -52,7 +53,7 @@ impl Client {
 
     /// Gives the worker of a node no more attempts until [`resume_worker`](Self::resume_worker), even if the node
     /// restarts. Waits until its attempts have ended, but not longer than `timeout`. Returns the number of those that
-    /// still run.
+    /// still run. This includes the outside workers at that node. The id may also be that of one outside worker.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -73,8 +74,7 @@ impl Client {
         let begin = Instant::now();
         self.pause(PauseOperation::DrainWorker(node)).await?;
         loop {
-            let nodes = self.nodes().await?;
-            let running = nodes.iter().find(|view| view.node == node).map_or(0, |view| view.assigned);
+            let running = outside::assigned(self, node).await?;
             let left = timeout.saturating_sub(begin.elapsed());
             if running == 0 || left.is_zero() {
                 return Ok(running);

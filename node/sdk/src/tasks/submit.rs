@@ -373,7 +373,13 @@ impl<T> Handle<T> {
     /// # Errors
     ///
     /// [`Error::Task`] if the task ended without a result; see [`Error`]. A missing quorum does not end the wait.
+    ///
+    /// A handler that waits here lends its slot meanwhile, so the task can run even if all other slots are taken.
     pub async fn result(&self) -> Result<T, Error> {
+        self.client.slot.lend_during(self.end()).await
+    }
+
+    async fn end(&self) -> Result<T, Error> {
         loop {
             match self.client.wait(self.task, SLICE).await {
                 Ok(task) if task.state.is_final() => return self.outcome(task.state),
@@ -390,7 +396,8 @@ impl<T> Handle<T> {
     ///
     /// See [`Error`].
     pub async fn wait(&self, timeout: Duration) -> Result<TaskView, Error> {
-        self.client.wait(self.task, timeout).await
+        let wait = self.client.wait(self.task, timeout);
+        if timeout.is_zero() { wait.await } else { self.client.slot.lend_during(wait).await }
     }
 
     /// Returns the current state of the task.

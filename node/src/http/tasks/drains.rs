@@ -1,12 +1,14 @@
-//! The routes `/v1/nodes/{node}/drain` and `undrain`: the worker of a node gets no attempts, or gets them again.
+//! The routes `/v1/nodes/{node}/drain` and `undrain`: a node or an outside worker gets no attempts, or gets them again.
 
 use std::time::Duration;
 
+use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Name;
 use api::tasks::kinds::{self, DrainQuery};
-use api::types::{DrainedNode, Schema};
+use api::types::{DrainedNode, Schema, short};
 use axum::http::HeaderMap;
 use protocol::state::PauseView;
+use sdk::tasks::outside;
 
 use super::task::WAIT_MAX;
 use crate::cluster::node_access::name_of;
@@ -23,27 +25,53 @@ pub(crate) fn routes(routes: &mut Routes) {
 /// Drains the worker of a node. With `?wait=30s`, answers when its attempts have ended or the wait has expired.
 async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQuery) -> Answer<DrainedNode> {
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
-    let found = state.find(&node, Aim::Living, &headers).await?;
+    let (found, label) = state.find_worker(&node, &headers).await?;
     let client = state.client(&headers);
     let running = tokio::select! {
         running = state.answer(client.drain_worker(found.node, wait)) => running?,
         // A stopping node answers at once, so that the client can continue at another node.
         () = state.stopping.cancelled() => state.answer(client.drain_worker(found.node, Duration::ZERO)).await?,
     };
-    Ok(answer(&state, found, true, running))
+    Ok(answer(found, label, true, running))
 }
 
 /// Gives the worker of a node attempts again.
 async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<DrainedNode> {
-    let found = state.find(&node, Aim::Living, &headers).await?;
+    let (found, label) = state.find_worker(&node, &headers).await?;
     let client = state.client(&headers);
     state.answer(client.resume_worker(found.node)).await?;
-    let nodes = state.answer(client.nodes()).await?;
-    let running = nodes.iter().find(|view| view.node == found.node).map_or(0, |view| view.assigned);
-    Ok(answer(&state, found, false, running))
+    let running = state.answer(outside::assigned(&client, found.node)).await?;
+    Ok(answer(found, label, false, running))
 }
 
 impl HttpState {
+    /// Finds the node with this name or id, or else the outside worker. Returns its name, too.
+    async fn find_worker(&self, text: &str, headers: &HeaderMap) -> Result<(Found, String), Diagnostic> {
+        let no_node = match self.find(text, Aim::Living, headers).await {
+            Ok(found) => {
+                let label = name_of(&self.node.members(), found.node);
+                return Ok((found, label));
+            }
+            Err(error) if error.code == Code::NotFound => error,
+            Err(error) => return Err(error),
+        };
+        let mut workers =
+            self.answer(outside::all(&self.client(headers))).await?.into_iter().map(|view| view.worker).filter(
+                |worker| {
+                    [worker.node.to_string(), short(worker.node)]
+                        .iter()
+                        .chain([&worker.offer.label])
+                        .any(|name| name == text)
+                },
+            );
+        match (workers.next(), workers.next()) {
+            (None, _) => Err(no_node),
+            (Some(worker), None) => Ok((Found { node: worker.node, note: None }, worker.offer.label)),
+            _ => Err(Diagnostic::new(Code::Usage, format!("several workers have the name `{}`", text.escape_debug()))
+                .hint("use the id instead: `tenure worker ls` shows the ids")),
+        }
+    }
+
     /// Returns the orders to start no attempts, as this node knows them and the request may see them. There are none if
     /// the node cannot know them.
     pub(crate) async fn pauses(&self) -> PauseView {
@@ -53,8 +81,7 @@ impl HttpState {
     }
 }
 
-fn answer(state: &HttpState, Found { node, note }: Found, is_drained: bool, running: u32) -> DrainedNode {
-    let label = name_of(&state.node.members(), node);
+fn answer(Found { node, note }: Found, label: String, is_drained: bool, running: u32) -> DrainedNode {
     DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, note }
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod task_answer;
 mod task_dates;
 pub(crate) mod task_input;
 pub(crate) mod task_logs;
+mod worker_sessions;
 pub(crate) mod workers;
 
 use super::server::routes::Routes;
@@ -22,6 +23,7 @@ pub(super) fn routes(routes: &mut Routes) {
     task_input::routes(routes);
     task_logs::routes(routes);
     dead_tasks::routes(routes);
+    worker_sessions::routes(routes);
     workers::routes(routes);
     schedules::routes(routes);
     limits::routes(routes);

@@ -29,6 +29,7 @@ use serde_json::value::RawValue;
 
 use super::task_answer;
 use super::task_dates::add_dates;
+use super::worker_sessions::add_runners;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::shapes;
@@ -158,6 +159,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
             task.options = known.as_ref().map(TaskOptions::from);
             task.tenant = known.as_ref().and_then(|known| known.spec.tenant()).map(str::to_owned);
             task.replay = known.and_then(|known| known.replay).map(|replay| replay.to_string());
+            add_runners(&mut task, &sdk::tasks::outside::runners(&client, id).await.unwrap_or_default());
         }
         if !task.is_final
             && let Ok(Some(plan)) = client.plan_of(id).await

@@ -31,6 +31,7 @@ use protocol::state::{HistoryEvent, TaskState, TaskView};
 use protocol::{Attempt, NodeId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::handler::task_logs::Part;
+use sdk::tasks::outside;
 
 use super::task::{WAIT_MAX, about, task_id};
 use crate::cluster::node_access::{Presence, name_of};
@@ -49,7 +50,10 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
     let client = state.client(&headers);
     let task = state.answer(client.wait(id, Duration::ZERO)).await.map_err(|error| about(id, error))?;
     let attempt = attempt_of(&task, query.attempt)?;
-    let source = Source { state, client, attempt, node: node_of(&task, attempt)? };
+    // An outside worker sends its output to its present node.
+    let runners = state.answer(outside::runners(&client, id)).await?;
+    let via = runners.into_iter().find(|(number, _)| *number == attempt.number).map(|(_, runner)| runner.via);
+    let source = Source { state, client, attempt, node: via.map_or_else(|| node_of(&task, attempt), Ok)? };
     if let Some(wait) = wait {
         let part = source.part(offset, wait.min(WAIT_MAX)).await?;
         let is_last = part.is_last;

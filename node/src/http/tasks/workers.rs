@@ -1,4 +1,4 @@
-//! The routes under `/v1/workers`, for programs outside of the node that run tasks.
+//! The routes under `/v1/workers/{id}`, for programs outside of the node that run tasks.
 //!
 //! A result is answered when the log has judged it. If it came too late, the answer is 409 with the reason. A repeated
 //! result gets the same answer as the first one, from any node.
@@ -15,15 +15,12 @@ use api::endpoint::{Body, Name};
 use api::parse;
 use api::tasks::workers;
 use api::types::{
-    ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewUndo, NewWorker, PollTasks, PolledTask,
-    PolledTasks, RecordedAttempt, RegisteredWorker, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders,
-    encoded, given, millis,
+    ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewUndo, PollTasks, PolledTask, PolledTasks,
+    RecordedAttempt, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders, encoded, given, millis,
 };
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::HeaderMap;
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use protocol::state::{HistoryEvent, TaskSpec, TaskState, TaskView};
-use protocol::version::Version;
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::effects::Effects;
@@ -40,11 +37,10 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::{Completion, shapes};
-use crate::http::server::routes::{Answer, Reply, Routes};
-use crate::tasks::http_workers::{Outside, Poll, Registration};
+use crate::http::server::routes::{Answer, Routes};
+use crate::tasks::http_workers::{Outside, Poll};
 
 pub(crate) fn routes(routes: &mut Routes) {
-    routes.add(workers::REGISTER, register);
     routes.add(workers::POLL, poll);
     routes.add(workers::HEARTBEAT, heartbeat);
     routes.add(workers::COMPLETE, complete);
@@ -56,38 +52,11 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::REMOVE, leave);
 }
 
-async fn register(
-    state: HttpState,
-    headers: HeaderMap,
-    (): (),
-    body: Body<NewWorker>,
-) -> Answer<Reply<RegisteredWorker>> {
-    let body = body::counted(body, &shapes::WORKER)?;
-    let NewWorker { kinds, slots, ttl_ms } = read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
-    for kind in &kinds {
-        admission::allow_running(kind)?;
-    }
-    if state.node.is_leaving() {
-        return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
-    }
-    let client = state.client(&headers);
-    // An older master would not know which slots belong to the worker.
-    state.answer(client.require(Version::V3)).await?;
-    let workers = state.node.http_workers();
-    let ttl = ttl_ms.map_or(TTL, Duration::from_millis);
-    let (kinds, token) = (kinds.into_iter().collect(), admission::token());
-    let (slots, revocation) = (slots.unwrap_or(1), admission::revocation().boxed());
-    let worker = workers.register(Registration { kinds, slots, ttl, token, revocation })?;
-    let ttl_ms = millis(workers.touch(&worker, token)?);
-    let node = state.node.identity().node.to_string();
-    Ok(Reply::new(RegisteredWorker { schema: Schema, worker, ttl_ms, node }).status(StatusCode::CREATED))
-}
-
 async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTasks>) -> Answer<PolledTasks> {
     let body = body::counted(body, &shapes::HELD)?;
-    let PollTasks { max, wait_ms, held } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
+    let PollTasks { max, wait_ms, held, waiting } = read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
     let workers = state.node.http_workers();
-    let ttl = workers.touch(&id, admission::token())?;
+    let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
     let is_leaving = state.node.is_leaving();
     let wait = if is_leaving { Duration::ZERO } else { wait_of(wait_ms, ttl) };
     let held: Option<Vec<Fence>> = held.map(fences);
@@ -95,7 +64,8 @@ async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTas
     if key.as_ref().is_some_and(|key| key.len() > KEY_MAX) {
         return Err(invalid(format!("the Idempotency-Key of a poll has at most {KEY_MAX} bytes")));
     }
-    let poll = Poll { held: held.as_deref(), key: key.as_deref(), max: max.unwrap_or(1) as usize };
+    let waiting = fences(waiting);
+    let poll = Poll { held: held.as_deref(), waiting: &waiting, key: key.as_deref(), max: max.unwrap_or(1) as usize };
     let fetched = tokio::select! {
         fetched = workers.fetch(&id, poll, wait, || state.answer(admission::confirm())) => fetched?,
         () = state.stopping.cancelled() => Vec::new(),
@@ -105,11 +75,16 @@ async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTas
     Ok(PolledTasks { schema: Schema, tasks, is_leaving })
 }
 
-async fn heartbeat(state: HttpState, _: HeaderMap, id: Name, body: Body<WorkerHeartbeat>) -> Answer<WorkerOrders> {
+async fn heartbeat(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: Body<WorkerHeartbeat>,
+) -> Answer<WorkerOrders> {
     let body = body::counted(body, &shapes::HELD)?;
     let WorkerHeartbeat { held, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
     let workers = state.node.http_workers();
-    let ttl = workers.touch(&id, admission::token())?;
+    let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
     for now in progress {
         if let Some(attempt) = workers.held(&id, Fence(now.fence)) {
             attempt.cx.report_progress(TaskProgress::new(now.fraction, now.text));
@@ -121,7 +96,7 @@ async fn heartbeat(state: HttpState, _: HeaderMap, id: Name, body: Body<WorkerHe
         () = state.stopping.cancelled() => Vec::new(),
     };
     let stop = stop.into_iter().map(|fence| fence.0).collect();
-    Ok(WorkerOrders { schema: Schema, stop })
+    Ok(WorkerOrders { schema: Schema, stop, is_leaving: state.node.is_leaving() })
 }
 
 async fn complete(
@@ -139,7 +114,7 @@ async fn complete(
         let result = add_effects(&held, &effects).map(|()| output);
         state.node.http_workers().finish(&id, fence, result)
     });
-    let view = state.judged(&headers, attempt, fence, is_new.then_some(UNTIL_DONE)).await?;
+    let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_DONE)).await?;
     state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, |event| *event == HistoryEvent::Done)
 }
@@ -154,7 +129,7 @@ async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAtt
     let error = if retry.unwrap_or(true) { TaskError::retry(message) } else { TaskError::fatal(message) };
     let is_new = state.held(&id, attempt, fence).is_some()
         && state.node.http_workers().finish(&id, fence, Err(error.with_output(output)));
-    let view = state.judged(&headers, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
+    let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
     state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, |event| matches!(event, HistoryEvent::Failed(_)))
 }
@@ -256,6 +231,7 @@ impl HttpState {
     async fn judged(
         &self,
         headers: &HeaderMap,
+        id: &str,
         attempt: Attempt,
         fence: Fence,
         pause: Option<Duration>,
@@ -266,12 +242,13 @@ impl HttpState {
             let view = self.answer(client.wait(attempt.task, pause)).await?;
             // An attempt that this node has, and that no worker runs, waits for the judgement of its result or of its
             // loss.
-            let is_open = matches!(
-                view.state,
-                TaskState::Assigned { fence: present, node, .. } if present == fence && node == own
-            );
-            if !is_open || self.node.http_workers().runs(fence) {
+            let TaskState::Assigned { fence: present, node, .. } = view.state else { return Ok(view) };
+            if present != fence || self.node.http_workers().runs(fence) {
                 return Ok(view);
+            }
+            if node != own {
+                // The worker may have moved here. If it has not, it can still do so and send the result again.
+                self.node.http_workers().touch(id, admission::token())?;
             }
             if begin.elapsed() >= client.call_timeout() {
                 let why = format!("the result of {attempt} was not recorded in time");
@@ -350,7 +327,7 @@ fn not_held(what: &str, fence: u64) -> Diagnostic {
     Diagnostic::new(Code::Fenced, format!("the {what} was refused: this worker has no attempt with fence {fence}"))
 }
 
-fn read<T: DeserializeOwned>(body: Body<T>, example: &str) -> Result<T, Diagnostic> {
+pub(super) fn read<T: DeserializeOwned>(body: Body<T>, example: &str) -> Result<T, Diagnostic> {
     body::parsed(body, |error| invalid(format!("invalid request: {error}")).hint(format!("send for example {example}")))
 }
 
@@ -374,9 +351,6 @@ fn fences(numbers: Vec<u64>) -> Vec<Fence> {
 fn wait_of(asked_ms: Option<u64>, ttl: Duration) -> Duration {
     Duration::from_millis(asked_ms.unwrap_or_default()).min(ttl / 2)
 }
-
-/// Time for which a worker may be silent by default.
-const TTL: Duration = Duration::from_secs(10);
 
 /// The highest position of output. Every reader of JSON keeps such a number exact.
 const OFFSET_MAX: u64 = 1 << 53;

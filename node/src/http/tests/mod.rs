@@ -370,7 +370,7 @@ fn fixture() -> Fixture {
 /// Returns a fixture whose server has this secret and other settings.
 fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection::Settings)) -> Fixture {
     let toy = Toy::new();
-    let http_workers = Arc::new(HttpWorkers::new(&Offer::default()));
+    let http_workers = HttpWorkers::renewing_all();
     let node = toy_node(&toy, &http_workers);
     let task_logs = node.task_logs.clone();
     let mut settings = protection::Settings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());

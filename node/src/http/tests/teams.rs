@@ -77,6 +77,7 @@ const REQUESTS: &[(May, &str)] = &[
     (OPERATE, r#"PUT /v1/limits/$pdb {"at_once": 9}"#),
     (OPERATE, "DELETE /v1/limits/$pdb"),
     (READ, "GET /v1/kinds"),
+    (READ, "GET /v1/workers"),
     (OPERATE, "POST /v1/kinds/$pjob/pause"),
     (OPERATE, "POST /v1/kinds/$pjob/drain"),
     (OPERATE, "POST /v1/kinds/$ppaused/resume"),

@@ -157,7 +157,7 @@ impl Team {
         let (delivery, timeout) = (Delivery::AtLeastOnce, Duration::ZERO);
         let grant =
             Grant { attempt, fence, session, kind, payload: payload.clone().into(), delivery, timeout, once_key: None };
-        let handler = fixture.http_workers.handler(&grant);
+        let handler = fixture.http_workers.handler_by_kind(&grant);
         let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "toy", CancellationToken::new(), unlimited(fixture));
         let cx = cx.reporting_to(Reports::new(fixture.task_logs.begin(attempt)));
         tokio::spawn(async move {

@@ -40,7 +40,7 @@ impl Fixture {
             timeout: Duration::ZERO,
             once_key: None,
         };
-        let (handler, toy) = (self.http_workers.handler(&grant), self.toy.clone());
+        let (handler, toy) = (self.http_workers.handler_by_kind(&grant), self.toy.clone());
         let reports = Reports::new(self.task_logs.begin(attempt));
         let client = Client::new(toy.clone(), protocol::Profile::WAN);
         let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "toy", CancellationToken::new(), client);

@@ -1,11 +1,39 @@
 //! Tests of the table of HTTP workers, without a cluster and without HTTP.
 
-use protocol::worker::Run;
+use std::pin::pin;
+
+use futures_util::FutureExt as _;
+use protocol::master::Grant;
+use protocol::state::{Delivery, Program};
+use protocol::worker::{News, Run, Share};
 use protocol::{Attempt, Epoch, SessionId, TaskId};
+use sdk::handler::task::RawHandler;
+use sdk::handler::task_cx::TaskCx;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::registration::SLOTS_MAX;
 use super::*;
+
+impl HttpWorkers {
+    /// Returns a table without a state machine, in which every sign of life is answered.
+    pub(crate) fn renewing_all() -> Arc<Self> {
+        let workers = Arc::new(Self::new(&Offer::default()));
+        let table = Arc::downgrade(&workers);
+        workers.connect(move |input| {
+            if let (Input::Outside(address, OutsideInput::Heard(_)), Some(table)) = (input, table.upgrade()) {
+                tokio::spawn(async move { table.hear(address, News::Renewed(u64::MAX)) });
+            }
+        });
+        workers
+    }
+
+    /// Returns the handler of an attempt for the first worker of its kind.
+    pub(crate) fn handler_by_kind(self: &Arc<Self>, grant: &Grant) -> Arc<dyn RawHandler> {
+        let owner = self.lock().workers.values().find(|it| it.kinds.contains(&grant.kind)).and_then(Worker::address);
+        self.handler(grant, owner).0
+    }
+}
 
 struct Fixture {
     workers: Arc<HttpWorkers>,
@@ -25,7 +53,9 @@ impl Fixture {
     fn register(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Result<String, Diagnostic> {
         let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
         let revocation = self.revoked.clone().cancelled_owned().boxed();
-        self.workers.register(Registration { kinds, slots, ttl, token: None, revocation })
+        let (offer, program) = (Offer { kinds, slots, ..Offer::default() }, Program { ttl, ..Program::default() });
+        let new = Registration { offer, program, gets_session: false, moved: None, token: None, revocation };
+        self.workers.register(new).now_or_never().expect("a share waits for nothing").map(|(id, _)| id)
     }
 
     /// Starts an attempt of this kind.
@@ -44,7 +74,7 @@ impl Fixture {
             timeout: Duration::ZERO,
             once_key: None,
         };
-        let handler = self.workers.handler(&grant);
+        let (handler, _) = self.workers.handler(&grant, None);
         let payload = grant.payload.clone();
         let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "test", cancel, crate::fixtures::idle_client());
         tokio::spawn(async move { handler.run(&cx, payload).await })
@@ -55,7 +85,7 @@ impl Fixture {
     }
 
     async fn poll(&self, id: &str, held: Option<&[Fence]>, key: Option<&str>, wait: Duration) -> Vec<Fence> {
-        let fetched = self.workers.fetch(id, Poll { held, key, max: 9 }, wait, allow).await.unwrap();
+        let fetched = self.workers.fetch(id, Poll { held, key, max: 9, waiting: &[] }, wait, allow).await.unwrap();
         fetched.iter().map(|attempt| attempt.cx.fence()).collect()
     }
 
@@ -77,7 +107,7 @@ async fn a_waiting_worker_whose_token_is_revoked_takes_nothing() {
     let id = fixture.register(&["resize"], 1, LONG).unwrap();
     let refuse = || async { Err(Diagnostic::new(Code::Unauthorized, "the token was revoked")) };
     let attempt = fixture.start(1, CancellationToken::new());
-    let refused = fixture.workers.fetch(&id, Poll { held: None, key: None, max: 1 }, LONG, refuse).await;
+    let refused = fixture.workers.fetch(&id, Poll { held: None, key: None, max: 1, waiting: &[] }, LONG, refuse).await;
     assert_eq!(refused.err().map(|error| error.code), Some(Code::Unauthorized));
     fixture.revoked.cancel();
     assert!(attempt.await.unwrap().is_err());
@@ -132,7 +162,7 @@ async fn a_poll_that_the_worker_has_given_up_takes_and_ends_nothing() {
     let mut old = pin!(fixture.fetch(&id, &[]));
     assert!(old.as_mut().now_or_never().is_none());
     let attempts = [1, 2].map(|fence| fixture.start(fence, CancellationToken::new()));
-    let poll = Poll { held: Some(&[]), key: None, max: 1 };
+    let poll = Poll { held: Some(&[]), key: None, max: 1, waiting: &[] };
     assert_eq!(fixture.workers.fetch(&id, poll, LONG, allow).await.unwrap().len(), 1);
     assert_eq!(old.await, []);
     assert_eq!(fixture.fetch(&id, &[Fence(1)]).await, [Fence(2)]);
@@ -236,7 +266,7 @@ async fn what_the_node_runs_itself_or_has_no_room_for_is_refused() {
     for (kinds, slots) in [(&[][..], 1), (&["a"][..], 0), (&["a"][..], SLOTS_MAX + 1), (&[""][..], 1)] {
         assert_eq!(refusal(kinds, slots).code, Code::Invalid, "{kinds:?} {slots}");
     }
-    let many: Vec<String> = (0..=KINDS_MAX).map(|kind| kind.to_string()).collect();
+    let many: Vec<String> = (0..=SHARED_KINDS_MAX).map(|kind| kind.to_string()).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     assert_eq!(refusal(&many, 1).code, Code::Quota);
 }

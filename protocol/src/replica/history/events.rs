@@ -94,10 +94,15 @@ impl Replica {
         for change in changes {
             let fact = match change {
                 // The id of a session is the revision at which it was opened. An older one was only updated.
-                ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => {
-                    Some(Fact::rare("node.joined", "joined the cluster").node(opened.node))
-                }
-                ClusterChange::NodeEnded { node, .. } => Some(node_end(command).node(*node)),
+                ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => Some(match opened.via {
+                    None => Fact::rare("node.joined", "joined the cluster").node(opened.node),
+                    Some(via) => of_worker(opened.node, via, "worker.joined", "has registered"),
+                }),
+                ClusterChange::NodeEnded { node, via: None, .. } => Some(node_end(command).node(*node)),
+                &ClusterChange::NodeEnded { node, via: Some(via), .. } => Some(match command {
+                    Command::Expire { .. } => of_worker(node, via, "worker.lost", "was lost: its session has expired"),
+                    _ => of_worker(node, via, "worker.left", "has left, or was silent for too long"),
+                }),
                 ClusterChange::ClientEnded { session, cause } => {
                     session_end(*cause).map(|why| Fact::frequent("session.ended", why).subject(session))
                 }
@@ -239,6 +244,10 @@ fn order(command: &Command, answer: &Answer) -> Option<Fact> {
         }),
         _ => None,
     }
+}
+
+fn of_worker(worker: NodeId, via: NodeId, name: &'static str, predicate: &str) -> Fact {
+    Fact::frequent(name, predicate).subject(format!("worker {worker}")).node(via)
 }
 
 fn of_kind(kind: &str, name: &'static str, predicate: &str) -> Fact {

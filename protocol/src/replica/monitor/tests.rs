@@ -95,6 +95,7 @@ fn owned_key(session: u64) -> ClusterChange {
 
 fn opened(session: u64) -> ClusterChange {
     ClusterChange::NodeOpened(Box::new(NodeSession {
+        via: None,
         node: NodeId(1),
         incarnation: Incarnation(1),
         session: SessionId(session),
@@ -105,7 +106,7 @@ fn opened(session: u64) -> ClusterChange {
 }
 
 fn node_ended(session: u64) -> ClusterChange {
-    ClusterChange::NodeEnded { session: SessionId(session), node: NodeId(1) }
+    ClusterChange::NodeEnded { session: SessionId(session), node: NodeId(1), via: None }
 }
 
 fn client_ended(session: u64) -> ClusterChange {

@@ -6,8 +6,8 @@ use super::{Answer, NodeView, Room, RosterView, Summary};
 use crate::events::EventPage;
 use crate::state::{
     Agenda, Calendar, Changes, ClaimState, Claimed, Counted, Description, FrozenState, JoinedWorker, KeyPage, KindView,
-    LimitView, LimitWait, PathView, PauseView, PlanView, RightLine, RightView, ScheduleView, SessionView, Skips,
-    StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
+    LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, RightLine, RightView, Runner,
+    ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{ClaimId, Revision, SessionId};
 
@@ -57,6 +57,9 @@ contents! {
     Calendar: Answer::Calendar(calendar) => *calendar,
     Vec<Skips>: Answer::Skips(skips) => skips,
     Option<StoppingAttempt>: Answer::Stopping(stopping) => stopping,
+    Vec<(u32, Runner)>: Answer::Runners(runners) => runners,
+    OutsidePage: Answer::OutsideWorkers(page) => page,
+    Option<OutsideAttempts>: Answer::OutsideAttempts(attempts) => attempts,
 
     // Keys
     Revision: Answer::Written(revision) => revision,

@@ -12,8 +12,9 @@
 //! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `limits` the
 //! limits by name, `schedules` the repeated submissions, `pauses` the orders to start nothing, `effects` the writes that
 //! come with a result, `undo` the tasks that undo an attempt, `stopping` the attempts that may outlast their grant,
-//! `reports` their checkpoints, `unmet` what dead tasks waited for, `kinds` the numbers of tasks of each kind, `encodings` the
-//! facts that are stored in labels and keys, and `types` the types of requests and answers.
+//! `reports` their checkpoints, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds` the
+//! numbers of tasks of each kind, `encodings` the facts that are stored in labels and keys, and `types` the types of
+//! requests and answers.
 //!
 //! # Invariants
 //!
@@ -31,6 +32,7 @@ mod plans;
 mod record;
 mod reports;
 mod returned;
+mod runners;
 pub(super) mod schedules;
 mod search;
 mod setbacks;
@@ -65,6 +67,8 @@ pub use self::plans::{PlanView, TaskPlan, When};
 pub(super) use self::record::Record;
 pub use self::reports::AttemptReport;
 pub use self::returned::ReturnedTasks;
+pub use self::runners::Runner;
+use self::runners::Runners;
 pub use self::search::{Purge, TaskFilter, TaskRange};
 pub use self::setbacks::Setbacks;
 use self::stopping::Stopping;
@@ -110,6 +114,7 @@ pub(super) struct Tasks {
     undo: Undo,
     stopping: Stopping,
     unmet: UnmetNeeds,
+    runners: Runners,
     permits: Permits,
     counts: Counts,
     kinds: KindCounts,
@@ -233,7 +238,7 @@ impl Tasks {
             payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
         });
         let plans = self.stopping.into_items().chain(self.plans.into_items());
-        let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items());
+        let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
@@ -353,7 +358,7 @@ impl Tasks {
 
     /// Returns the size of all tasks, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        let plans = self.plans.bytes() + self.undo.bytes() + self.unmet.bytes();
+        let plans = self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes();
         self.bytes + self.master_bytes() + plans + self.permits.bytes()
     }
 
@@ -384,6 +389,7 @@ impl Tasks {
             self.permits.digest(),
             self.stopping.digest(),
             self.unmet.digest(),
+            self.runners.digest(),
         ];
         parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
     }
@@ -520,6 +526,7 @@ impl Tasks {
         }
         self.permits.forget(id);
         self.unmet.forget(id);
+        self.runners.forget(id);
         self.counts.change(record.state(), |count| *count -= 1);
         self.digest.remove(record.digest());
     }
@@ -633,9 +640,11 @@ impl Tasks {
             fresh.index(id, &record);
         }
         let plans = self.stopping.clone().into_items().chain(self.plans.clone().into_items());
+        let plans = plans.chain(self.runners.clone().into_items());
         for item in plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items()) {
             let is_sound = match item {
                 Item::Stopping(stopping) => fresh.restore_stopping(stopping),
+                Item::Runner(attempt, runner) => fresh.restore_runner(attempt, runner),
                 Item::Unmet(task, unmet) => fresh.restore_unmet(task, unmet),
                 Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),
                 Item::Date(ahead_ms) => fresh.restore_date(ahead_ms),

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Tasks;
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_KIND, MAX_NODES, MAX_PAUSED, check_size};
+use crate::state::bounds::{MAX_KIND, MAX_NODES, MAX_OUTSIDE, MAX_PAUSED, check_size};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::{Answer, Refused, TaskSpec};
@@ -33,7 +33,8 @@ pub enum PauseOperation {
     DrainKind(String),
     /// Ends both for this kind of task.
     ResumeKind(String),
-    /// The worker on this node gets no attempts.
+    /// The worker on this node and the outside workers there get no attempts. The id may also be that of one outside
+    /// worker.
     DrainWorker(NodeId),
     /// The worker on this node gets attempts again.
     ResumeWorker(NodeId),
@@ -129,7 +130,7 @@ impl Pauses {
             PauseOperation::ResumeKind(kind) => self.set_kind(kind, None)?,
             PauseOperation::DrainWorker(node) => {
                 if self.workers.len() >= MAX_NODES {
-                    // A cluster has no more sessions than this, so some of these nodes are gone.
+                    // A cluster has no more nodes than this, so some of them may be gone.
                     self.retain_workers(has_session);
                 }
                 self.insert_worker(*node);
@@ -140,8 +141,8 @@ impl Pauses {
     }
 
     /// Refuses the grant of an attempt that an order forbids. The master decided before it knew of the order.
-    pub(in crate::state) fn check_grant(&self, task: TaskId, node: NodeId, tasks: &Tasks) -> Result<(), Refused> {
-        let is_drained = self.is_drained(node) && !is_on(Bug::GrantsToDrained);
+    pub(in crate::state) fn check_grant(&self, task: TaskId, is_drained: bool, tasks: &Tasks) -> Result<(), Refused> {
+        let is_drained = is_drained && !is_on(Bug::GrantsToDrained);
         let is_paused = || tasks.kind_of(task).is_some_and(|kind| self.is_paused(&kind));
         if is_drained || (!self.kinds.is_empty() && is_paused() && !is_on(Bug::GrantsPausedKinds)) {
             return Err(Refused::Conflict { current: Revision(0) });
@@ -160,6 +161,11 @@ impl Pauses {
             let why = "is draining and accepts no new tasks";
             Err(Refused::Invalid(format!("the kind `{kind}` {why}; `tenure kind resume` ends that")))
         })
+    }
+
+    /// Forgets an outside worker whose session has ended, because its id is not used again.
+    pub(in crate::state) fn forget_worker(&mut self, worker: NodeId) {
+        self.retain_workers(|other| other != worker);
     }
 
     /// Forgets all workers, because the nodes of a new cluster are others.
@@ -185,8 +191,8 @@ impl Pauses {
 
     /// Adds a drained worker from a snapshot image. Returns false if it is a duplicate, or if there are too many.
     pub(in crate::state) fn restore_worker(&mut self, node: NodeId) -> bool {
-        // Every node with a session can be drained, and one more.
-        self.insert_worker(node) && self.workers.len() <= MAX_NODES + 1
+        // Every worker with a session can be drained, and one more.
+        self.insert_worker(node) && self.workers.len() <= MAX_NODES + MAX_OUTSIDE + 1
     }
 
     fn set_kind(&mut self, kind: &str, pause: Option<KindPause>) -> Result<(), Refused> {

@@ -32,9 +32,9 @@ pub struct StoppingAttempt {
     pub attempt: Attempt,
     /// The fence of its grant.
     pub fence: Fence,
-    /// The worker.
+    /// The node of the worker.
     pub node: NodeId,
-    session: SessionId,
+    pub(crate) session: SessionId,
     /// The earliest time of the next attempt. Until the stop, the task is pending until [`ClusterTime::NEVER`].
     not_before: ClusterTime,
 }
@@ -60,6 +60,12 @@ impl Stopping {
     /// Returns true if an attempt of this task is stopping.
     pub(super) fn has(&self, task: TaskId) -> bool {
         self.attempts.contains_key(&task)
+    }
+
+    /// Returns the attempts of a session.
+    pub(super) fn under(&self, session: SessionId) -> impl Iterator<Item = &StoppingAttempt> {
+        let tasks = self.by_session.range((session, TaskId(0))..=(session, TaskId(u64::MAX)));
+        tasks.filter_map(|(_, task)| self.attempts.get(task))
     }
 
     /// Returns the hash of all attempts. It is zero if there are none.

@@ -322,7 +322,7 @@ impl Naive {
 
     fn decide(&mut self, command: &MasterCommand) -> Outcomes {
         match command {
-            MasterCommand::Stopped { .. } => panic!("it has tests of its own"),
+            MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. } => panic!("it has tests of its own"),
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
                 check_offer(offer)?;
                 check_ttl(*ttl)?;
@@ -347,7 +347,7 @@ impl Naive {
                 self.end_hosted(|about, run| about.host.is_some_and(|host| host.node == node && run < incarnation));
                 let (session, deadline) = (SessionId(self.grant()), self.time + ttl);
                 let offer = offer.clone();
-                self.content.nodes.push(NodeSession { node, incarnation, session, offer, ttl, deadline });
+                self.content.nodes.push(NodeSession { node, incarnation, session, offer, ttl, deadline, via: None });
                 Ok(Answer::Registered(session))
             }
             MasterCommand::EndReleased(host) => {

@@ -243,7 +243,7 @@ impl Run {
                         node.expect("only node sessions are named").deadline = deadline;
                     }
                 }
-                ClusterChange::NodeEnded { session, node } => {
+                ClusterChange::NodeEnded { session, node, .. } => {
                     let found =
                         self.heard.nodes.iter().position(|heard| (heard.session, heard.node) == (session, node));
                     self.heard.nodes.remove(found.expect("it was open"));

@@ -329,7 +329,7 @@ fn a_newer_run_of_a_node_ends_the_session_of_the_older_one() {
     assert_eq!(
         world.changes[..3],
         [
-            ClusterChange::NodeEnded { session: older, node },
+            ClusterChange::NodeEnded { session: older, node, via: None },
             ClusterChange::Pending { attempt: attempt(often), fence: often_fence, not_before: world.now, setbacks },
             ClusterChange::Ended { task: once, fence: Some((node, attempt(once), once_fence)), by_worker: false },
         ]

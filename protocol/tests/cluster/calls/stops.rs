@@ -52,6 +52,11 @@ impl World {
     pub fn starts_after_the_stop(&self, id: TaskId) -> Verdict {
         let oracle = &self.check.oracle;
         let Some(since) = oracle.stops_since.filter(|_| self.options.is_clock_bound_kept) else { return Ok(()) };
+        for (fence, other) in self.programs.iter().flat_map(|program| program.running(self.time)) {
+            if other == id || oracle.must_wait(id, other, fence) {
+                return Err(format!("D19 {id} starts while an outside worker still runs {other} under {fence}"));
+            }
+        }
         for (host, waiting) in self.hosts.iter().zip(&self.asleep) {
             let is_late = host.worker().is_none_or(|worker| worker.next_deadline() <= host.local(self.time));
             if is_late || host.paused_until > self.time || !waiting.is_empty() {

@@ -532,7 +532,9 @@ impl Oracle {
         let is_lost = matches!(self.state.task_state(id), Some(TaskState::Lost { .. }));
         let is_excused = matches!(command, Command::Expire { .. } | Command::Master(MasterCommand::OpenNode { .. }));
         let has_started = self.task(id).is_some_and(|task| task.starts > 0);
-        if is_lost && !is_excused && !has_started {
+        // The node of an outside worker cannot always tell what the program has got.
+        let is_outside = || self.state.query(&Query::Runners(id)) != Answer::Runners(Vec::new());
+        if is_lost && !is_excused && !has_started && !is_outside() {
             return Err(format!("I5 {id} may run only once, never started, and is lost by {command:?}"));
         }
         Ok(())

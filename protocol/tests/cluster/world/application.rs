@@ -13,7 +13,11 @@ impl World {
         }
         match event {
             Event::Start(run) => self.begin_attempt(at, run),
+            Event::Outside(address, news) => self.hear_news(at, address, news),
             Event::Abort { attempt, fence, why } => {
+                if self.abort_relayed(at, fence, why) {
+                    return;
+                }
                 if why == worker::AbortCause::SessionLost {
                     self.hosts[at].handlers.remove(&fence);
                 }
@@ -68,12 +72,17 @@ impl World {
         }
     }
 
-    pub(super) fn begin_attempt(&mut self, at: usize, run: worker::Run) {
-        let verdict = self.check.an_attempt_starts_once(self.hosts[at].id, &run);
+    /// Checks an attempt that begins on a node or in a program.
+    pub(super) fn check_start(&mut self, worker: NodeId, run: &worker::Run) {
+        let verdict = self.check.an_attempt_starts_once(worker, run);
         self.judge(verdict);
         let verdict = self.starts_after_the_stop(run.grant.attempt.task);
         self.judge(verdict);
-        self.history.witness.started(self.time, &run);
+        self.history.witness.started(self.time, run);
+    }
+
+    pub(super) fn begin_attempt(&mut self, at: usize, run: worker::Run) {
+        self.check_start(self.hosts[at].id, &run);
         let fence = run.grant.fence;
         self.hosts[at].running.insert(fence, run.grant.session);
         self.hosts[at].handlers.insert(fence, run.grant.attempt.task);

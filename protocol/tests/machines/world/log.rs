@@ -136,7 +136,7 @@ impl World {
     pub(super) fn check_changes(&mut self, changes: &[ClusterChange]) {
         for change in changes {
             match *change {
-                ClusterChange::NodeEnded { session, node } => {
+                ClusterChange::NodeEnded { session, node, .. } => {
                     let node = &self.nodes[&node];
                     let is_awake = node.is_up && node.paused_until + 50 * MS < self.now;
                     assert!(

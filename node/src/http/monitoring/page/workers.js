@@ -1,13 +1,15 @@
-// The workers: a lane for each slot, with the attempts of the last minute.
+// The workers: a lane for each slot of a node, with the attempts of the last minute, and the workers outside of nodes.
 
 import { change, enc, may, read } from "./api.js";
-import { badge, button, h, s, span } from "./dom.js";
+import { badge, button, h, s, span, table } from "./dom.js";
 
 /** Time that the lanes show, in milliseconds. */
 const SPAN = 60_000;
 const LANE = 22;
 /** Maximum number of shown lanes of one node. */
 const LANES_MAX = 32;
+/** Maximum number of shown kinds of one outside worker. */
+const KINDS_MAX = 5;
 
 /** @typedef {{task: string, kind: string, from: number, until: number | null, end: string}} Run */
 /** @type {Record<string, [string, string]>} The class and the symbol for the end of an attempt. */
@@ -20,6 +22,7 @@ export async function workers({ members, now, act }) {
   // Behind a backlog, the newest tasks are all still waiting. So each group of states has a list of its own.
   const states = ["pending", "assigned", "done,failed,cancelled,lost"];
   const pages = await Promise.all(states.map((state) => read(`/v1/tasks?state=${state}&newest&limit=200`)));
+  const outside = await read("/v1/workers?limit=200");
   const tasks = new Map(pages.flatMap((page) => page.tasks).map((task) => [task.id, task]));
   /** @type {Map<string, Run[]>} */
   const runs = new Map();
@@ -34,7 +37,33 @@ export async function workers({ members, now, act }) {
     h("p", { class: "dim" }, "The newest attempts of the last minute: ▶ runs, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled."),
     nodes.length === 0 && h("p", {}, "No node runs tasks at the moment."),
     nodes.map((member) => worker(member, runs.get(member.node) ?? [], now, act)),
+    outside.workers.length > 0 && h("section", {},
+      h("h2", {}, "Outside workers"),
+      table(["Name", "Node", "State", "Running", "Kinds", "Order"],
+        outside.workers.map((/** @type {any} */ one) => row(one, act))),
+      outside.next && h("p", { class: "dim" }, "There are more: `tenure worker ls` lists all.")),
   ].flat();
+}
+
+/** @param {any} one an outside worker @param {import("./app.js").Context["act"]} act */
+function row(one, act) {
+  const kinds = one.kinds.slice(0, KINDS_MAX).join(", ") + (one.kinds.length > KINDS_MAX ? ", …" : "");
+  const state = badge(one.is_drained ? "drained" : "alive");
+  return [one.name, one.label, state, `${one.assigned} of ${one.slots}`, kinds, order(one.id, one.name, one.is_drained, act) || "–"];
+}
+
+/**
+ * Returns the button that drains a node or an outside worker, or ends that.
+ * @param {string} id
+ * @param {string} name
+ * @param {boolean} isDrained
+ * @param {import("./app.js").Context["act"]} act
+ */
+function order(id, name, isDrained, act) {
+  const path = `/v1/nodes/${enc(id)}`;
+  const drain = () => act(`${name} gets no more tasks`, () => change("POST", `${path}/drain`));
+  const undrain = () => act(`${name} gets tasks again`, () => change("POST", `${path}/undrain`));
+  return may("operator") && (isDrained ? button("Undrain", undrain, `Undrain ${name}`) : button("Drain", drain, `Drain ${name}`));
 }
 
 /**
@@ -67,17 +96,12 @@ function attempts(task) {
  */
 function worker(member, runs, now, act) {
   const running = runs.filter((run) => run.until === null);
-  const path = `/v1/nodes/${enc(member.node)}`;
-  const drain = () => act(`${member.label} gets no more tasks`, () => change("POST", `${path}/drain`));
-  const undrain = () => act(`${member.label} gets tasks again`, () => change("POST", `${path}/undrain`));
   return h("section", {},
     h("div", { class: "row" },
       h("h2", {}, member.label),
       badge(member.is_drained ? "drained" : member.state),
       h("span", {}, `${member.assigned} of ${member.slots} slots in use`),
-      may("operator") && (member.is_drained
-        ? button("Undrain", undrain, `Undrain ${member.label}`)
-        : button("Drain", drain, `Drain ${member.label}`))),
+      order(member.node, member.label, member.is_drained, act)),
     member.failing && h("p", { class: "odd" }, `⚠ ${member.failing.kind} fails here: ${member.failing.last_failure}`),
     lanes(member, runs, now),
     h("p", {}, running.length ? "Runs " : "Idle.", running.flatMap((run, place) => [

@@ -1,0 +1,97 @@
+"""The registration of a worker: its requests, and its moves from node to node."""
+
+from __future__ import annotations
+
+import random
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from ._http import Transport
+from .errors import NotFound, TenureError, Unavailable
+
+
+class Link:
+    """A registration at any node. Threads can share it."""
+
+    def __init__(self, http: Transport, description: dict[str, Any]) -> None:
+        self._http = http
+        self._description = description
+        # Workers spread over the nodes. A registration that nobody knows, because the answer was lost, expires.
+        first = random.SystemRandom().randrange(len(http.place.nodes))
+        try:
+            reply = http.send("POST", "/v1/workers", description, repeatable=True, first=first)
+        except TenureError as error:
+            if "unknown field" not in error.message or "labels" in description:
+                raise
+            # A node of release 0.3.0 knows only these fields.
+            plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}
+            reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first)
+        registered = reply.json()
+        self._worker: str = registered["worker"]
+        self.ttl: float = registered["ttl_ms"] / 1000
+        #: The address of the present node.
+        self.node = reply.node
+        #: False in cluster version 3, and after the end of the lease.
+        self.can_move = registered.get("id") is not None
+        #: The number of tries to move. The answer to a poll counts only if this has not changed since it was sent.
+        self.moves = 0
+        #: Not set from the beginning of a move until one has succeeded.
+        self.is_settled = threading.Event()
+        self.is_settled.set()
+
+    def ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
+        """Send a request to the present node."""
+        path = f"/v1/workers/{self._worker}/{verb}"
+        return self._http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
+
+    def insist(self, verb: str, body: dict[str, Any], timeout: float | None = None) -> Any:
+        """Send a request that must arrive. It follows a move, and is repeated a few times if a proxy refuses it."""
+        end = time.monotonic() + (self._http.timeout if timeout is None else timeout)
+        pauses = list(PROXY_PAUSES)
+        while True:
+            left = max(0.1, end - time.monotonic())
+            try:
+                return self.ask(verb, body, timeout=min(left, max(1.0, self.ttl / 2)) if self.can_move else left)
+            except TenureError as error:
+                is_moving = self.can_move and isinstance(error, (NotFound, Unavailable))
+                if is_moving and time.monotonic() < end:
+                    time.sleep(0.1)
+                elif error.code == "internal" and pauses:
+                    time.sleep(pauses.pop(0))
+                else:
+                    raise
+
+    def move(self, begin: Callable[[], dict[str, Any]], end: float) -> float | None:
+        """Try each node once until the time ``end``, and the present one last.
+
+        ``begin`` counts the try and returns the attempts. Returns the time of the request that has succeeded, if one
+        has. Raises an error if the registration has ended.
+        """
+        others = [node for node in self._http.place.nodes if node != self.node]
+        random.SystemRandom().shuffle(others)
+        for node in [*others, self.node]:
+            asked = time.monotonic()
+            if asked >= end:
+                break
+            body = {**self._description, "resume": {"worker": self._worker, **begin()}}
+            try:
+                # A repetition would have the same number.
+                self._http.send("POST", "/v1/workers", body, node=node, timeout=min(self.ttl / 5, end - asked), once=True)
+            except TenureError as error:
+                if isinstance(error, NotFound) or error.code == "unauthorized":
+                    raise
+                continue
+            self.node = node
+            self.is_settled.set()
+            return asked
+        return None
+
+    def close(self) -> None:
+        """End the registration."""
+        self._http.send("DELETE", f"/v1/workers/{self._worker}", node=self.node, repeatable=True, timeout=self.ttl)
+
+
+#: The pauses in seconds between the repetitions of a request that a proxy has refused.
+PROXY_PAUSES = (0.2, 0.4, 0.8)

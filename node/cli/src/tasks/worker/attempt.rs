@@ -1,0 +1,152 @@
+//! One attempt of `tenure worker exec`: its program, output, checkpoint and report.
+
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use api::diagnostic::Diagnostic;
+use api::tasks::workers;
+use api::types::{FailAttempt, NewCheckpoint, NewOutput, PolledTask, decoded, encoded};
+use futures_util::FutureExt as _;
+use futures_util::future::FusedFuture as _;
+use sdk::handler::exec::{Program, ProgramReports};
+use tempfile::NamedTempFile;
+use tokio_util::sync::CancellationToken;
+
+use super::link::Link;
+use super::running::Running;
+use crate::shell::retry::PAUSE;
+
+/// Runs the program for one attempt and reports the result.
+pub(super) async fn run(
+    link: &Link,
+    program: &Program,
+    task: &PolledTask,
+    running: &Running,
+    stop: &CancellationToken,
+) -> Result<(), Diagnostic> {
+    let mut known = decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
+    let (file, reports) = match checkpoint_file(&known).and_then(|file| Ok((file, program.reports(task)?))) {
+        Ok(files) => files,
+        Err(error) => {
+            let failure = FailAttempt {
+                attempt: task.attempt.clone(),
+                fence: task.fence,
+                message: format!("the worker cannot create files in its temporary folder: {error}"),
+                ..FailAttempt::default()
+            };
+            return link.report(Err(failure)).await;
+        }
+    };
+    let stopped = async {
+        stop.cancelled().await;
+        link.last_words()
+    };
+    let node = link.node();
+    let mut run = pin!(program.run(task, &node, file.path(), &reports, stopped));
+    let mut output = pin!(send_output(link, task.fence, &reports).fuse());
+    let ended = loop {
+        tokio::select! {
+            ended = &mut run => break ended,
+            () = &mut output => {}
+            () = tokio::time::sleep(CHECKPOINT_EVERY) => {
+                let progress = reports.progress();
+                running.set_progress(task.fence, progress);
+                save(link, task.fence, file.path(), &mut known).await;
+            }
+        }
+    };
+    // The next attempt may follow a stop soon, so the checkpoint goes before the rest of the log.
+    if ended.is_err() {
+        let saved = save(link, task.fence, file.path(), &mut known);
+        // After a stop, the node may be lost.
+        let limit = if stop.is_cancelled() { LAST_CHECKPOINT } else { Duration::MAX };
+        let _ = tokio::time::timeout(limit, saved).await;
+    }
+    if !output.is_terminated() {
+        // The result is more important than the rest of the log.
+        let _ = tokio::time::timeout(OUTPUT_TIMEOUT, output).await;
+    }
+    if ended.is_err() && stop.is_cancelled() {
+        // The node knows that this attempt was stopped, or that this process is leaving.
+        return Ok(());
+    }
+    link.report(ended).await
+}
+
+/// Sends the output of a program to the node, for the log of the attempt, until the program has ended.
+async fn send_output(link: &Link, fence: u64, reports: &ProgramReports) {
+    let mut position = 0;
+    loop {
+        let (offset, bytes, is_last) = reports.output(position).await;
+        if !bytes.is_empty() {
+            let (output, output_encoding) = encoded(&bytes);
+            let new = NewOutput { fence, offset: Some(offset), output: output.unwrap_or_default(), output_encoding };
+            match link.ask(workers::LOG, &new).await {
+                Ok(_) => position = offset + bytes.len() as u64,
+                Err(error) if error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
+                // The node does not know the attempt any more, or is of an older release.
+                Err(_) => return,
+            }
+        } else if is_last {
+            return;
+        }
+        // Many programs write line by line. One request takes several lines.
+        if bytes.len() < OUTPUT_MIN {
+            tokio::time::sleep(OUTPUT_EVERY).await;
+        }
+    }
+}
+
+/// Creates the file with the last checkpoint, which the program can replace.
+fn checkpoint_file(known: &[u8]) -> io::Result<NamedTempFile> {
+    let mut file = NamedTempFile::with_prefix("tenure-checkpoint-")?;
+    file.write_all(known)?;
+    file.flush()?;
+    Ok(file)
+}
+
+/// Stores the checkpoint if the program has changed it. The next call tries again if this fails.
+async fn save(link: &Link, fence: u64, path: &Path, known: &mut Vec<u8>) {
+    let mut written = Vec::new();
+    let is_file = std::fs::metadata(path).is_ok_and(|about| about.is_file());
+    let is_read =
+        is_file && File::open(path).and_then(|file| file.take(CHECKPOINT_MAX + 1).read_to_end(&mut written)).is_ok();
+    // A program empties the file before it writes the next checkpoint.
+    if !is_read || written.is_empty() || written == *known {
+        return;
+    }
+    if written.len() as u64 > CHECKPOINT_MAX {
+        if known.len() as u64 <= CHECKPOINT_MAX {
+            link.output
+                .note(format!("a checkpoint is not stored: it has more than {CHECKPOINT_MAX} bytes (fence {fence})"));
+        }
+        *known = written;
+        return;
+    }
+    let (checkpoint, checkpoint_encoding) = encoded(&written);
+    let new = NewCheckpoint { fence, checkpoint: checkpoint.unwrap_or_default(), checkpoint_encoding };
+    if link.ask(workers::CHECKPOINT, &new).await.is_ok() {
+        *known = written;
+    }
+}
+
+/// Time for sending the checkpoint of a program that was stopped.
+const LAST_CHECKPOINT: Duration = Duration::from_secs(2);
+
+/// Interval between two looks at the checkpoint of a program.
+const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
+
+/// Pause after a request with little output of a program.
+const OUTPUT_EVERY: Duration = Duration::from_millis(100);
+
+/// Number of bytes of output from which on there is no such pause.
+const OUTPUT_MIN: usize = 64 * 1024;
+
+/// Time for sending the rest of the output of a program that has ended.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum size of a checkpoint, in bytes.
+const CHECKPOINT_MAX: u64 = 256 * 1024;

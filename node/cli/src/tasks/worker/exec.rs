@@ -1,0 +1,211 @@
+//! `tenure worker exec`: any program runs the tasks of a kind.
+//!
+//! The process registers as an HTTP worker, and starts the program once per attempt. If its node is lost, it goes on at
+//! another one. If it loses its lease, it stops its attempts, which run again elsewhere, and registers anew.
+//!
+//! # Invariants
+//!
+//! * The program starts once for a fence, even if a node of an older release sends the attempt again.
+//! * If a report does not get through, a short failure with the reason takes its place.
+//! * SIGTERM and Ctrl-C end the process after its attempts. A second signal stops the attempts, which then run elsewhere.
+
+use std::ffi::OsString;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::tasks::workers;
+use api::types::{NewWorker, PolledTask, PolledTasks};
+use futures_util::FutureExt as _;
+use futures_util::future::{Fuse, FusedFuture as _};
+use sdk::handler::exec::Program;
+use tokio::task::JoinSet;
+
+use super::attempt;
+use super::link::Link;
+use super::running::{Added, Running};
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::retry::PAUSE;
+use crate::shell::signals::interrupted;
+
+/// `tenure worker exec KIND -- CMD`
+#[derive(Debug, clap::Args)]
+pub struct ExecArgs {
+    /// The kind of task
+    kind: String,
+    /// Number of tasks that run at the same time
+    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    slots: u32,
+    /// Time for which this process may be silent before its tasks run elsewhere
+    #[arg(long, default_value = "10s", value_parser = parse::duration, value_name = "TIME")]
+    ttl: Duration,
+    /// Name in `worker ls` and in histories [default: HOST:PID]
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// A label that tasks can need, beside those of the node; may be repeated
+    #[arg(long = "label", value_parser = parse::label, value_name = "KEY=VALUE")]
+    labels: Vec<(String, String)>,
+    /// The program and its arguments
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let ExecArgs { kind, slots, ttl, name, labels, command } = args;
+    let program = Program::new(command)
+        .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
+    let (program, cluster) = (Arc::new(program.trusting(frame.authority_file()?)), frame.cluster()?);
+    let (host, pid) = (platform::host_name(), std::process::id());
+    let new = NewWorker {
+        kinds: vec![kind],
+        slots: Some(slots),
+        ttl_ms: u64::try_from(ttl.as_millis()).ok(),
+        name: name.or_else(|| Some(format!("{}:{pid}", host.as_ref()?))),
+        host,
+        pid: Some(pid),
+        labels: labels.into_iter().collect(),
+        resume: None,
+    };
+    let mut is_known = false;
+    loop {
+        let link = tokio::select! {
+            link = Link::open(&cluster, &new, &frame.output) => link,
+            _ = interrupted() => return Ok(Exit::OK),
+        };
+        match link {
+            Ok(link) => {
+                is_known = true;
+                frame.output.note(format!("runs tasks of kind `{}` for the node at {}", new.kinds[0], link.node()));
+                let (link, program, running) = (Arc::new(link), program.clone(), Running::default());
+                let mut worker = Worker { link, program, running, attempts: JoinSet::new(), answers: 0 };
+                if let Some(exit) = worker.serve(slots as usize).await {
+                    return Ok(exit);
+                }
+            }
+            // The cluster was there before, so it is expected to come back.
+            Err(error) if is_known && error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// The work under one registration.
+struct Worker {
+    link: Arc<Link>,
+    program: Arc<Program>,
+    running: Running,
+    attempts: JoinSet<()>,
+    /// The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
+    answers: u64,
+}
+
+impl Worker {
+    /// Runs attempts until a signal ends this process, and returns its exit code. Returns `None` if the process should
+    /// register anew.
+    async fn serve(&mut self, slots: usize) -> Option<Exit> {
+        let (link, running) = (self.link.clone(), self.running.clone());
+        let mut lease = pin!(link.keep(&running).fuse());
+        let mut signal = pin!(interrupted());
+        // A poll is never given up for another event, because its answer may be in flight with attempts.
+        let mut polling = pin!(Fuse::terminated());
+        let (mut is_ending, mut is_leaving) = (false, false);
+        let mut pause = Duration::ZERO;
+        loop {
+            let is_taking = !is_ending && !is_leaving && !lease.is_terminated();
+            if self.attempts.is_empty() && !is_taking {
+                break;
+            }
+            if is_taking && self.attempts.len() < slots && polling.is_terminated() {
+                polling.set(poll(&link, &running, (slots, self.answers), std::mem::take(&mut pause)).fuse());
+            }
+            tokio::select! {
+                exit = &mut signal => {
+                    signal.set(interrupted());
+                    if is_ending {
+                        running.stop_all();
+                        while self.attempts.join_next().await.is_some() {}
+                        self.leave().await;
+                        return Some(exit);
+                    }
+                    is_ending = true;
+                    link.output.note("ends when its running tasks have ended; a second signal stops them");
+                    link.drain().await;
+                }
+                () = &mut lease => {
+                    link.output.note(format!("the node at {} is lost; its tasks run again", link.node()));
+                    running.stop_all();
+                }
+                Some(_) = self.attempts.join_next(), if !self.attempts.is_empty() => {}
+                polled = &mut polling, if !lease.is_terminated() => match polled {
+                    Ok(polled) => {
+                        pause = if polled.is_leaving { PAUSE } else { Duration::ZERO };
+                        is_leaving |= self.accept(polled).await;
+                    }
+                    Err(error) if error.code == Code::NotFound => is_leaving = true,
+                    Err(_) => pause = PAUSE,
+                },
+            }
+        }
+        if !lease.is_terminated() {
+            self.leave().await;
+        }
+        is_ending.then_some(Exit::OK)
+    }
+
+    /// Starts the attempts of an answer. Returns true if this process should end its registration.
+    async fn accept(&mut self, polled: PolledTasks) -> bool {
+        self.answers += 1;
+        let mut is_stuck = false;
+        for task in polled.tasks {
+            is_stuck |= !self.start(task);
+        }
+        if is_stuck {
+            // No report gets through. The node takes the attempt back when this registration ends.
+            self.link.drain().await;
+        }
+        is_stuck || (polled.is_leaving && !self.link.can_move())
+    }
+
+    /// Starts an attempt, unless it runs already. Returns false if it has ended already.
+    fn start(&mut self, task: PolledTask) -> bool {
+        let stop = match self.running.add(task.fence) {
+            Added::New(stop) => stop,
+            Added::Runs => return true,
+            Added::HasEnded => {
+                self.link
+                    .output
+                    .note(format!("{}: the node has sent it again, but it does not run twice", task.attempt));
+                return false;
+            }
+        };
+        let (link, program, running) = (self.link.clone(), self.program.clone(), self.running.clone());
+        self.attempts.spawn(async move {
+            if let Err(error) = attempt::run(&link, &program, &task, &running, &stop).await {
+                link.output.note(format!("{}: {}", task.attempt, error.message));
+            }
+            running.end(task.fence);
+        });
+        true
+    }
+
+    /// Tells the node that this worker is gone. Otherwise, the node notices it later.
+    async fn leave(&self) {
+        let _ = self.link.ask(workers::REMOVE, &()).await;
+    }
+}
+
+/// Asks for attempts after a pause.
+async fn poll(
+    link: &Link,
+    running: &Running,
+    (slots, key): (usize, u64),
+    pause: Duration,
+) -> Result<PolledTasks, Diagnostic> {
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+    link.poll(running, slots, key).await
+}

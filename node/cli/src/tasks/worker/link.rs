@@ -1,0 +1,258 @@
+//! The registration of `tenure worker exec`: its requests, its lease, and its moves from node to node.
+//!
+//! # Invariants
+//!
+//! * [`Link::keep`] returns early enough for all programs to have ended when the lease does.
+//! * The answer to a poll counts only if no move has begun since it was sent.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Endpoint, Input, Name};
+use api::tasks::workers;
+use api::types::{
+    CompleteAttempt, FailAttempt, NewWorker, PollTasks, PolledTasks, RecordedAttempt, RegisteredWorker, ResumedWorker,
+    WorkerHeartbeat, millis,
+};
+use protocol::profile::shortened;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::running::Running;
+use crate::shell::output::Output;
+use crate::shell::retry::{PAUSE, retrying};
+
+/// A registration of this process.
+pub(super) struct Link {
+    cluster: Cluster,
+    description: NewWorker,
+    /// The secret id of the registration.
+    worker: String,
+    pub(super) ttl: Duration,
+    registered: Instant,
+    /// False in cluster version 3, and after the end of the lease.
+    can_move: AtomicBool,
+    is_draining: AtomicBool,
+    place: watch::Sender<Place>,
+    pub(super) output: Output,
+}
+
+/// The node of a registration.
+#[derive(Clone)]
+struct Place {
+    node: String,
+    /// The number of tries to move.
+    moves: u64,
+    /// False from the beginning of a move until one has succeeded.
+    is_settled: bool,
+}
+
+impl Link {
+    /// Registers at any node.
+    pub(super) async fn open(cluster: &Cluster, new: &NewWorker, output: &Output) -> Result<Self, Diagnostic> {
+        let anywhere = cluster.clone().beginning_at(RandomState::new().hash_one(()) as usize);
+        // If the answer is lost, the node removes the silent worker after its time to live.
+        let reply = match anywhere.send(workers::REGISTER.request((), new)).await {
+            // A node of release 0.3.0 refuses the fields that it does not know.
+            Err(error)
+                if error.code == Code::Invalid && new.labels.is_empty() && error.message.contains("unknown field") =>
+            {
+                let plain = NewWorker { name: None, host: None, pid: None, ..new.clone() };
+                anywhere.send(workers::REGISTER.request((), &plain)).await?
+            }
+            reply => reply?,
+        };
+        let RegisteredWorker { worker, id, ttl_ms, .. } = reply.answer()?;
+        Ok(Self {
+            cluster: cluster.clone(),
+            description: new.clone(),
+            worker,
+            ttl: Duration::from_millis(ttl_ms),
+            registered: Instant::now(),
+            can_move: AtomicBool::new(id.is_some()),
+            is_draining: AtomicBool::new(false),
+            place: watch::Sender::new(Place { node: reply.node, moves: 0, is_settled: true }),
+            output: output.clone(),
+        })
+    }
+
+    /// Returns the address of the present node.
+    pub(super) fn node(&self) -> String {
+        self.place.borrow().node.clone()
+    }
+
+    pub(super) fn can_move(&self) -> bool {
+        self.can_move.load(Ordering::Relaxed)
+    }
+
+    /// Returns the time that a program has to end after it was told to.
+    pub(super) fn last_words(&self) -> Duration {
+        if self.can_move() { LAST_WORDS } else { self.last_words_without_lease() }
+    }
+
+    /// Calls an endpoint for this worker.
+    pub(super) async fn ask<I: Input, A: DeserializeOwned>(
+        &self,
+        endpoint: Endpoint<Name, I, A>,
+        input: &I::Sent,
+    ) -> Result<A, Diagnostic> {
+        self.send(endpoint.request(&self.worker, input), Duration::ZERO).await
+    }
+
+    /// Asks for attempts. `key` changes whenever an answer was read.
+    pub(super) async fn poll(&self, running: &Running, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
+        drop(self.place.subscribe().wait_for(|place| place.is_settled).await);
+        let (wait, held) = (self.ttl / 2, running.fences());
+        let max = u32::try_from(slots.saturating_sub(held.len())).ok();
+        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting: Vec::new() };
+        self.send(workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string()), wait).await
+    }
+
+    /// Tells the node to send no more attempts. No heartbeat is sent meanwhile, so this must not take long.
+    pub(super) async fn drain(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+        let _ = timeout(self.ttl / 4, self.ask(workers::DRAIN, &())).await;
+    }
+
+    /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when the lease ends.
+    pub(super) async fn keep(&self, running: &Running) {
+        let mut renewed = self.registered;
+        let lease = shortened(self.ttl) - self.last_words_without_lease();
+        while let Ok(Some(at)) = timeout_at(renewed + lease, self.renew(running)).await {
+            renewed = at;
+        }
+        self.can_move.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns the time of the next request that renews the lease, or `None` if the registration has ended.
+    async fn renew(&self, running: &Running) -> Option<Instant> {
+        let wait = self.ttl / 10;
+        loop {
+            let asked = Instant::now();
+            let body = WorkerHeartbeat {
+                held: running.unstopped(),
+                wait_ms: Some(millis(wait)),
+                progress: running.progress(),
+            };
+            let heartbeat = self.send(workers::HEARTBEAT.request(&self.worker, &body), wait);
+            let patience = if self.can_move() { wait + self.ttl / 5 } else { self.ttl };
+            match timeout(patience, heartbeat).await {
+                Ok(Ok(orders)) => {
+                    running.stop(&orders.stop);
+                    let should_move = orders.is_leaving || !self.place.borrow().is_settled;
+                    if should_move && self.can_move() {
+                        // The present node still renews the lease, so the search must not use it up.
+                        let _ = timeout(self.ttl / 4, self.move_on(running)).await;
+                    }
+                    return Some(asked);
+                }
+                Ok(Err(error)) if matches!(error.code, Code::NotFound | Code::Unauthorized) => return None,
+                _ if self.can_move() => match self.move_on(running).await {
+                    Ok(asked) => return Some(asked),
+                    Err(Code::NotFound | Code::Unauthorized) => return None,
+                    Err(_) => sleep(PAUSE.min(wait)).await,
+                },
+                _ => sleep(PAUSE.min(wait)).await,
+            }
+        }
+    }
+
+    /// Tries each node once, and the present one last. Returns the time of the request that has succeeded.
+    async fn move_on(&self, running: &Running) -> Result<Instant, Code> {
+        let present = self.node();
+        let mut nodes: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
+        let random = RandomState::new();
+        nodes.sort_by_cached_key(|node| random.hash_one(node));
+        for node in nodes.into_iter().chain([&present]) {
+            self.place.send_modify(|place| (place.moves, place.is_settled) = (place.moves + 1, false));
+            let (asked, moves, (held, last_fence)) = (Instant::now(), self.place.borrow().moves, running.held());
+            let resume = Some(ResumedWorker { worker: self.worker.clone(), moves, held, last_fence });
+            let request = workers::REGISTER.request((), &NewWorker { resume, ..self.description.clone() });
+            match self.cluster.clone().timeout(self.ttl / 5).send_to(node, request).await {
+                Ok(_) => {
+                    self.output.note(format!("goes on at the node at {node}"));
+                    self.place.send_replace(Place { node: node.clone(), moves, is_settled: true });
+                    if self.is_draining.load(Ordering::Relaxed) {
+                        self.drain().await;
+                    }
+                    return Ok(asked);
+                }
+                Err(error) if matches!(error.code, Code::NotFound | Code::Unauthorized) => return Err(error.code),
+                Err(_) => {}
+            }
+        }
+        Err(Code::Unreachable)
+    }
+
+    fn last_words_without_lease(&self) -> Duration {
+        LAST_WORDS.min(self.ttl / 6)
+    }
+
+    /// Sends a request whose good answer may take as long as `wait`. A move ends it with an error that may pass.
+    async fn send<A: DeserializeOwned>(&self, request: Request<A>, wait: Duration) -> Result<A, Diagnostic> {
+        let mut place = self.place.subscribe();
+        let (node, cluster) = (place.borrow().node.clone(), self.cluster.waiting(wait));
+        let moving = || Diagnostic::new(Code::Unreachable, format!("the worker leaves the node at {node}"));
+        tokio::select! {
+            biased;
+            _ = place.changed() => Err(moving()),
+            reply = cluster.send_to(&node, request.waits(wait)) => match reply {
+                Err(error) if error.code == Code::NotFound && self.can_move() => Err(moving()),
+                reply => reply?.answer(),
+            },
+        }
+    }
+
+    /// Sends a report again until it has an answer, at most for as long as this process may be silent.
+    async fn deliver(&self, report: Request<RecordedAttempt>) -> Result<(), Diagnostic> {
+        let send = || retrying(self.ttl, || self.send(report.clone(), Duration::ZERO));
+        // An answer of a proxy has this code. It may pass, as 502 does.
+        for doubled in 0..PROXY_RETRIES {
+            match send().await {
+                Err(error) if error.code == Code::Internal => sleep(PAUSE * (1 << doubled)).await,
+                sent => return sent.map(drop),
+            }
+        }
+        send().await.map(drop)
+    }
+
+    /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason.
+    pub(super) async fn report(&self, ended: Result<CompleteAttempt, FailAttempt>) -> Result<(), Diagnostic> {
+        let sent = match &ended {
+            Ok(result) => self.deliver(workers::COMPLETE.request(&self.worker, result)).await,
+            Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure)).await,
+        };
+        let error = match sent {
+            Err(error) if error.code != Code::Fenced => error,
+            judged => return judged,
+        };
+        let failure = match ended {
+            Ok(CompleteAttempt { attempt, fence, .. }) => {
+                let message = format!("the result was refused: {}", error.message);
+                FailAttempt {
+                    attempt,
+                    fence,
+                    message,
+                    retry: Some(error.code.is_retryable()),
+                    ..FailAttempt::default()
+                }
+            }
+            Err(failure) => FailAttempt { output: String::new(), output_encoding: None, ..failure },
+        };
+        let message = failure.message.chars().take(MESSAGE_MAX).collect();
+        self.deliver(workers::FAIL.request(&self.worker, &FailAttempt { message, ..failure })).await.and(Err(error))
+    }
+}
+
+/// Number of times that a report is repeated whose answer does not come from a node.
+const PROXY_RETRIES: u32 = 3;
+
+/// Maximum length of the failure that replaces a report, in characters.
+const MESSAGE_MAX: usize = 256;
+
+/// Time that a program has to end after it was told to. The node waits a little longer.
+const LAST_WORDS: Duration = Duration::from_millis(1_500);

@@ -1,0 +1,102 @@
+//! The attempts that `tenure worker exec` has.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use api::types::{AttemptProgress, HeldAttempt, TaskProgress, millis};
+use tokio_util::sync::CancellationToken;
+
+/// The attempts of one registration. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Running(Arc<Mutex<Attempts>>);
+
+#[derive(Default)]
+struct Attempts {
+    running: BTreeMap<u64, Attempt>,
+    /// The fences of the last [`ENDED_MAX`] attempts that have ended.
+    ended: VecDeque<u64>,
+    last_fence: u64,
+}
+
+struct Attempt {
+    /// The signal that stops it.
+    stop: CancellationToken,
+    since: Instant,
+    progress: Option<TaskProgress>,
+}
+
+/// The result of adding an attempt.
+pub(super) enum Added {
+    /// It is new, and this signal stops it.
+    New(CancellationToken),
+    Runs,
+    HasEnded,
+}
+
+impl Running {
+    pub(super) fn add(&self, fence: u64) -> Added {
+        let mut attempts = self.lock();
+        if attempts.running.contains_key(&fence) {
+            return Added::Runs;
+        }
+        if attempts.ended.contains(&fence) {
+            return Added::HasEnded;
+        }
+        let stop = CancellationToken::new();
+        attempts.last_fence = attempts.last_fence.max(fence);
+        attempts.running.insert(fence, Attempt { stop: stop.clone(), since: Instant::now(), progress: None });
+        Added::New(stop)
+    }
+
+    pub(super) fn end(&self, fence: u64) {
+        let mut attempts = self.lock();
+        attempts.running.remove(&fence);
+        attempts.ended.push_front(fence);
+        attempts.ended.truncate(ENDED_MAX);
+    }
+
+    pub(super) fn set_progress(&self, fence: u64, progress: Option<TaskProgress>) {
+        if let Some(attempt) = self.lock().running.get_mut(&fence) {
+            attempt.progress = progress;
+        }
+    }
+
+    pub(super) fn progress(&self) -> Vec<AttemptProgress> {
+        let attempts = self.lock();
+        let all = attempts.running.iter().filter_map(|(&fence, attempt)| Some((fence, attempt.progress.clone()?)));
+        all.map(|(fence, progress)| AttemptProgress::new(fence, progress)).collect()
+    }
+
+    pub(super) fn fences(&self) -> Vec<u64> {
+        self.lock().running.keys().copied().collect()
+    }
+
+    /// Returns all attempts, and the highest fence that there ever was.
+    pub(super) fn held(&self) -> (Vec<HeldAttempt>, u64) {
+        let attempts = self.lock();
+        let held = |(&fence, attempt): (&u64, &Attempt)| HeldAttempt { fence, ran_ms: millis(attempt.since.elapsed()) };
+        (attempts.running.iter().map(held).collect(), attempts.last_fence)
+    }
+
+    /// Returns the attempts that were not told to stop.
+    pub(super) fn unstopped(&self) -> Vec<u64> {
+        self.lock().running.iter().filter(|(_, one)| !one.stop.is_cancelled()).map(|(&fence, _)| fence).collect()
+    }
+
+    pub(super) fn stop(&self, fences: &[u64]) {
+        let attempts = self.lock();
+        fences.iter().filter_map(|fence| attempts.running.get(fence)).for_each(|attempt| attempt.stop.cancel());
+    }
+
+    pub(super) fn stop_all(&self) {
+        self.lock().running.values().for_each(|attempt| attempt.stop.cancel());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Attempts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Number of ended attempts that are remembered. A worker has no more slots.
+const ENDED_MAX: usize = 4096;

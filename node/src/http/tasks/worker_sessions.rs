@@ -1,0 +1,168 @@
+//! The routes `/v1/workers`: the registration of an outside worker, its move to another node, and the list of all.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Body;
+use api::tasks::workers;
+use api::types::{
+    NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Schema, Task, TaskEventKind, Worker, Workers, millis,
+};
+use axum::http::{HeaderMap, StatusCode};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use protocol::master::Grant;
+use protocol::state::{Offer, OutsideAttempts, OutsideView, Program, Query, Runner, TaskSpec};
+use protocol::version::{Build, Version};
+use protocol::worker::Moved;
+use protocol::{Fence, Incarnation, NodeId, TaskId};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+use sdk::tasks::outside;
+
+use super::workers::read;
+use crate::cluster::node_access::{Member, name_of};
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body::{self, shapes};
+use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::tasks::http_workers::{Move, Registration, worker_id};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(workers::LIST, list);
+    routes.add(workers::REGISTER, register);
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Workers> {
+    let after = query.after.filter(|after| !after.is_empty()).map_or(Ok(0), |after| {
+        u64::from_str_radix(&after, 16)
+            .map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not the id of a worker", after.escape_debug())))
+    })?;
+    let page = state.answer(outside::page(&state.client(&headers), NodeId(after), query.limit.unwrap_or(100))).await?;
+    let members = state.node.members();
+    let workers = page.workers.into_iter().map(|view| listed(view, &members)).collect();
+    Ok(Workers { schema: Schema, workers, next: page.next.map(|last| last.to_string()) })
+}
+
+async fn register(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: Body<NewWorker>,
+) -> Answer<Reply<RegisteredWorker>> {
+    let body = body::counted(body, &shapes::WORKER)?;
+    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, resume } =
+        read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
+    for kind in &kinds {
+        admission::allow_running(kind)?;
+    }
+    if state.node.is_leaving() {
+        return Err(Diagnostic::new(Code::Busy, "this node is shutting down").hint("register at another node"));
+    }
+    let client = state.client(&headers);
+    // An older master would not know which slots belong to the worker.
+    state.answer(client.require(Version::V3)).await?;
+    let moved = match resume {
+        Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(ended)?),
+        None => None,
+    };
+    let gets_session = moved.is_some() || state.answer(outside::has_sessions(&client)).await?;
+    if !gets_session && !labels.is_empty() {
+        state.answer(client.require(Version::V4)).await?;
+    }
+    let offer = Offer {
+        label: name.unwrap_or_default(),
+        slots: slots.unwrap_or(1),
+        kinds: kinds.into_iter().collect(),
+        labels,
+    };
+    let program = Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis) };
+    let (token, revocation) = (admission::token(), admission::revocation().boxed());
+    let new = Registration { offer, program, gets_session, moved, token, revocation };
+    // If this is given up, the worker ends by its silence. One that has moved may still run its attempts until then.
+    let (worker, ttl) = state.in_time(&headers, state.node.http_workers().register(new)).await?;
+    let (id, node) = (gets_session.then(|| worker_id(&worker).to_string()), state.node.identity().node.to_string());
+    Ok(Reply::new(RegisteredWorker { schema: Schema, worker, id, ttl_ms: millis(ttl), node })
+        .status(StatusCode::CREATED))
+}
+
+/// Returns those attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
+async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>, Error> {
+    let ResumedWorker { worker: id, moves, held, last_fence } = resumed;
+    if moves == 0 || id.len() != ID_BYTES {
+        return Err(Error::Invalid(
+            "a worker resumes with the id of its registration, and counts `moves` from 1".into(),
+        ));
+    }
+    let found: Option<OutsideAttempts> = client.read(Query::OutsideAttempts(worker_id(&id))).await?.try_into()?;
+    let Some(OutsideAttempts { session, mut attempts }) = found else { return Ok(None) };
+    let mut ran: BTreeMap<Fence, Duration> =
+        held.into_iter().map(|held| (Fence(held.fence), Duration::from_millis(held.ran_ms))).collect();
+    attempts.retain(|(_, fence)| ran.contains_key(fence));
+    let tasks: Vec<TaskId> = attempts.iter().map(|(attempt, _)| attempt.task).collect();
+    let mut held = Vec::new();
+    for ((attempt, fence), described) in attempts.into_iter().zip(client.describe(&tasks).await?) {
+        let Some(TaskSpec { kind, delivery, timeout, once_key, .. }) = described.map(|it| it.spec) else { continue };
+        admission::allow_running(&kind)?;
+        held.push(Grant { attempt, fence, session, kind, payload: Bytes::new(), delivery, timeout, once_key });
+    }
+    ran = held.iter().filter_map(|grant| ran.remove_entry(&grant.fence)).collect();
+    let moved = Moved { session, held, last_fence: Fence(last_fence) };
+    Ok(Some(Move { id, moves: Incarnation(moves), moved, ran }))
+}
+
+impl HttpState {
+    /// Waits for something that needs a master, at most for the time that the request allows.
+    pub(super) async fn in_time<T>(
+        &self,
+        headers: &HeaderMap,
+        work: impl Future<Output = Result<T, Diagnostic>>,
+    ) -> Result<T, Diagnostic> {
+        let timeout = self.client(headers).call_timeout();
+        match tokio::time::timeout(timeout, work).await {
+            Ok(done) => done,
+            Err(_) => Err(self.no_quorum(timeout).await),
+        }
+    }
+}
+
+/// Names the outside workers in the history of a task.
+pub(super) fn add_runners(task: &mut Task, runners: &[(u32, Runner)]) {
+    for event in task.history.iter_mut().filter(|event| event.event == TaskEventKind::Assigned) {
+        if let Some((_, Runner { worker, name, .. })) = runners.iter().find(|(number, _)| *number == event.attempt) {
+            event.text.push_str(&format!(", for the worker {name}"));
+            (event.worker, event.worker_name) = (Some(worker.to_string()), Some(name.clone()));
+        }
+    }
+}
+
+fn listed(OutsideView { worker, outside, is_drained }: OutsideView, members: &[Member]) -> Worker {
+    let Offer { label: name, slots, kinds, mut labels } = worker.offer;
+    labels.remove(Build::LABEL);
+    Worker {
+        id: worker.node.to_string(),
+        name,
+        host: Some(outside.program.host).filter(|host| !host.is_empty()),
+        pid: outside.program.pid,
+        kinds: kinds.into_iter().collect(),
+        labels,
+        slots,
+        assigned: worker.assigned,
+        is_drained,
+        session: worker.session.to_string(),
+        node: outside.via.to_string(),
+        label: name_of(members, outside.via),
+    }
+}
+
+fn ended() -> Diagnostic {
+    Diagnostic::new(Code::NotFound, "the session of the worker has ended")
+        .hint("stop its attempts, and register again without `resume`")
+}
+
+/// Time for which a worker may be silent by default.
+const TTL: Duration = Duration::from_secs(10);
+
+/// The length of the secret id of a worker.
+const ID_BYTES: usize = 32;

@@ -1,0 +1,201 @@
+//! The polls with which HTTP workers fetch attempts.
+//!
+//! If a poll shows that the program does not have an attempt that it has fetched, the attempt ends. Its report may have
+//! been refused on the way, so the node cannot assume that it has not begun.
+//!
+//! # Invariants
+//!
+//! * An attempt is handed out once. Only a repetition of the same poll, by its key, gets it again.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::Diagnostic;
+use protocol::Fence;
+use protocol::state::Delivery;
+use protocol::worker::Input;
+use sdk::handler::task_error::TaskError;
+use tokio::sync::Notify;
+
+use super::{FREE_LOSSES, HttpWorkers, Outside, Relayed, Table, unknown};
+
+/// A worker's request for attempts.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Poll<'a> {
+    /// All attempts that the worker has, if it names them.
+    pub(crate) held: Option<&'a [Fence]>,
+    /// Those of them that wait for other tasks.
+    pub(crate) waiting: &'a [Fence],
+    /// A text that the worker changes whenever it has read an answer.
+    pub(crate) key: Option<&'a str>,
+    /// The maximum number of attempts.
+    pub(crate) max: usize,
+}
+
+impl<'a> Poll<'a> {
+    /// Returns the attempts at whose end the worker may give up this poll, and lose its answer for good.
+    fn exposed(self) -> &'a [Fence] {
+        self.held.filter(|_| self.key.is_none()).unwrap_or_default()
+    }
+}
+
+/// A poll that waits. If it is dropped before its answer, the worker has hung up.
+struct OpenPoll<'a> {
+    workers: &'a HttpWorkers,
+    id: &'a str,
+    news: Arc<Notify>,
+    is_answered: bool,
+}
+
+impl HttpWorkers {
+    /// Returns attempts for a worker as soon as there are any, or the wait has expired.
+    ///
+    /// After a wait, `confirm` must succeed before an attempt is taken, because the worker may have lost its token.
+    pub(crate) async fn fetch<F: Future<Output = Result<(), Diagnostic>>>(
+        &self,
+        id: &str,
+        poll: Poll<'_>,
+        wait: Duration,
+        confirm: impl Fn() -> F,
+    ) -> Result<Vec<Outside>, Diagnostic> {
+        let turn = self.begin_poll(id, poll)?;
+        let mut open = self.open_poll(id)?;
+        let mut end = pin!(tokio::time::sleep(wait));
+        let mut has_waited = false;
+        let fetched = loop {
+            let mut news = pin!(open.news.notified());
+            // Nothing that happens after the look at the table may be missed.
+            news.as_mut().enable();
+            if self.has_offer(id, poll)? {
+                if has_waited {
+                    confirm().await?;
+                }
+                if let Some(fetched) = self.take(id, poll, turn)? {
+                    if fetched.is_empty() {
+                        tokio::time::sleep(OUTDATED_PAUSE).await;
+                    }
+                    break fetched;
+                }
+            }
+            tokio::select! {
+                () = &mut news => has_waited = true,
+                () = &mut end => break Vec::new(),
+            }
+        };
+        open.is_answered = true;
+        Ok(fetched)
+    }
+
+    fn open_poll<'a>(&'a self, id: &'a str) -> Result<OpenPoll<'a>, Diagnostic> {
+        let mut table = self.lock();
+        let worker = table.workers.get_mut(id).ok_or_else(|| unknown(id))?;
+        worker.open_polls += 1;
+        if worker.stay.as_mut().is_some_and(|stay| std::mem::take(&mut stay.is_away)) {
+            self.offer(worker);
+        }
+        Ok(OpenPoll { workers: self, id, news: Arc::clone(&worker.news), is_answered: false })
+    }
+
+    /// Ends the attempts that the worker has dropped, and returns the number of this poll.
+    ///
+    /// This happens only when the poll arrives, because `held` says nothing about attempts that are fetched later.
+    fn begin_poll(&self, id: &str, poll: Poll<'_>) -> Result<u64, Diagnostic> {
+        let mut table = self.lock();
+        let Table { workers, attempts, .. } = &mut *table;
+        let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
+        if worker.overlap.is_outdated(Instant::now(), poll.exposed()) {
+            return Ok(worker.polls);
+        }
+        worker.polls += u64::from(poll.held.is_some());
+        let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
+        let waiting: BTreeSet<_> = poll.waiting.iter().collect();
+        for (&fence, relayed) in attempts.iter_mut().filter(|(_, one)| one.runs_at(id)) {
+            let is_waiting = relayed.owner.is_some() && waiting.contains(&fence);
+            if std::mem::replace(&mut relayed.is_waiting, is_waiting) != is_waiting {
+                self.tell(Input::Lend { fence, is_waiting });
+            }
+            let is_cancelled = relayed.attempt.cx.is_cancelled();
+            match held.as_ref().map(|held| held.contains(&fence)) {
+                // An attempt that must stop ends without a report.
+                Some(false) if is_cancelled && relayed.has_begun => relayed.reply = None,
+                _ if is_cancelled => {}
+                Some(true) => relayed.has_begun = true,
+                Some(false) if !relayed.is_unanswered(id, poll) => self.end_dropped(relayed),
+                None if relayed.refusal.is_some() => self.end_dropped(relayed),
+                _ => {}
+            }
+        }
+        Ok(worker.polls)
+    }
+
+    /// Ends an attempt that its worker has dropped. It has failed if it had begun. Otherwise it is handed back.
+    fn end_dropped(&self, relayed: &mut Relayed) {
+        let cx = &relayed.attempt.cx;
+        let error = match &relayed.refusal {
+            Some(why) => TaskError::fatal(format!("the report of the worker was refused: {why}")),
+            None => TaskError::retry("the worker has dropped the attempt, and no report has reached the node"),
+        };
+        if !relayed.has_begun && cx.attempt().number < FREE_LOSSES {
+            self.tell(Input::Lost { fence: cx.fence(), may_have_started: true });
+        }
+        if let Some(reply) = relayed.reply.take() {
+            // The handler may have been stopped meanwhile.
+            let _ = reply.send(Err(error));
+        }
+    }
+
+    /// Returns true if an attempt waits that this poll could get.
+    fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
+        let table = self.lock();
+        let worker = table.workers.get(id).ok_or_else(|| unknown(id))?;
+        Ok(table.attempts.values().any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
+    }
+
+    /// Returns the answer to the poll with the number `turn`, or `None` if the poll should wait. An outdated poll
+    /// gets no attempts, because the worker may not read its answer.
+    fn take(&self, id: &str, poll: Poll<'_>, turn: u64) -> Result<Option<Vec<Outside>>, Diagnostic> {
+        let mut table = self.lock();
+        let Table { workers, attempts, .. } = &mut *table;
+        let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
+        let exposed = poll.exposed();
+        if worker.polls != turn || worker.overlap.is_outdated(Instant::now(), exposed) {
+            return Ok(Some(Vec::new()));
+        }
+        let runs = |relayed: &&Relayed| relayed.runs_at(id) && !relayed.is_waiting && !relayed.is_unanswered(id, poll);
+        let room = poll.max.min((worker.slots as usize).saturating_sub(attempts.values().filter(runs).count()));
+        // Repeated attempts come first. One that found no room would count as dropped at the next poll.
+        let (repeated, others): (Vec<_>, Vec<_>) = attempts.values_mut().partition(|one| one.is_unanswered(id, poll));
+        let free = others.into_iter().filter(|one| one.is_free_for(worker));
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        for relayed in repeated.into_iter().chain(free).filter(|one| !one.attempt.cx.is_cancelled()) {
+            bytes += relayed.attempt.payload.len();
+            if taken.len() == room || !taken.is_empty() && bytes > FETCHED_MAX {
+                break;
+            }
+            self.begin(relayed, Duration::ZERO);
+            (relayed.holder, relayed.key) = (Some(id.to_owned()), poll.key.map(str::to_owned));
+            taken.push(relayed.attempt.clone());
+        }
+        if !exposed.is_empty() && taken.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
+            worker.overlap.note_answer(Instant::now());
+        }
+        Ok(Some(taken).filter(|taken| !taken.is_empty()))
+    }
+}
+
+impl Drop for OpenPoll<'_> {
+    fn drop(&mut self) {
+        if let Some(worker) = self.workers.lock().workers.get_mut(self.id) {
+            worker.open_polls = worker.open_polls.saturating_sub(1);
+            worker.has_hung_up = !self.is_answered;
+        }
+    }
+}
+
+/// Pause before an outdated poll is answered. The next one may be outdated, too.
+const OUTDATED_PAUSE: Duration = Duration::from_millis(5);
+
+/// Size of the payloads in one answer, in bytes, above which no further attempt is added.
+const FETCHED_MAX: usize = 4 * 1024 * 1024;

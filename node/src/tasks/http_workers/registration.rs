@@ -1,0 +1,294 @@
+//! The registration of an HTTP worker at this node, its signs of life, and its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::state::bounds::MAX_KIND;
+use protocol::state::{Offer, Program, Refused, TokenHash};
+use protocol::worker::{self, Address, Input, Moved, News, OutsideInput, Share};
+use protocol::{Fence, Incarnation, NodeId};
+use sdk::error::Error;
+use sdk::os::service_thread::vital;
+use tokio::sync::watch;
+
+use super::{HttpWorkers, Overlap, Table, Worker, unknown};
+
+/// A program that wants to register.
+pub(crate) struct Registration {
+    /// Its name, slots, kinds and labels.
+    pub(crate) offer: Offer,
+    pub(crate) program: Program,
+    /// False in cluster version 3, where it becomes a share of the node.
+    pub(crate) gets_session: bool,
+    pub(crate) moved: Option<Move>,
+    pub(crate) token: Option<TokenHash>,
+    /// Resolves when the token was revoked.
+    pub(crate) revocation: BoxFuture<'static, ()>,
+}
+
+/// A worker that comes from another node.
+pub(crate) struct Move {
+    /// Its secret id.
+    pub(crate) id: String,
+    pub(crate) moves: Incarnation,
+    pub(crate) moved: Moved,
+    /// The time for which each of its attempts has run.
+    pub(crate) ran: BTreeMap<Fence, Duration>,
+}
+
+/// The stay of a worker with a session at this node.
+pub(super) struct Stay {
+    pub(super) address: Address,
+    /// The attempts that it has brought along, and the time for which each had run.
+    pub(super) brought: BTreeMap<Fence, Duration>,
+    /// True if it gets no attempts until it polls again.
+    pub(super) is_away: bool,
+    /// The number of its signs of life.
+    heard: u64,
+    /// The last of them that may be answered, or the reason why the cluster has refused the worker.
+    renewed: watch::Sender<Result<u64, Refused>>,
+}
+
+/// A request of a worker that was passed on to the state machine.
+struct SignOfLife {
+    ttl: Duration,
+    /// Its number and the answers of the state machine. `None` for a share.
+    awaited: Option<(u64, Renewals)>,
+}
+
+type Renewals = watch::Receiver<Result<u64, Refused>>;
+
+impl HttpWorkers {
+    /// Registers a worker. Returns its secret id and its time to live, when its lease has begun.
+    pub(crate) async fn register(self: &Arc<Self>, new: Registration) -> Result<(String, Duration), Diagnostic> {
+        let (id, sign) = self.insert(new)?;
+        let ttl = sign.answered(&id).await?;
+        self.await_brought(&id).await;
+        Ok((id, ttl))
+    }
+
+    fn insert(self: &Arc<Self>, new: Registration) -> Result<(String, SignOfLife), Diagnostic> {
+        let Registration { mut offer, mut program, gets_session, moved, token, revocation } = new;
+        let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
+        let address = Address { worker: worker_id(&id), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
+        let mut table = self.lock();
+        self.check(&table, &offer, gets_session)?;
+        if table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves)) {
+            return Err(
+                Diagnostic::new(Code::Busy, "the worker has moved here before").hint("raise `moves` with every try")
+            );
+        }
+        program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
+        let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
+        let stay = gets_session.then(|| Stay {
+            address,
+            brought: brought.unwrap_or_default(),
+            is_away: false,
+            heard: 0,
+            renewed: watch::Sender::new(Ok(0)),
+        });
+        let ended = stay.as_ref().map(|stay| stay.renewed.subscribe());
+        let worker = Worker {
+            kinds: offer.kinds.clone(),
+            slots: offer.slots,
+            ttl: program.ttl,
+            seen: Instant::now(),
+            token,
+            polls: 0,
+            overlap: Overlap::default(),
+            news: if gets_session { Arc::default() } else { Arc::clone(&self.news) },
+            open_polls: 0,
+            has_hung_up: false,
+            has_heartbeats: moved.is_some(),
+            stay,
+        };
+        let changed = worker.address();
+        table.workers.insert(id.clone(), worker);
+        if gets_session {
+            table.secrets.insert(address.worker, id.clone());
+            if offer.label.is_empty() {
+                offer.label = api::types::short(address.worker);
+            }
+            // This comes before the end of the handlers of an earlier stay, which would otherwise count as failures.
+            let registration = Box::new(worker::Registration { program, offer, moved });
+            self.tell(Input::Outside(address, OutsideInput::Register(registration)));
+        }
+        self.update(&mut table, changed);
+        let sign = self.note_life(&mut table, &id, token)?;
+        drop(table);
+        tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation, ended)));
+        Ok((id, sign))
+    }
+
+    /// Notes that a worker lives. Returns its time to live.
+    pub(crate) fn touch(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
+        self.note_life(&mut self.lock(), id, token).map(|sign| sign.ttl)
+    }
+
+    /// Does the same, and waits until the answer may renew the lease of the worker.
+    pub(crate) async fn renew(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
+        let sign = self.note_life(&mut self.lock(), id, token)?;
+        sign.answered(id).await
+    }
+
+    /// Waits until the attempts that a worker has brought along have their handlers here.
+    async fn await_brought(&self, id: &str) {
+        let Some(news) = self.lock().workers.get(id).map(|worker| Arc::clone(&worker.news)) else { return };
+        loop {
+            let mut news = pin!(news.notified());
+            news.as_mut().enable();
+            let is_missing = {
+                let Table { workers, attempts, .. } = &*self.lock();
+                let mut brought =
+                    workers.get(id).and_then(|it| it.stay.as_ref()).into_iter().flat_map(|it| &it.brought);
+                brought.any(|(fence, _)| !attempts.contains_key(fence))
+            };
+            if !is_missing {
+                return;
+            }
+            news.await;
+        }
+    }
+
+    /// Handles news from the state machine.
+    pub(crate) fn hear(&self, address: Address, news: News) {
+        let mut table = self.lock();
+        let Some((id, Worker { stay: Some(stay), .. })) = table.at(address) else { return };
+        match news {
+            News::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
+            News::Ended(Some(why)) => drop(stay.renewed.send_replace(Err(why))),
+            News::Silent => tracing::info!(worker = %address.worker, "an HTTP worker is silent and was removed"),
+            News::Ended(None) => {}
+            News::Start(_) => return,
+        }
+        let id = id.clone();
+        self.remove_from(&mut table, &id);
+    }
+
+    fn note_life(&self, table: &mut Table, id: &str, token: Option<TokenHash>) -> Result<SignOfLife, Diagnostic> {
+        let worker = table.workers.get_mut(id).filter(|worker| worker.token == token).ok_or_else(|| unknown(id))?;
+        worker.seen = Instant::now();
+        let awaited = worker.stay.as_mut().map(|stay| {
+            stay.heard += 1;
+            let renewed = stay.renewed.subscribe();
+            self.tell(Input::Outside(stay.address, OutsideInput::Heard(stay.heard)));
+            (stay.heard, renewed)
+        });
+        Ok(SignOfLife { ttl: worker.ttl, awaited })
+    }
+
+    /// Refuses a worker that is invalid, or for which this node has no room.
+    fn check(
+        &self,
+        table: &Table,
+        Offer { slots, kinds, labels, .. }: &Offer,
+        gets_session: bool,
+    ) -> Result<(), Diagnostic> {
+        let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));
+        let full = |why: String| Err(Diagnostic::new(Code::Quota, why).hint("register at another node"));
+        if kinds.is_empty() || *slots == 0 || *slots > SLOTS_MAX {
+            return wrong(format!("a worker has at least one kind of task and 1 to {SLOTS_MAX} slots"));
+        }
+        let kind_max = if gets_session { MAX_KIND } else { SHARED_KIND_MAX };
+        if let Some(kind) = kinds.iter().find(|kind| kind.is_empty() || kind.len() > kind_max) {
+            return wrong(format!("the kind `{}` must have 1 to {kind_max} bytes", kind.escape_debug()));
+        }
+        if let Some(kind) = kinds.intersection(&self.own_kinds).next() {
+            return wrong(format!("this node runs the kind `{kind}` itself"));
+        }
+        if let Some(label) = labels.keys().find(|label| label.starts_with("tenure.")) {
+            return wrong(format!("the label `{}` is reserved for Tenure", label.escape_debug()));
+        }
+        if !gets_session {
+            let known = table.workers.values().flat_map(|worker| &worker.kinds).chain(kinds);
+            if known.collect::<BTreeSet<_>>().len() > self.kinds_max {
+                return full(format!("in cluster version 3, a node has HTTP workers for {} kinds", self.kinds_max));
+            }
+        }
+        let used: u32 = table.workers.values().map(|worker| worker.slots).sum();
+        if table.workers.len() >= WORKERS_MAX || used + slots > ALL_SLOTS_MAX {
+            return full(format!("a node has at most {WORKERS_MAX} HTTP workers with {ALL_SLOTS_MAX} slots together"));
+        }
+        Ok(())
+    }
+
+    /// Drains a worker when its token was revoked, until its stay ends. Removes a share that was silent for too long.
+    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<Renewals>) {
+        let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
+        let left = || self.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
+        let ended = async {
+            if let Some(mut stay) = stay {
+                return drop(stay.wait_for(Result::is_err).await);
+            }
+            while let Some(left) = left() {
+                if left.is_zero() {
+                    tracing::info!("an HTTP worker is silent and was removed");
+                    return self.remove(&id);
+                }
+                tokio::time::sleep(left).await;
+            }
+        };
+        tokio::select! {
+            () = revoked => {}
+            () = ended => {}
+        }
+    }
+}
+
+impl SignOfLife {
+    /// Returns the time to live of the worker, as soon as the answer may renew its lease.
+    async fn answered(self, id: &str) -> Result<Duration, Diagnostic> {
+        let Some((number, mut renewed)) = self.awaited else { return Ok(self.ttl) };
+        let answer = renewed.wait_for(|renewed| !renewed.as_ref().is_ok_and(|&last| last < number)).await;
+        match answer.as_deref() {
+            Ok(Ok(_)) => Ok(self.ttl),
+            Ok(Err(Refused::SessionExpired)) | Err(_) => Err(unknown(id)),
+            Ok(Err(why)) => Err(Error::from(why.clone()).into()),
+        }
+    }
+}
+
+/// Returns the public id of a worker. Only the worker can find the secret one that leads to it.
+pub(crate) fn worker_id(secret: &str) -> NodeId {
+    let mut bytes = [0; 32];
+    bytes.iter_mut().zip(secret.bytes()).for_each(|(byte, of_secret)| *byte = of_secret);
+    let hash = security::token_hash(&bytes);
+    NodeId(hash.first_chunk().map_or(1, |first| u64::from_be_bytes(*first).max(1)))
+}
+
+/// Returns the slots of the workers that are shares. Those with a kind in common share their slots.
+pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a Worker>) -> Vec<Share> {
+    let mut shares: Vec<Share> = Vec::new();
+    for worker in workers.filter(|worker| worker.slots > 0 && worker.stay.is_none()) {
+        let mut share = Share { kinds: worker.kinds.clone(), slots: worker.slots };
+        let (same, others): (Vec<Share>, Vec<Share>) =
+            shares.into_iter().partition(|other| !other.kinds.is_disjoint(&share.kinds));
+        for other in same {
+            share.kinds.extend(other.kinds);
+            share.slots += other.slots;
+        }
+        shares = others;
+        shares.push(share);
+    }
+    shares.sort_by(|left, right| left.kinds.cmp(&right.kinds));
+    shares
+}
+
+/// Maximum number of HTTP workers of a node.
+const WORKERS_MAX: usize = 1024;
+
+/// Maximum number of slots of one worker, and of all HTTP workers of a node together.
+pub(super) const SLOTS_MAX: u32 = 4096;
+const ALL_SLOTS_MAX: u32 = 16_384;
+
+/// Maximum length of a kind of a share, in bytes. The name of its label must fit into the offer, too.
+const SHARED_KIND_MAX: usize = 128;
+
+/// The shortest and the longest time for which a worker may be silent.
+const TTL_MIN: Duration = Duration::from_millis(500);
+const TTL_MAX: Duration = Duration::from_secs(300);

@@ -1,0 +1,209 @@
+//! The handler of an attempt that an HTTP worker runs.
+//!
+//! # Invariants
+//!
+//! * The handler of a stopped attempt does not return while the program may run it without knowing of the stop.
+//! * An attempt does not wait long for a worker that has stopped fetching, while another one could run it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::Fence;
+use protocol::master::Grant;
+use protocol::state::Delivery;
+use protocol::worker::{Address, Input};
+use sdk::handler::lost_attempt::LostAttempt;
+use sdk::handler::task::RawHandler;
+use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
+use sdk::handler::task_error::TaskError;
+use tokio::sync::{SetOnce, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::{HttpWorkers, Relayed, Worker};
+
+/// An attempt as its worker gets it.
+#[derive(Clone)]
+pub(crate) struct Outside {
+    pub(crate) cx: TaskCx,
+    pub(crate) kind: String,
+    pub(crate) payload: Bytes,
+    pub(crate) delivery: Delivery,
+    /// Time limit of the attempt. Zero means no limit.
+    pub(crate) timeout: Duration,
+    /// The attempt before this one, with the checkpoint.
+    pub(crate) previous: Option<LostAttempt>,
+    /// The number of bytes of output that the worker has sent.
+    pub(crate) output: Arc<Mutex<u64>>,
+}
+
+/// The moments at which the program of a worker learns about an attempt.
+#[derive(Default)]
+pub(crate) struct Pace {
+    /// Set when the program has the attempt: the time for which it had run it before.
+    pub(crate) began: SetOnce<Duration>,
+    /// Cancelled when the program knows that the attempt must stop, or cannot be told.
+    pub(crate) is_told: CancellationToken,
+}
+
+/// The handler of one attempt.
+struct Relay {
+    workers: Arc<HttpWorkers>,
+    owner: Option<Address>,
+    pace: Arc<Pace>,
+    kind: String,
+    delivery: Delivery,
+    timeout: Duration,
+}
+
+/// Removes an attempt from the table when it is dropped.
+struct Entry<'a> {
+    workers: &'a HttpWorkers,
+    fence: Fence,
+}
+
+impl HttpWorkers {
+    /// Returns the handler of an attempt that is granted to this worker, or to the shares of the node.
+    pub(crate) fn handler(self: &Arc<Self>, grant: &Grant, owner: Option<Address>) -> (Arc<dyn RawHandler>, Arc<Pace>) {
+        let (kind, delivery, timeout, pace) = (grant.kind.clone(), grant.delivery, grant.timeout, Arc::default());
+        (Arc::new(Relay { workers: Arc::clone(self), owner, pace: Arc::clone(&pace), kind, delivery, timeout }), pace)
+    }
+
+    /// Notes that the program has an attempt.
+    pub(super) fn begin(&self, relayed: &Relayed, ran: Duration) {
+        if relayed.pace.began.set(ran).is_ok() && relayed.owner.is_some() && !relayed.attempt.timeout.is_zero() {
+            self.tell(Input::Began { fence: relayed.attempt.cx.fence(), ran });
+        }
+    }
+
+    /// Adds an attempt until the returned value is dropped.
+    fn add(&self, mut relayed: Relayed) -> Entry<'_> {
+        let fence = relayed.attempt.cx.fence();
+        let mut table = self.lock();
+        let owner = relayed.owner.and_then(|owner| table.at(owner));
+        if let Some((id, Worker { stay: Some(stay), .. })) = owner
+            && let Some(&ran) = stay.brought.get(&fence)
+        {
+            (relayed.holder, relayed.has_begun) = (Some(id.clone()), true);
+            self.begin(&relayed, ran);
+        }
+        let news = Arc::clone(owner.map_or(&self.news, |(_, worker)| &worker.news));
+        let is_served = table.serves(&relayed);
+        table.attempts.insert(fence, relayed);
+        if !is_served {
+            // Its worker has left since the attempt was granted.
+            self.call_off(&mut table);
+        }
+        drop(table);
+        news.notify_waiters();
+        Entry { workers: self, fence }
+    }
+
+    /// Hands back an attempt that its worker has not fetched, if that worker has hung up or another one waits. The worker
+    /// gets no more attempts until it polls again.
+    fn pass_on(&self, owner: Address, fence: Fence) {
+        let mut table = self.lock();
+        let Some(relayed) = table.attempts.get(&fence).filter(|relayed| relayed.holder.is_none()) else { return };
+        let Some((id, worker)) = table.at(owner).filter(|(_, worker)| worker.open_polls == 0) else { return };
+        let is_ready = |other: &Worker| other.open_polls > 0 && other.kinds.contains(&relayed.attempt.kind);
+        if !worker.has_hung_up && !table.workers.values().any(is_ready) {
+            return;
+        }
+        let id = id.clone();
+        let worker = table.workers.get_mut(&id).expect("it was found above");
+        worker.stay.iter_mut().for_each(|stay| stay.is_away = true);
+        self.offer(worker);
+        self.tell(Input::Lost { fence, may_have_started: false });
+        table.attempts.remove(&fence);
+    }
+}
+
+impl RawHandler for Relay {
+    fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
+        async move {
+            cx.need_time();
+            let previous = if self.is_brought(cx.fence()) { None } else { cx.previous().await };
+            let (reply, result) = oneshot::channel();
+            let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
+            let _entry = self.workers.add(Relayed {
+                attempt: Outside { cx: cx.clone(), kind, payload, delivery, timeout, previous, output: Arc::default() },
+                owner: self.owner,
+                pace: Arc::clone(&self.pace),
+                is_waiting: false,
+                holder: None,
+                key: None,
+                has_begun: false,
+                refusal: None,
+                reply: Some(reply),
+            });
+            tokio::select! {
+                biased;
+                result = result => result.unwrap_or_else(|_| Err(TaskError::retry("the HTTP worker was lost"))),
+                () = self.follow(cx) => Err(TaskError::retry("the attempt was stopped before it began")),
+            }
+        }
+        .boxed()
+    }
+}
+
+impl Relay {
+    /// Returns true if the program has brought the attempt from another node.
+    fn is_brought(&self, fence: Fence) -> bool {
+        let table = self.workers.lock();
+        let stay = self.owner.and_then(|owner| table.at(owner)?.1.stay.as_ref());
+        stay.is_some_and(|stay| stay.brought.contains_key(&fence))
+    }
+
+    /// Follows the attempt of a worker with a session. Returns only if it is stopped before the program has it.
+    async fn follow(&self, cx: &TaskCx) {
+        let Some(owner) = self.owner else { return std::future::pending().await };
+        while !self.pace.began.initialized() && !cx.is_cancelled() {
+            tokio::select! {
+                _ = self.pace.began.wait() => {}
+                () = cx.cancelled() => {}
+                () = tokio::time::sleep(FETCH_TIMEOUT) => self.workers.pass_on(owner, cx.fence()),
+            }
+        }
+        cx.cancelled().await;
+        let lease = {
+            // No poll takes a stopped attempt, but one may be about to finish.
+            let table = self.workers.lock();
+            table.at(owner).filter(|(_, worker)| worker.has_heartbeats).map(|(_, worker)| worker.ttl)
+        };
+        if !self.pace.began.initialized() {
+            return;
+        }
+        // Within one lease, the program either reads the order to stop, or stops everything.
+        tokio::time::sleep(lease.unwrap_or_default()).await;
+        self.pace.is_told.cancel();
+        std::future::pending().await
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        self.workers.lock().attempts.remove(&self.fence);
+    }
+}
+
+impl Outside {
+    /// Adds output of the worker to the log of the attempt. `offset` is the number of bytes that the worker had written
+    /// before.
+    pub(crate) fn log(&self, offset: Option<u64>, bytes: &[u8]) {
+        // No code can panic while it holds this lock.
+        let mut known = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        let offset = offset.unwrap_or(*known);
+        let log = self.cx.reports().log();
+        if offset > *known {
+            log.skip(offset - *known);
+        }
+        let repeated = usize::try_from(known.saturating_sub(offset)).unwrap_or(usize::MAX);
+        log.write_now(bytes.get(repeated..).unwrap_or_default());
+        *known = (*known).max(offset.saturating_add(bytes.len() as u64));
+    }
+}
+
+/// Time after which an attempt that was not fetched may go to another worker.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(250);

@@ -1,0 +1,89 @@
+//! The master's part for outside workers: it decides which node speaks for each, and sends messages through that node.
+//!
+//! Everything else is as for the worker of a node, with two exceptions. The death of a node says nothing about its
+//! outside workers, so only the end of their sessions takes their attempts. And a time limit begins when the program has
+//! fetched the attempt, so only its node can tell when it has passed.
+//!
+//! # Invariants
+//!
+//! * Only the node with the highest number of moves is heard. It is welcomed after that number is in the log, so no
+//!   later master hears an earlier node (D18).
+
+use super::machine::Master;
+use super::message::ToWorker;
+use super::worker_state::Route;
+use crate::effects::Effects;
+use crate::message::Body;
+use crate::mutants::{Bug, is_on};
+use crate::state::LiveTask;
+use crate::types::{Incarnation, Nanos, NodeId};
+use crate::worker::{Address, FromOutside, ToMaster};
+
+impl Master {
+    /// Handles a message that a node sends for an outside worker.
+    pub(super) fn on_outside(&mut self, now: Nanos, via: NodeId, message: FromOutside, effects: &mut Effects) {
+        let FromOutside { sender: sender @ Address { worker: id, moves }, program, message } = message;
+        let route = Route { via, moves };
+        let known = self.workers.get(&id).and_then(|worker| worker.route);
+        let is_hello = matches!(message, ToMaster::Hello { epoch, .. } if epoch == self.epoch) && program.is_some();
+        if known != Some(route) {
+            if is_hello && self.may_speak(sender) {
+                self.reroute(id, route, effects);
+            } else if is_on(Bug::HearsFormerNode) && known.is_some() && !is_hello {
+                return self.on_message(now, id, moves, message, effects);
+            } else {
+                if is_hello || matches!(message, ToMaster::Renew { epoch, .. } if epoch == self.epoch) {
+                    effects.send(via, Body::ToOutside(sender, ToWorker::Unknown { epoch: self.epoch }));
+                }
+                return;
+            }
+        }
+        let worker = self.workers.entry(id).or_default();
+        worker.is_linked = true;
+        if let Some(program) = program {
+            worker.program = Some(*program);
+        }
+        self.on_message(now, id, moves, message, effects);
+    }
+
+    /// Returns the outside workers that work through a node.
+    pub(super) fn outside_at(&self, node: NodeId) -> Vec<NodeId> {
+        let there = self.workers.iter().filter(|(_, worker)| worker.route.is_some_and(|route| route.via == node));
+        there.map(|(&id, _)| id).collect()
+    }
+
+    /// Returns the node at which the attempts of a worker run.
+    pub(super) fn location(&self, worker: NodeId) -> NodeId {
+        self.workers.get(&worker).and_then(|known| known.route).map_or(worker, |route| route.via)
+    }
+
+    /// Names the worker in the grant of a task. The state names only its node.
+    pub(super) fn with_worker(&self, mut task: LiveTask) -> LiveTask {
+        if let Some(grant) = &mut task.assigned {
+            grant.node = self.sessions.get(&grant.session).copied().unwrap_or(grant.node);
+        }
+        task
+    }
+
+    /// Forgets the outside workers that have no session and will get none.
+    pub(super) fn forget_outside(&mut self) {
+        self.workers.retain(|id, worker| {
+            worker.route.is_none() || worker.session.is_some() || worker.load() > 0 || self.openings.get(id).is_some()
+        });
+    }
+
+    /// Returns true if a node may begin to speak for a worker: the worker is new, or has moved there with its session.
+    fn may_speak(&self, Address { worker, moves }: Address) -> bool {
+        let Some(known) = self.workers.get(&worker) else { return moves == Incarnation(0) };
+        let is_staying = known.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_none());
+        is_staying && known.route.is_some_and(|route| route.moves < moves)
+    }
+
+    fn reroute(&mut self, id: NodeId, route: Route, effects: &mut Effects) {
+        if !is_on(Bug::HearsFormerNode) {
+            self.say(id, ToWorker::Unknown { epoch: self.epoch }, effects);
+        }
+        self.workers.entry(id).or_default().route = Some(route);
+        self.relink(id, true);
+    }
+}

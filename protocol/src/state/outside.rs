@@ -1,0 +1,164 @@
+//! Outside workers: programs that run attempts and reach the cluster through a node.
+//!
+//! An outside worker has an id and a session like the worker of a node. In place of an incarnation, the session has the
+//! number of the worker's moves from one node to another.
+//!
+//! # Invariants
+//!
+//! * A move keeps the session, and so all attempts. It opens none: a worker whose session has ended needs a new id.
+//! * The number of moves never falls (D18).
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{MAX_KIND, MAX_OFFERED, MAX_PAGE, check_size};
+use super::nodes::Run;
+use super::sessions::Session;
+use super::{Answer, ClusterChange, NodeView, Offer, Refused, State};
+use crate::profile::Profile;
+use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
+
+/// The process of an outside worker, as it has described itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Program {
+    /// The name of its machine. It may be empty.
+    pub host: String,
+    /// Its process id, if it has told it.
+    pub pid: Option<u32>,
+    /// Its lease: the time for which it may run attempts after a sign of life that was answered. By its own clock, it
+    /// has only the [shortened](crate::profile::shortened) time.
+    pub ttl: Duration,
+}
+
+/// The facts that only the session of an outside worker has.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Outside {
+    /// The node through which the worker reaches the cluster.
+    pub via: NodeId,
+    /// Its process.
+    pub program: Program,
+}
+
+/// An outside worker, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutsideView {
+    /// Its id, session, offer and load. The label of the offer is its name.
+    pub worker: NodeView,
+    /// Its node and its process.
+    pub outside: Outside,
+    /// True if an operator has drained it or its node.
+    pub is_drained: bool,
+}
+
+/// Some outside workers, in the order of their ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutsidePage {
+    /// The workers.
+    pub workers: Vec<OutsideView>,
+    /// The last worker that was visited, if there may be more.
+    pub next: Option<NodeId>,
+}
+
+/// The session of an outside worker, and the attempts that may run under it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutsideAttempts {
+    /// The session.
+    pub session: SessionId,
+    /// The attempts that are granted or stopping.
+    pub attempts: Vec<(Attempt, Fence)>,
+}
+
+impl Program {
+    /// Returns the time to live of its session. That covers a whole lease, and a margin in which leases are renewed
+    /// without a master. A long lease outlasts a failover by itself, so it needs less of that.
+    #[must_use]
+    pub fn session_ttl(&self, profile: &Profile) -> Duration {
+        let margin = profile.session.saturating_sub(self.ttl / 2).max(profile.session / 2);
+        self.ttl.saturating_add(margin)
+    }
+
+    /// Refuses a description that exceeds a limit.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        check_size(self.host.len(), MAX_KIND)
+    }
+}
+
+impl State {
+    /// Opens, changes or moves the session of an outside worker.
+    pub(super) fn open_outside(
+        &mut self,
+        run: Run,
+        ttl: Duration,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        self.nodes.check(&run, ttl)?;
+        let worker = run.node;
+        let session = match self.nodes.of_node(worker) {
+            Some((session, moves)) if moves <= run.incarnation => {
+                self.tasks.move_attempts(session, run.location());
+                self.nodes.update(session, self.time, run, ttl);
+                session
+            }
+            None if run.incarnation == Incarnation(0) => {
+                self.revision = self.revision.next();
+                self.nodes.open(self.revision, self.time, run, ttl)
+            }
+            _ => return Err(Refused::SessionExpired),
+        };
+        Ok(self.announce_session(worker, session, changes))
+    }
+
+    /// Returns true if an operator has drained this worker, or the node through which it works.
+    pub(super) fn is_drained(&self, run: &Run) -> bool {
+        self.pauses.is_drained(run.node) || self.pauses.is_drained(run.location())
+    }
+
+    /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its outside workers.
+    pub(super) fn node_views(&self) -> Vec<NodeView> {
+        let all = || self.nodes.sessions().iter();
+        let view = |(id, session): (SessionId, &Session<Run>)| session.view(id, self.tasks.held_by(id));
+        let mut nodes: Vec<NodeView> = all().filter(|(_, one)| one.holder.outside.is_none()).map(view).collect();
+        // The answer must fit into a message, so the kinds of very many different workers are left out.
+        let mut room = MAX_OFFERED.saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
+        for (id, Session { holder: run, .. }) in all().filter(|(_, one)| one.holder.outside.is_some()) {
+            let Some(node) = nodes.iter_mut().find(|node| node.node == run.location()) else { continue };
+            node.assigned = node.assigned.saturating_add(self.tasks.held_by(id));
+            if !self.pauses.is_drained(run.node) {
+                node.offer.slots = node.offer.slots.saturating_add(run.offer.slots);
+            }
+            for kind in &run.offer.kinds {
+                if !node.offer.kinds.contains(kind)
+                    && let Some(left) = room.checked_sub(Offer::size_of(kind))
+                {
+                    room = left;
+                    node.offer.kinds.insert(kind.clone());
+                }
+            }
+        }
+        nodes
+    }
+
+    /// Returns at most `limit` outside workers with greater ids than `after`.
+    pub(super) fn outside_page(&self, after: NodeId, limit: u32) -> OutsidePage {
+        let (mut page, mut bytes) = (OutsidePage::default(), 0);
+        for (id, session) in self.nodes.after(after) {
+            let Some(outside) = session.holder.outside.clone() else { continue };
+            if bytes > MAX_OFFERED || page.workers.len() >= (limit as usize).clamp(1, MAX_PAGE) {
+                page.next = page.workers.last().map(|view| view.worker.node);
+                break;
+            }
+            bytes += session.holder.offer.size() + outside.program.host.len();
+            let (worker, is_drained) = (session.view(id, self.tasks.held_by(id)), self.is_drained(&session.holder));
+            page.workers.push(OutsideView { worker, outside, is_drained });
+        }
+        page
+    }
+
+    /// Returns the attempts of an outside worker, if it has a session.
+    pub(super) fn outside_attempts(&self, worker: NodeId) -> Option<OutsideAttempts> {
+        let (session, _) = self.nodes.of_node(worker)?;
+        self.nodes.sessions().get(session)?.holder.outside.as_ref()?;
+        Some(OutsideAttempts { session, attempts: self.tasks.attempts_under(session) })
+    }
+}

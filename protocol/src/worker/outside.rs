@@ -1,0 +1,198 @@
+//! An outside worker at its present node: a [`Worker`] that the node runs for a program, and the lease of that program.
+//!
+//! 1. The program registers. The node gets a session for it, and passes its attempts on.
+//! 2. The program sends signs of life. Each answer lets it run its attempts for its time to live, counted from the
+//!    request. The node answers only while the session lasts longer than that.
+//! 3. If the node does not answer, the program moves to another one, and names the attempts that it has. They go on.
+//! 4. If the program is silent for its time to live, its attempts are handed back. If its node is lost, too, they are
+//!    taken back when the session ends.
+//!
+//! # Invariants
+//!
+//! * The lease of the program ends before its session, and before the node hands an attempt back for its silence (D19).
+//! * After a move, no attempt starts that the program may have had before (D18).
+//! * A worker that has lost its session ends. It never gets another one.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::machine::Worker;
+use super::message::{Config, Input, Run, ToMaster};
+use crate::effects::{Effects, Event};
+use crate::master::{Grant, ToWorker};
+use crate::message::Body;
+use crate::mutants::{Bug, is_on};
+use crate::profile::shortened;
+use crate::state::{Offer, Program, Refused};
+use crate::types::{Fence, Incarnation, Nanos, NodeId, SessionId};
+
+/// An outside worker during its stay at one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Address {
+    /// The id of the worker.
+    pub worker: NodeId,
+    /// The number of its moves before this stay.
+    pub moves: Incarnation,
+}
+
+/// A message that a node sends to the master for an outside worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FromOutside {
+    /// The worker.
+    pub sender: Address,
+    /// Its process, if the message is a `Hello`.
+    pub program: Option<Box<Program>>,
+    /// The message.
+    pub message: ToMaster,
+}
+
+/// Inputs for an outside worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum OutsideInput {
+    /// The program registers at this node.
+    Register(Box<Registration>),
+    /// The program has sent a sign of life with this number. It is answered with [`News::Renewed`].
+    Heard(u64),
+    /// The program takes this many attempts at a time from now on.
+    Slots(u32),
+    /// The program has left. Its session ends when all its attempts have returned.
+    Leave,
+    /// A message from a master.
+    Message {
+        /// The authenticated sender.
+        from: NodeId,
+        /// The message.
+        message: ToWorker,
+    },
+}
+
+/// A program that registers at a node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Registration {
+    /// Its process.
+    pub program: Program,
+    /// Its name, slots, task kinds and labels. It also gets the other labels of the node.
+    pub offer: Offer,
+    /// What it brings from another node, if it moves.
+    pub moved: Option<Moved>,
+}
+
+/// The session and the attempts of a program that moves.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Moved {
+    /// Its session.
+    pub session: SessionId,
+    /// The attempts that it has and that are granted or stopping under this session.
+    pub held: Vec<Grant>,
+    /// The highest fence that it has ever got.
+    pub last_fence: Fence,
+}
+
+/// Events about an outside worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum News {
+    /// Pass this attempt on to the program, unless it has brought it along.
+    Start(Run),
+    /// The signs of life up to this number may be answered.
+    Renewed(u64),
+    /// The lease of the program has run out. Its attempts must be reported as lost.
+    Silent,
+    /// This node no longer speaks for the worker. The cluster has refused it, if there is a reason.
+    Ended(Option<Refused>),
+}
+
+/// An outside worker at this node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct OutsideWorker {
+    pub(super) address: Address,
+    pub(super) machine: Worker,
+    program: Program,
+    /// The end of the program's lease at the latest. `None` after it has passed.
+    silent_at: Option<Nanos>,
+    /// The latest end of a lease from the former node. That node renews it until it learns of the move.
+    former_lease: Nanos,
+    /// The last sign of life that waits for a renewal of the session.
+    unanswered: Option<u64>,
+    had_session: bool,
+}
+
+impl OutsideWorker {
+    /// Creates an outside worker beside the worker of the node.
+    pub(super) fn new(own: &Worker, address: Address, new: Registration, now: Nanos, effects: &mut Effects) -> Self {
+        let Registration { program, mut offer, moved } = new;
+        let Config { offer: of_node, profile, .. } = own.config();
+        offer.labels = of_node.labels.clone().into_iter().chain(offer.labels).collect();
+        let mut machine = own.beside(Config { incarnation: address.moves, offer, ..own.config().clone() }, now);
+        let silent_at = now + program.session_ttl(profile);
+        let former_lease = if moved.is_some() { silent_at } else { now };
+        let (had_session, mut started) = (moved.is_some(), Effects::new());
+        if let Some(moved) = moved {
+            // This end is too early to renew any lease.
+            machine.adopt(moved, now + shortened(program.ttl) - Duration::from_nanos(1), &mut started);
+        }
+        let worker =
+            Self { address, machine, program, silent_at: Some(silent_at), former_lease, unanswered: None, had_session };
+        worker.pass_on(started, effects);
+        worker
+    }
+
+    /// Handles a sign of life.
+    pub(super) fn hear(&mut self, now: Nanos, number: u64) {
+        if self.silent_at.is_some_and(|silent_at| now < silent_at) {
+            self.unanswered = Some(number);
+        }
+    }
+
+    /// Handles an input of the state machine. Returns false if the worker has ended.
+    pub(super) fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) -> bool {
+        let mut inner = Effects::new();
+        if self.silent_at.take_if(|silent_at| *silent_at <= now).is_some() {
+            self.unanswered = None;
+            self.tell(News::Silent, effects);
+            self.machine.step(now, Input::Drain, &mut inner);
+        }
+        self.machine.step(now, input, &mut inner);
+        self.pass_on(inner, effects);
+        let end = self.machine.session_end();
+        let is_covered = |end: Nanos| now + shortened(self.program.ttl) <= end || is_on(Bug::LeaseOutlivesSession);
+        if let Some(number) = self.unanswered.take_if(|_| end.is_some_and(is_covered)) {
+            self.silent_at = Some(self.former_lease.max(now + self.program.ttl));
+            self.tell(News::Renewed(number), effects);
+        }
+        let has_lost_session = self.had_session && end.is_none();
+        self.had_session = end.is_some();
+        !(has_lost_session || self.machine.is_drained() || self.machine.refusal().is_some())
+    }
+
+    /// Ends the worker at this node without a word to the master. Its session stays, for a move or until it expires.
+    pub(super) fn end(mut self, effects: &mut Effects) {
+        self.machine.abort_all(effects);
+        self.tell(News::Ended(self.machine.refusal().cloned()), effects);
+    }
+
+    /// Returns the time at which a tick has something to do.
+    pub(super) fn next_deadline(&self) -> Nanos {
+        self.machine.next_deadline().min(self.silent_at.unwrap_or(Nanos::NEVER))
+    }
+
+    /// Turns the effects of the state machine into those of an outside worker.
+    fn pass_on(&self, inner: Effects, effects: &mut Effects) {
+        for outgoing in inner.send {
+            let Body::ToMaster(message) = outgoing.body else { continue };
+            let program = matches!(message, ToMaster::Hello { .. }).then(|| Box::new(self.program.clone()));
+            effects.send(outgoing.to, Body::FromOutside(FromOutside { sender: self.address, program, message }));
+        }
+        for event in inner.publish {
+            match event {
+                Event::Start(run) => self.tell(News::Start(run), effects),
+                Event::Abort { .. } => effects.publish.push(event),
+                _ => {}
+            }
+        }
+    }
+
+    fn tell(&self, news: News, effects: &mut Effects) {
+        effects.publish.push(Event::Outside(self.address, news));
+    }
+}

@@ -1,0 +1,188 @@
+//! All workers of a node: its own one, and the outside workers that work through it.
+//!
+//! # Invariants
+//!
+//! * An input about an attempt goes to the worker that has started it. So a worker is not accepted while handlers of its
+//!   earlier stay have not returned.
+//! * A node that shuts down waits for its outside workers. If it must stop before, it leaves their sessions alone,
+//!   because their programs may go on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::machine::Worker;
+use super::message::{Config, Input};
+use super::outside::{Address, News, OutsideInput, OutsideWorker, Registration};
+use crate::effects::{Effects, Event};
+use crate::master::ToWorker;
+use crate::state::Refused;
+use crate::types::{Fence, Nanos, NodeId, SessionId};
+
+/// The state machine of all workers of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Workers {
+    own: Worker,
+    outside: BTreeMap<NodeId, OutsideWorker>,
+    /// The next deadline of each outside worker.
+    deadlines: BTreeSet<(Nanos, NodeId)>,
+    /// The attempts of outside workers whose handlers have not returned, each with its time limit.
+    started: BTreeMap<Fence, (Address, Duration)>,
+    is_leaving: bool,
+    /// True if the node's own worker is drained, and that is not published yet.
+    owes_drained: bool,
+}
+
+impl Workers {
+    /// Creates the worker of a node, without outside workers.
+    #[must_use]
+    pub fn new(config: Config, now: Nanos) -> Self {
+        let (outside, deadlines, started) = Default::default();
+        Self { own: Worker::new(config, now), outside, deadlines, started, is_leaving: false, owes_drained: false }
+    }
+
+    /// Handles one input and adds the resulting effects to `effects`.
+    pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
+        let due: Vec<NodeId> = self.deadlines.range(..=(now, NodeId(u64::MAX))).map(|&(_, id)| id).collect();
+        due.into_iter().for_each(|id| self.step_outside(now, id, effects, |_| Input::Tick));
+        let owner = input.fence().and_then(|fence| self.started.get(&fence).copied());
+        match (input, owner) {
+            (Input::Outside(address, input), _) => self.on_outside(now, address, input, effects),
+            (Input::Began { fence, ran }, Some((address, limit))) => self.step_at(now, address, effects, |worker| {
+                worker.machine.limit(now, fence, limit, ran);
+                Input::Tick
+            }),
+            (input, Some((address, _))) => {
+                if let Input::Finished { fence, .. } = input {
+                    self.started.remove(&fence);
+                }
+                self.step_at(now, address, effects, |_| input);
+            }
+            (input, None) => self.step_own(now, input, effects),
+        }
+        if self.owes_drained && self.outside.is_empty() {
+            self.owes_drained = false;
+            effects.publish.push(Event::Drained);
+        }
+    }
+
+    /// Returns the time at which [`Input::Tick`] has something to do.
+    #[must_use]
+    pub fn next_deadline(&self) -> Nanos {
+        self.own.next_deadline().min(self.deadlines.first().map_or(Nanos::NEVER, |&(deadline, _)| deadline))
+    }
+
+    /// Returns the number of attempts that run here, including those of outside workers.
+    #[must_use]
+    pub fn running(&self) -> usize {
+        self.own.running() + self.started.len()
+    }
+
+    /// Returns the session of the node's own worker, if it is valid by this node's clock.
+    #[must_use]
+    pub fn session(&self) -> Option<SessionId> {
+        self.own.session()
+    }
+
+    /// Gives an input to the node's own worker, and tells the others what concerns them, too.
+    fn step_own(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
+        let for_all = match input {
+            Input::LinkUp { .. } | Input::LinkDown { .. } | Input::Drain | Input::Stop => Some(input.clone()),
+            Input::Message { from, ref message } => {
+                let epoch = message.epoch();
+                let is_news = matches!(message, ToWorker::Here { .. }) || epoch > self.own.epoch();
+                is_news.then_some(Input::Message { from, message: ToWorker::Here { epoch } })
+            }
+            _ => None,
+        };
+        self.own.step(now, input, effects);
+        self.owes_drained |= effects.publish.pop_if(|event| *event == Event::Drained).is_some();
+        let Some(input) = for_all else { return };
+        self.is_leaving |= matches!(input, Input::Drain | Input::Stop);
+        for id in self.outside.keys().copied().collect::<Vec<_>>() {
+            match input {
+                Input::Stop => self.end(id, effects),
+                _ => self.step_outside(now, id, effects, |_| input.clone()),
+            }
+        }
+    }
+
+    fn on_outside(&mut self, now: Nanos, address: Address, input: OutsideInput, effects: &mut Effects) {
+        match input {
+            OutsideInput::Register(new) => self.register(now, address, *new, effects),
+            OutsideInput::Heard(number) => self.step_at(now, address, effects, |worker| {
+                worker.hear(now, number);
+                Input::Tick
+            }),
+            OutsideInput::Slots(slots) => self.step_at(now, address, effects, |worker| {
+                worker.machine.set_slots(now, slots);
+                Input::Tick
+            }),
+            OutsideInput::Leave => self.step_at(now, address, effects, |_| Input::Drain),
+            OutsideInput::Message { from, message } => {
+                self.step_at(now, address, effects, |_| Input::Message { from, message });
+            }
+        }
+    }
+
+    fn register(&mut self, now: Nanos, address: Address, new: Registration, effects: &mut Effects) {
+        let id = address.worker;
+        if self.outside.get(&id).is_some_and(|earlier| earlier.address.moves < address.moves) {
+            self.end(id, effects);
+        }
+        let is_here = self.outside.contains_key(&id) || self.started.values().any(|(other, _)| other.worker == id);
+        if is_here || self.is_leaving {
+            return effects.publish.push(Event::Outside(address, News::Ended(Some(Refused::Busy))));
+        }
+        let known = effects.publish.len();
+        self.outside.insert(id, OutsideWorker::new(&self.own, address, new, now, effects));
+        self.note_starts(&effects.publish[known..]);
+        self.step_outside(now, id, effects, |_| Input::Tick);
+    }
+
+    /// Does the same as [`Self::step_outside`], unless this stay of the worker has ended.
+    fn step_at(
+        &mut self,
+        now: Nanos,
+        address: Address,
+        effects: &mut Effects,
+        prepare: impl FnOnce(&mut OutsideWorker) -> Input,
+    ) {
+        if self.outside.get(&address.worker).is_some_and(|worker| worker.address == address) {
+            self.step_outside(now, address.worker, effects, prepare);
+        }
+    }
+
+    /// Lets `prepare` change an outside worker, and gives the worker the input that it returns.
+    fn step_outside(
+        &mut self,
+        now: Nanos,
+        id: NodeId,
+        effects: &mut Effects,
+        prepare: impl FnOnce(&mut OutsideWorker) -> Input,
+    ) {
+        let Some(worker) = self.outside.get_mut(&id) else { return };
+        self.deadlines.remove(&(worker.next_deadline(), id));
+        let (input, known) = (prepare(worker), effects.publish.len());
+        if worker.step(now, input, effects) {
+            self.deadlines.insert((worker.next_deadline(), id));
+        } else {
+            self.end(id, effects);
+        }
+        self.note_starts(&effects.publish[known..]);
+    }
+
+    fn note_starts(&mut self, events: &[Event]) {
+        for event in events {
+            if let Event::Outside(address, News::Start(run)) = event {
+                self.started.insert(run.grant.fence, (*address, run.grant.timeout));
+            }
+        }
+    }
+
+    fn end(&mut self, id: NodeId, effects: &mut Effects) {
+        if let Some(worker) = self.outside.remove(&id) {
+            self.deadlines.remove(&(worker.next_deadline(), id));
+            worker.end(effects);
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Outside workers: programs that run attempts through a node, and move to another one when it does not answer.
+//!
+//! A program and its node talk without delay, unless the program is cut off or the node is paused. The checks look at
+//! what the programs run, and not at the grants in the log (D18, D19).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::effects::Local;
+use protocol::master::Grant;
+use protocol::profile::shortened;
+use protocol::state::{self, Answer, Offer, Outcome, Query};
+use protocol::version::Version;
+use protocol::worker::{AbortCause, Address, Input, Moved, News, OutsideInput, Registration, Run};
+use protocol::{Fence, Incarnation, NodeId, TaskId};
+
+use super::{Happening, Seen, World};
+use crate::host::{KINDS, Part, behaviour};
+use crate::options::{MS, SECOND};
+
+/// A program.
+pub struct Program {
+    address: Address,
+    /// The host of its present node.
+    at: usize,
+    /// The end of its lease. `None` until its first registration is answered.
+    lease: Option<u64>,
+    /// The time at which it gives up its node, unless that answers. Zero if the node has ended the stay.
+    patience: u64,
+    /// True if its present node has answered.
+    has_arrived: bool,
+    /// It reaches no node before this time.
+    pub cut_until: u64,
+    held: BTreeMap<Fence, Held>,
+    last_fence: Fence,
+}
+
+/// An attempt that a program has.
+struct Held {
+    grant: Grant,
+    since: u64,
+    /// `None` while it runs.
+    outcome: Option<Outcome>,
+    is_stopping: bool,
+}
+
+/// An attempt that a node holds for a program.
+pub struct Relayed {
+    address: Address,
+    run: Run,
+    is_fetched: bool,
+    must_stop: bool,
+}
+
+/// An event of a program.
+pub enum ToProgram {
+    Beat,
+    Returns(Fence, Outcome),
+}
+
+impl Program {
+    /// Returns the attempts that run at this time.
+    pub fn running(&self, time: u64) -> impl Iterator<Item = (Fence, TaskId)> {
+        let has_lease = self.lease.is_some_and(|until| time < until);
+        let running = self.held.values().filter(move |held| has_lease && held.outcome.is_none());
+        running.map(|held| (held.grant.fence, held.grant.attempt.task))
+    }
+
+    fn new(worker: NodeId, at: usize, cut_until: u64) -> Self {
+        let (address, held) = (Address { worker, moves: Incarnation(0) }, BTreeMap::new());
+        Self { address, at, lease: None, patience: 0, has_arrived: false, cut_until, held, last_fence: Fence(0) }
+    }
+}
+
+impl World {
+    /// Starts a program, which tries this node first.
+    pub fn start_program(&mut self, at: usize) {
+        let at = (at + self.options.nodes - 1) % self.options.nodes;
+        let program = self.programs.len();
+        self.programs.push(Program::new(NodeId(FIRST_ID + program as u64), at, 0));
+        self.queue.add(self.time, Happening::Program { program, what: ToProgram::Beat });
+    }
+
+    pub(super) fn step_program(&mut self, program: usize, what: ToProgram) {
+        match what {
+            ToProgram::Beat => {
+                self.queue.add(self.time + BEAT, Happening::Program { program, what: ToProgram::Beat });
+                self.beat(program);
+            }
+            ToProgram::Returns(fence, outcome) => {
+                // A program reports nothing about an attempt that it has stopped.
+                let held = &mut self.programs[program].held;
+                match held.get_mut(&fence) {
+                    Some(Held { is_stopping: true, .. }) => drop(held.remove(&fence)),
+                    Some(held) => held.outcome = Some(outcome),
+                    None => {}
+                }
+            }
+        }
+        self.exchange(program);
+    }
+
+    /// Handles news of an outside worker at a node.
+    pub(super) fn hear_news(&mut self, at: usize, address: Address, news: News) {
+        let program = self.programs.iter().position(|program| program.address == address && program.at == at);
+        let reached = program.filter(|&program| self.programs[program].cut_until <= self.time);
+        match news {
+            News::Start(run) => {
+                let fence = run.grant.fence;
+                let is_fetched = run.grant.payload == BROUGHT;
+                self.hosts[at].relayed.insert(fence, Relayed { address, run, is_fetched, must_stop: false });
+                if let Some(held) = program.and_then(|program| self.programs[program].held.get(&fence)) {
+                    self.tell_worker(at, Input::Began { fence, ran: Duration::from_nanos(self.time - held.since) });
+                }
+            }
+            News::Renewed(sent) => {
+                if let Some(program) = reached.map(|program| &mut self.programs[program])
+                    && program.lease.is_none_or(|until| self.time < until)
+                {
+                    program.lease = program.lease.max(Some(sent + shortened(TTL).as_nanos() as u64));
+                    (program.patience, program.has_arrived) = (self.time + PATIENCE, true);
+                }
+            }
+            News::Silent => {
+                let own = self.hosts[at].relayed.iter().filter(|(_, relayed)| relayed.address == address);
+                for (fence, may_have_started) in own.map(|(&fence, it)| (fence, it.is_fetched)).collect::<Vec<_>>() {
+                    self.tell_worker(at, Input::Lost { fence, may_have_started });
+                    self.end_relayed(at, fence, stopped());
+                }
+            }
+            News::Ended(_) => reached.into_iter().for_each(|program| self.programs[program].patience = 0),
+        }
+        program.into_iter().for_each(|program| self.exchange(program));
+    }
+
+    /// Handles the order to stop an attempt. Returns false if no program has it.
+    pub(super) fn abort_relayed(&mut self, at: usize, fence: Fence, why: AbortCause) -> bool {
+        let Some(relayed) = self.hosts[at].relayed.get_mut(&fence) else { return false };
+        relayed.must_stop = true;
+        if why == AbortCause::SessionLost || !relayed.is_fetched {
+            self.end_relayed(at, fence, stopped());
+        }
+        true
+    }
+
+    fn beat(&mut self, index: usize) {
+        let (time, is_stormy) = (self.time, self.options.programs > 0 && !self.is_calm);
+        if is_stormy && self.dice.happens(10) {
+            self.programs[index].cut_until = time + self.dice.between(0, 2 * TTL.as_nanos() as u64);
+        }
+        if self.programs[index].lease.is_some_and(|until| until <= time) {
+            self.replace_program(index);
+        }
+        let program = &mut self.programs[index];
+        if program.cut_until > time || self.check.oracle.version() < Version::V4 {
+            return;
+        }
+        let oracle = &mut self.check.oracle;
+        let mut is_open =
+            |held: &Held| oracle.task(held.grant.attempt.task).is_some_and(|it| it.live == Some(held.grant.fence));
+        program.held.retain(|_, held| held.outcome.is_none() || is_open(held));
+        if program.patience <= time || (is_stormy && self.dice.happens(60)) {
+            self.register(index);
+        }
+        let Program { address, at, .. } = self.programs[index];
+        self.tell_worker(at, Input::Outside(address, OutsideInput::Heard(time)));
+    }
+
+    /// Stops all attempts of a program, which then has a new id.
+    fn replace_program(&mut self, index: usize) {
+        let (old, count) = (&self.programs[index], self.programs.len() as u64);
+        if old.held.values().any(|held| held.outcome.is_none()) {
+            self.seen.iter_mut().for_each(|seen| seen.push(Seen::Line("the program stops its attempts".into())));
+        }
+        let old = &self.programs[index];
+        self.programs[index] = Program::new(NodeId(old.address.worker.0 + count), old.at, old.cut_until);
+    }
+
+    /// Registers a program at the next node, with its attempts if it still has a session.
+    fn register(&mut self, index: usize) {
+        let Program { address, lease, last_fence, .. } = self.programs[index];
+        let Answer::OutsideAttempts(found) = self.check.oracle.state.query(&Query::OutsideAttempts(address.worker))
+        else {
+            panic!("the state answers every query");
+        };
+        let moved = found.filter(|_| lease.is_some()).map(|found| {
+            let held = found.attempts.iter().filter_map(|(_, fence)| self.programs[index].held.get(fence));
+            let held = held.map(|held| Grant { payload: BROUGHT.into(), ..held.grant.clone() }).collect();
+            Moved { session: found.session, held, last_fence }
+        });
+        let at = self.programs[index].at;
+        match moved {
+            Some(_) => self.programs[index].address.moves.0 += 1,
+            None => self.replace_program(index),
+        }
+        let program = &mut self.programs[index];
+        program.at = (at + 1) % self.options.nodes;
+        (program.patience, program.has_arrived) = (self.time + PATIENCE, false);
+        let (address, at) = (program.address, program.at);
+        let (kinds, labels) = (KINDS.map(str::to_owned).into(), [("at".to_owned(), "outside".to_owned())].into());
+        let offer = Offer { label: format!("p{index}"), slots: 2, kinds, labels };
+        let program = state::Program { ttl: TTL, ..state::Program::default() };
+        let registration = Box::new(Registration { program, offer, moved });
+        self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
+    }
+
+    /// Lets a program fetch attempts, learn which must stop, and report, if it reaches its node.
+    fn exchange(&mut self, index: usize) {
+        let Program { address, at, lease, has_arrived, cut_until, .. } = self.programs[index];
+        let is_reached = cut_until <= self.time && self.hosts[at].paused_until <= self.time;
+        if !is_reached || !has_arrived || lease.is_none_or(|until| until <= self.time) {
+            return;
+        }
+        let own = self.hosts[at].relayed.iter().filter(|(_, relayed)| relayed.address == address);
+        for (fence, is_fetched, must_stop) in
+            own.map(|(&fence, it)| (fence, it.is_fetched, it.must_stop)).collect::<Vec<_>>()
+        {
+            match self.programs[index].held.get_mut(&fence) {
+                _ if !is_fetched => self.fetch(index, fence),
+                None => self.end_relayed(at, fence, stopped()),
+                Some(Held { outcome: Some(outcome), .. }) => {
+                    let outcome = outcome.clone();
+                    self.end_relayed(at, fence, outcome);
+                }
+                Some(held) if must_stop && !held.is_stopping => {
+                    held.is_stopping = true;
+                    let what = ToProgram::Returns(fence, stopped());
+                    self.queue
+                        .add(self.time + self.dice.between(0, SECOND), Happening::Program { program: index, what });
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn fetch(&mut self, index: usize, fence: Fence) {
+        let Program { address, at, .. } = self.programs[index];
+        let relayed = self.hosts[at].relayed.get_mut(&fence).expect("the caller has found it");
+        relayed.is_fetched = true;
+        let run = relayed.run.clone();
+        self.check_start(address.worker, &run);
+        let Run { grant, .. } = run;
+        if let Some(seen) = &mut self.seen {
+            seen.push(Seen::Fetched(grant.attempt, at));
+        }
+        if let Some((span, outcome)) = behaviour(&grant.kind, grant.attempt, fence, self.dice.any()) {
+            let what = ToProgram::Returns(fence, outcome);
+            self.queue.add(self.time + span.as_nanos() as u64, Happening::Program { program: index, what });
+        }
+        self.write_checkpoints(at, grant.attempt.task, fence);
+        let program = &mut self.programs[index];
+        program.last_fence = program.last_fence.max(fence);
+        program.held.insert(fence, Held { grant, since: self.time, outcome: None, is_stopping: false });
+        self.tell_worker(at, Input::Began { fence, ran: Duration::ZERO });
+    }
+
+    fn end_relayed(&mut self, at: usize, fence: Fence, outcome: Outcome) {
+        self.hosts[at].relayed.remove(&fence);
+        self.tell_worker(at, Input::Finished { fence, outcome });
+    }
+
+    fn tell_worker(&mut self, at: usize, input: Input) {
+        self.hand_on(at, Part::Application, Local::Worker(input));
+    }
+}
+
+fn stopped() -> Outcome {
+    Outcome::Failed { message: "stopped".into(), retry: true, output: bytes::Bytes::new() }
+}
+
+/// The ids of programs are far above those of nodes.
+const FIRST_ID: u64 = 1 << 32;
+
+/// The input that marks the attempts which a program has brought to a node.
+const BROUGHT: &str = "brought along";
+
+/// The lease of a program.
+const TTL: Duration = Duration::from_secs(4);
+
+/// The time between two signs of life.
+const BEAT: u64 = 250 * MS;
+
+/// The time without an answer after which a program moves.
+const PATIENCE: u64 = SECOND;
