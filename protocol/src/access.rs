@@ -25,9 +25,9 @@ use crate::client::{RequestBody, Work};
 use crate::state::encodings::schedule_of;
 pub use crate::state::encodings::{ATTACHED, attached_to};
 use crate::state::{
-    Add, Caller, ClientEnd, Condition, CounterOperation, KeyOperation, Life, OpenSession, Operation, PauseOperation,
-    Put, Query, RightOperation, RosterChange, Schedule, ScheduleOperation, TaskEffect, TaskLimits, TaskSpec,
-    TokenOperation, Transaction, TreeOperation, TreeStep,
+    Add, Caller, ClientEnd, Condition, CounterOperation, KeyOperation, Life, OpenSession, Operation, Options,
+    PauseOperation, Put, Query, RightOperation, RosterChange, Schedule, ScheduleOperation, Submission, TaskEffect,
+    TaskLimits, TaskSpec, TokenOperation, Transaction, TreeOperation, TreeStep,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -240,12 +240,10 @@ impl Judge<'_> {
     fn operation(&mut self, operation: &Operation) -> Result<(), Forbidden> {
         use ClientRole::{Admin, Observer, Operator, Submitter};
         match operation {
-            Operation::Submit(tasks) => {
+            Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
+                let Submission { tasks, plans, options } = operation.submission().unwrap_or(Submission::NONE);
                 self.need(Submitter, Scope::Common)?;
-                tasks.iter().try_for_each(|task| self.task_spec(task))
-            }
-            Operation::SubmitPlanned { tasks, plans } => {
-                self.need(Submitter, Scope::Common)?;
+                options.values().filter_map(Options::attached_to).try_for_each(|session| self.session(session))?;
                 tasks.iter().try_for_each(|task| self.task_spec(task))?;
                 plans.values().try_for_each(|plan| self.task_limits(&plan.limits))?;
                 // The end of a task shows if it was successful.
@@ -323,13 +321,14 @@ impl Judge<'_> {
     fn query(&mut self, query: &Query) -> Result<(), Forbidden> {
         use ClientRole::{Admin, Observer};
         match query {
-            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) | Query::Unmet(task) | Query::Stopping(task) | Query::Runners(task) => {
+            Query::Task(task) | Query::Await(task) | Query::Plan(task) | Query::LimitWait(task) | Query::Unmet(task) | Query::Stopping(task) | Query::Runners(task) | Query::Checkpoint(task) => {
                 self.task(Observer, *task)
             }
             Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
+            Query::Progress(tasks) => self.tasks(Observer, tasks),
             // The inputs are for clients that may submit such tasks again.
             Query::Describe { tasks, with_input } => {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)

@@ -82,6 +82,7 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
             | master::ToWorker::Unknown { .. }
             | master::ToWorker::Refused { .. }
             | master::ToWorker::Dispatch { .. }
+            | master::ToWorker::DispatchWith { .. }
             | master::ToWorker::Cancel { .. }
             | master::ToWorker::Stop { .. }
             | master::ToWorker::FinishAck { .. } => false,

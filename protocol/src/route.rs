@@ -52,10 +52,13 @@ pub fn worker_up(node: NodeId, incarnation: Incarnation) -> Vec<Local> {
 /// only about dispatches.
 #[must_use]
 pub fn unsent(to: NodeId, body: &Body) -> Option<Local> {
-    let (node, grant) = match body {
-        Body::ToWorker(master::ToWorker::Dispatch { grant, .. }) => (to, grant),
-        Body::ToOutside(address, master::ToWorker::Dispatch { grant, .. }) => (address.worker, grant),
+    let (node, message) = match body {
+        Body::ToWorker(message) => (to, message),
+        Body::ToOutside(address, message) => (address.worker, message),
         _ => return None,
+    };
+    let (master::ToWorker::Dispatch { grant, .. } | master::ToWorker::DispatchWith { grant, .. }) = message else {
+        return None;
     };
     Some(Local::Master(master::Input::Unsent { node, task: grant.attempt.task, fence: grant.fence }))
 }

@@ -35,7 +35,7 @@ impl Version {
 
     /// The first version in which each entry has the date, and the state decides about the dates of schedules. Permits
     /// wait until an attempt has stopped, tenants take turns under a limit, and checkpoints are checked by their fence.
-    /// Outside workers have sessions of their own.
+    /// Outside workers have sessions of their own, and tasks have typed options.
     pub const V4: Self = Self(4);
 
     /// The newest version that this build speaks.
@@ -75,7 +75,10 @@ impl Command {
             Self::Date(_)
             | Self::Ticks(_)
             | Self::Master(MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. })
-            | Self::Client { operation: Operation::Report { .. } | Operation::RemoveEnded(_), .. } => Version::V4,
+            | Self::Client {
+                operation: Operation::Report { .. } | Operation::RemoveEnded(_) | Operation::SubmitWith { .. },
+                ..
+            } => Version::V4,
             Self::Client {
                 operation:
                     Operation::Purge(_)

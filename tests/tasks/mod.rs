@@ -6,6 +6,7 @@ mod dead_tasks;
 mod life;
 mod limits;
 mod map;
+mod outside_workers;
 mod pauses;
 mod schedules;
 mod stops;

@@ -49,8 +49,8 @@ def first_document(process: subprocess.Popen[str]) -> Any:
 
 
 @contextlib.contextmanager
-def started_cluster(binary: str) -> Iterator[tuple[Any, Any]]:
-    """Start a cluster, and return its master and another node. The programs in the block find it by themselves."""
+def started_nodes(binary: str) -> Iterator[list[Any]]:
+    """Start a cluster, and return its nodes, the master first. The programs in the block find it by themselves."""
     for name in ("TENURE_NODES", "TENURE_TOKEN", "TENURE_CA"):
         os.environ.pop(name, None)
     with tempfile.TemporaryDirectory() as context:
@@ -58,13 +58,12 @@ def started_cluster(binary: str) -> Iterator[tuple[Any, Any]]:
         with running([binary, "dev", "-o", "json"], stdout=subprocess.PIPE) as dev:
             cluster = first_document(dev)
             # False comes before True.
-            master, other, *_ = sorted(cluster["nodes"], key=lambda node: node["label"] != cluster["master_label"])
-            yield master, other
+            yield sorted(cluster["nodes"], key=lambda node: node["label"] != cluster["master_label"])
 
 
 def main(binary: str) -> None:
     with contextlib.ExitStack() as stack:
-        master, _ = stack.enter_context(started_cluster(binary))
+        master, *_ = stack.enter_context(started_nodes(binary))
         subprocess.run([sys.executable, str(EXAMPLES / "stock.py")], check=True, timeout=30)
         work = [sys.executable, "-m", "tenure", "worker", str(EXAMPLES / "squares.py"), "--slots", "8"]
         for _ in range(2):

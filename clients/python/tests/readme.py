@@ -16,7 +16,7 @@ import time
 from http.client import HTTPConnection
 from pathlib import Path
 
-from failover import running, started_cluster
+from failover import running, started_nodes
 
 README = Path(__file__).resolve().parent.parent / "README.md"
 
@@ -38,7 +38,7 @@ def until_recorded(node: str, results: int) -> int:
 def main(binary: str) -> None:
     program = re.search(r"`squares.py`:\n\n```python\n(.*?)```", README.read_text(), re.DOTALL)
     assert program, "the README has no program"
-    with started_cluster(binary) as (master, other), tempfile.TemporaryDirectory() as folder:
+    with started_nodes(binary) as (master, other, *_), tempfile.TemporaryDirectory() as folder:
         script = Path(folder, "squares.py")
         script.write_text(program[1])
         work = [sys.executable, "-m", "tenure", "worker", str(script), "--slots", "8"]

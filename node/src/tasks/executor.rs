@@ -153,7 +153,8 @@ impl Handlers {
         lock(&self.running).insert(fence, stop);
         let entry = Entry { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
-        let owner = run.grant.once_key.as_deref().and_then(attached_to).zip(attachments.clone());
+        let owner = run.options.attached_to().or_else(|| attached_to(run.grant.once_key.as_deref()?));
+        let owner = owner.zip(attachments.clone());
         let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
         let log = self.logs.as_ref().map(|logs| logs.begin(run.grant.attempt));
         let reports = Reports::new(log.unwrap_or_default());
@@ -398,6 +399,7 @@ mod tests {
                 once_key: None,
             },
             epoch: Epoch(1),
+            options: Default::default(),
         }
     }
 

@@ -142,6 +142,34 @@ async fn a_failed_attempt_is_undone_before_the_next_one_recovers() {
     node.shutdown(Duration::from_secs(20)).await;
 }
 
+/// Counts down to zero, with one task for each step.
+struct Countdown;
+
+impl TaskHandler for Countdown {
+    const NAME: &'static str = "countdown";
+    type Input = u32;
+    type Output = u32;
+
+    async fn run(&self, cx: &TaskCx, from: u32) -> Result<u32, TaskError> {
+        let Some(next) = from.checked_sub(1) else { return Ok(0) };
+        let child = cx.client().submit::<Self>(next).await?;
+        // The wait lends the slot in another task of the runtime, too.
+        Ok(1 + tokio::spawn(async move { child.result().await }).await??)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_handlers_than_slots_can_wait_for_other_tasks() {
+    let node = single().register(Countdown).start().await.unwrap();
+    let mut parents = Vec::new();
+    for _ in 0..12 {
+        parents.push(node.client().submit::<Countdown>(3).await.unwrap());
+    }
+    for parent in parents {
+        assert_eq!((parent.result().await, parent.view().await.unwrap().attempts), (Ok(3), 1));
+    }
+}
+
 /// Starts a node with one running handler. Also returns the number of running handlers.
 async fn busy() -> (Node, Arc<AtomicU32>) {
     let at_work = Arc::new(AtomicU32::new(0));

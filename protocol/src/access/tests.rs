@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 81] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 84] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -58,6 +58,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 81] = [
     ("RequestBody::Write::Token", Admin, Refused),
     ("RequestBody::Write::ForgetTasks", Operator, LookedUp),
     ("RequestBody::Write::SubmitPlanned", Submitter, Refused),
+    ("RequestBody::Write::SubmitWith", Submitter, Refused),
     ("RequestBody::Write::SetDate", Admin, Refused),
     ("RequestBody::Write::Undo", Submitter, Refused),
     ("RequestBody::Write::Schedule", Operator, Refused),
@@ -76,6 +77,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 81] = [
     ("RequestBody::Read::Unmet", Observer, LookedUp),
     ("RequestBody::Read::Stopping", Observer, LookedUp),
     ("RequestBody::Read::Runners", Observer, LookedUp),
+    ("RequestBody::Read::Checkpoint", Observer, LookedUp),
+    ("RequestBody::Read::Progress", Observer, LookedUp),
     ("RequestBody::Read::Skips", Observer, Refused),
     ("RequestBody::Read::Calendar", Observer, Allowed),
     ("RequestBody::Read::OutsideWorkers", Observer, Allowed),

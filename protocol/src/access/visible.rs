@@ -52,6 +52,7 @@ impl Access {
             | Answer::TreeChanged(_)
             | Answer::Path(_)
             | Answer::Tokens(_)
+            | Answer::Progress(_)
             | Answer::Runners(_)
             | Answer::Refused(_)
             // These have only ids, numbers and nodes.

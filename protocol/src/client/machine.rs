@@ -401,7 +401,7 @@ impl Client {
         if self.put_off.len() < PUT_OFF_MAX {
             self.give_up_place(number);
             self.put_off.insert(number);
-        } else if matches!(operation, Operation::Submit(_) | Operation::SubmitPlanned { .. })
+        } else if operation.submission().is_some()
             && let Some(Call { purpose: Purpose::Write { call, .. }, .. }) = self.take(number)
         {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });

@@ -30,6 +30,7 @@ impl Master {
         }
         // The node's own session may have ended already, for example after a goodbye.
         self.releasing.insert(Host { node, incarnation }, ());
+        self.lose_outside_at(now, node);
         let Some(worker) = self.workers.get_mut(&node).filter(|worker| worker.session.is_some()) else { return };
         worker.is_dead = true;
         worker.greeted = None;
@@ -155,18 +156,20 @@ impl Master {
             return;
         }
         let spec = &record.spec;
-        let message = ToWorker::Dispatch {
-            epoch: self.epoch,
-            grant: Grant {
-                attempt: Attempt { task, number: grant.number },
-                fence: grant.fence,
-                session: grant.session,
-                kind: spec.kind.clone(),
-                payload: spec.payload.clone(),
-                delivery: spec.delivery,
-                timeout: spec.timeout,
-                once_key: spec.once_key.clone(),
-            },
+        let given = Grant {
+            attempt: Attempt { task, number: grant.number },
+            fence: grant.fence,
+            session: grant.session,
+            kind: spec.kind.clone(),
+            payload: spec.payload.clone(),
+            delivery: spec.delivery,
+            timeout: spec.timeout,
+            once_key: spec.once_key.clone(),
+        };
+        // Only version 4 stores options.
+        let message = match record.options.clone() {
+            options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: given },
+            options => ToWorker::DispatchWith { epoch: self.epoch, grant: given, options },
         };
         self.live_tasks.set_dispatch(task, DispatchState::OnThisLink);
         self.send(grant.node, message, effects);
@@ -247,7 +250,7 @@ impl Master {
         }
     }
 
-    fn take_back_from_the_dead(&mut self, now: Nanos, task: TaskId, fence: Fence) {
+    pub(super) fn take_back_from_the_dead(&mut self, now: Nanos, task: TaskId, fence: Fence) {
         let Some((record, _, dispatch)) = self.live_tasks.granted(task) else { return };
         if dispatch == DispatchState::Never {
             // The worker had not heard of the task, so the task did not cause its death.

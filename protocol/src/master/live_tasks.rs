@@ -468,7 +468,7 @@ impl Demand {
         let is_last_try = setbacks.map_or(0, |setbacks| setbacks.failures) >= spec.retries;
         Self {
             is_isolated: care.is_patient() && known.is_some_and(is_suspect),
-            need: Need { is_last_try, ..Need::of(spec) },
+            need: Need { is_last_try, ..Need::of(spec).for_tenant(task.options.tenant()) },
             avoids,
             is_choosy: matches!(care, Care::Choosy(_)),
         }
@@ -506,7 +506,15 @@ mod tests {
             let needs = [("zone".to_owned(), zone.to_owned())].into();
             let spec = Arc::new(TaskSpec { needs, ..TaskSpec::new("a", "") });
             let not_before = ClusterTime(1);
-            let task = LiveTask { id: TaskId(id), spec, attempts: 1, not_before, assigned: None, setbacks: None };
+            let task = LiveTask {
+                id: TaskId(id),
+                spec,
+                options: Default::default(),
+                attempts: 1,
+                not_before,
+                assigned: None,
+                setbacks: None,
+            };
             live_tasks.insert(task, not_before);
         };
         (1..1_000).for_each(|id| add(id, &format!("far{id}")));
@@ -524,8 +532,18 @@ mod tests {
             let spec = Arc::new(TaskSpec::new("a", ""));
             let setbacks = Some(Box::new(Setbacks { failures: 1, failed_on: vec![NodeId(id)], ..Setbacks::default() }));
             let not_before = ClusterTime(1);
-            live_tasks
-                .insert(LiveTask { id: TaskId(id), spec, attempts: 1, not_before, assigned: None, setbacks }, now);
+            live_tasks.insert(
+                LiveTask {
+                    id: TaskId(id),
+                    spec,
+                    options: Default::default(),
+                    attempts: 1,
+                    not_before,
+                    assigned: None,
+                    setbacks,
+                },
+                now,
+            );
         }
         let offer = Offer { slots: 1, kinds: ["a".to_owned()].into(), ..Offer::default() };
         let ready = live_tasks.ready([&offer].into_iter(), "").into_iter().flat_map(|(_, tasks)| tasks.ranks());

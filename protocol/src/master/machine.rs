@@ -348,7 +348,7 @@ impl Master {
                     self.on_renewed(session, deadline, effects);
                 }
             }
-            ClusterChange::NodeEnded { session, .. } => self.on_node_ended(session),
+            ClusterChange::NodeEnded { session, .. } => self.on_node_ended(now, session),
             ClusterChange::ClientEnded { .. } | ClusterChange::Key(_) | ClusterChange::Tree(_) => {}
             ClusterChange::Released { host } => drop(self.releasing.remove(&host)),
             ClusterChange::Right(_) => {}

@@ -5,13 +5,12 @@
 //! * Every message to a worker carries the epoch in which it was decided.
 //! * Every message may be lost or repeated. Its comment says what happens then.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::{ClusterChange, Delivery, MasterView, Refused, Ticket, WaitingTasks};
+use crate::state::{ClusterChange, Delivery, MasterView, Need, Options, Refused, Ticket, WaitingTasks};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::{FromOutside, ToMaster};
 
@@ -122,14 +121,10 @@ pub enum Input {
 pub struct IncomingTask {
     /// Identifies the task until it has an id.
     pub ticket: Ticket,
-    /// The task kind, which names the handler.
-    pub kind: String,
-    /// Labels that the worker must have, and the tenant: see [`TaskSpec::needs`](crate::state::TaskSpec).
-    pub needs: BTreeMap<String, String>,
+    /// What it needs.
+    pub need: Need,
     /// The priority; higher is granted first.
     pub priority: i32,
-    /// The number of failed attempts that are followed by another one.
-    pub retries: u32,
 }
 
 /// Messages from the master to a worker. A worker ignores a message with an epoch below the highest one that it has
@@ -208,6 +203,15 @@ pub enum ToWorker {
         /// The fence of its grant.
         fence: Fence,
     },
+    /// Like `Dispatch`, for a task with options. Only sent since version 4.
+    DispatchWith {
+        /// The epoch.
+        epoch: Epoch,
+        /// The attempt to run.
+        grant: Grant,
+        /// The options of its task.
+        options: Options,
+    },
 }
 
 impl ToWorker {
@@ -220,6 +224,7 @@ impl ToWorker {
             | Self::Unknown { epoch }
             | Self::Refused { epoch, .. }
             | Self::Dispatch { epoch, .. }
+            | Self::DispatchWith { epoch, .. }
             | Self::Cancel { epoch, .. }
             | Self::Stop { epoch, .. }
             | Self::FinishAck { epoch, .. } => epoch,

@@ -1,8 +1,8 @@
 //! The master's part for outside workers: it decides which node speaks for each, and sends messages through that node.
 //!
-//! Everything else is as for the worker of a node, with two exceptions. The death of a node says nothing about its
-//! outside workers, so only the end of their sessions takes their attempts. And a time limit begins when the program has
-//! fetched the attempt, so only its node can tell when it has passed.
+//! Everything else is as for the worker of a node, with two exceptions. The death of a node says nothing about those of
+//! its outside workers that can move, so only the end of their sessions takes their attempts. And a time limit begins
+//! when the program has fetched the attempt, so only its node can tell when it has passed.
 //!
 //! # Invariants
 //!
@@ -44,6 +44,18 @@ impl Master {
             worker.program = Some(*program);
         }
         self.on_message(now, id, moves, message, effects);
+    }
+
+    /// Treats the loss of a node as evidence against those of its outside workers that cannot move (D5).
+    pub(super) fn lose_outside_at(&mut self, now: Nanos, node: NodeId) {
+        for id in self.outside_at(node) {
+            let Some(worker) = self.workers.get_mut(&id) else { continue };
+            let outside = worker.session.as_ref().and_then(|session| session.outside.as_ref());
+            if outside.is_some_and(|outside| !outside.program.can_move) {
+                (worker.is_dead, worker.greeted) = (true, None);
+                self.grants_of(id).into_iter().for_each(|(fence, task)| self.take_back_from_the_dead(now, task, fence));
+            }
+        }
     }
 
     /// Returns the outside workers that work through a node.

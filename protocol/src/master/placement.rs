@@ -163,8 +163,7 @@ pub(super) fn place_incoming(
     // Until such a task has an id, only the number of its slots is known, and not whose slot it takes.
     candidates.retain(|candidate| !candidate.room.is_shared());
     for task in incoming {
-        let IncomingTask { ticket, kind, needs, retries, .. } = task;
-        let need = Need::new(kind, needs, retries == 0);
+        let IncomingTask { ticket, need, .. } = task;
         let wish = Wish { need: &need, avoids: &[], is_choosy: false, is_isolated: false };
         let choice = Choice::new(ground, wish, &candidates);
         if ground.live_tasks.has_ready(&need) || ground.live_tasks.pauses().is_paused(&need.kind) {

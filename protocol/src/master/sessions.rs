@@ -147,9 +147,12 @@ impl Master {
         }
     }
 
-    pub(super) fn on_node_ended(&mut self, session: SessionId) {
-        self.endings.remove(&session);
+    pub(super) fn on_node_ended(&mut self, now: Nanos, session: SessionId) {
+        let has_left = self.endings.remove(&session).is_some();
         let Some(node) = self.sessions.remove(&session) else { return };
+        if !has_left {
+            self.lose_outside_at(now, node);
+        }
         if let Some(worker) = self.workers.get_mut(&node)
             && worker.session.as_ref().is_some_and(|own| own.session == session)
         {
@@ -185,7 +188,7 @@ impl Master {
         self.sessions.insert(session.session, session.node);
         let worker = self.workers.entry(session.node).or_default();
         if worker.route.is_none_or(|route| route.moves < session.incarnation) {
-            worker.route = session.via.map(|via| Route { via, moves: session.incarnation });
+            worker.route = session.outside.as_ref().map(|it| Route { via: it.via, moves: session.incarnation });
         }
         if let Some(old) = worker.session.replace(session)
             && worker.session.as_ref().is_some_and(|new| new.session != old.session)

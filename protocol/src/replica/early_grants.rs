@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::master;
-use crate::state::{TaskSpec, Ticket};
+use crate::state::{Need, Options, Submission, Ticket};
 use crate::types::{Nanos, Seq, SessionId};
 
 /// Submitted tasks that may get an early grant.
@@ -30,16 +30,14 @@ pub(super) struct EarlyGrants {
 impl EarlyGrants {
     /// Adds the tasks of a submission that has joined the batch. If there are too many, those with the highest priority
     /// are taken.
-    pub(super) fn note(&mut self, client: SessionId, seq: Seq, tasks: &[TaskSpec]) {
+    pub(super) fn note(&mut self, client: SessionId, seq: Seq, Submission { tasks, options, .. }: Submission<'_>) {
         let room = TASKS_MAX.saturating_sub(self.tasks.len());
         let mut tasks: Vec<_> = tasks.iter().zip(0..).collect();
         tasks.sort_by_key(|(task, _)| Reverse(task.priority));
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
-            kind: task.kind.clone(),
-            needs: task.needs.clone(),
+            need: Need::of(task).for_tenant(options.get(&place).and_then(Options::tenant)),
             priority: task.priority,
-            retries: task.retries,
         }));
     }
 
@@ -99,7 +97,8 @@ mod tests {
     use super::*;
 
     fn noted(early_grants: &mut EarlyGrants, count: usize) {
-        early_grants.note(SessionId(1), Seq(1), &vec![TaskSpec::new("job", ""); count]);
+        let tasks = &vec![crate::state::TaskSpec::new("job", ""); count];
+        early_grants.note(SessionId(1), Seq(1), Submission { tasks, ..Submission::NONE });
     }
 
     #[test]

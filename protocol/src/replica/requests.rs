@@ -107,8 +107,9 @@ impl Replica {
                 if self.state.is_crowded(&operation) && !self.state.has_answered(session, seq) {
                     return self.respond(waiter, Err(Denied::Busy), effects);
                 }
-                if let (Operation::Submit(tasks), Some(_)) = (&operation, self.mastering) {
-                    self.early_grants.note(session, seq, tasks);
+                let unplanned = operation.submission().filter(|submission| submission.plans.is_empty());
+                if let (Some(submission), Some(_)) = (unplanned, self.mastering) {
+                    self.early_grants.note(session, seq, submission);
                 }
                 Command::Client { session, seq, first_incomplete, operation }
             }

@@ -14,11 +14,11 @@ use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
     Agenda, Calendar, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker,
-    KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, RightLine,
-    RightView, Roster, Runner, ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView,
-    Transacted, TreeResults, Value,
+    KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress,
+    RightLine, RightView, Roster, Runner, ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView,
+    TokenView, Transacted, TreeResults, Value,
 };
-use crate::types::{ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
 
 /// The answer to an operation or a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -154,6 +154,8 @@ pub enum Answer {
     OutsideWorkers(OutsidePage),
     /// The attempts of an outside worker. `None` if it has no session.
     OutsideAttempts(Option<OutsideAttempts>),
+    /// The live attempts of some tasks that have reported their progress.
+    Progress(Vec<(Attempt, Progress)>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -1,7 +1,6 @@
 //! Applies the entries of the log: passes each command to the part of the state that it changes, and lets the other
 //! parts follow, for example when a session ends.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, Shares, storable};
@@ -12,8 +11,8 @@ use super::tasks::effects::Metadata;
 use super::tasks::schedules::{Schedules, Submitter};
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, OpenSession, Operation, Outcome,
-    Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, State, Step, Submitted, Ticket,
-    TreeChange,
+    Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, State, Step, Submission, Submitted,
+    Ticket, TreeChange,
 };
 use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
@@ -163,13 +162,10 @@ impl State {
         let shares = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes());
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match operation {
-            Operation::Submit(specs) => {
-                self.pauses.check_submission(specs, &self.tasks)?;
-                self.tasks.submit(specs, &BTreeMap::new(), room, shares.tasks, step).map(Answer::Submitted)
-            }
-            Operation::SubmitPlanned { tasks, plans } => {
-                self.pauses.check_submission(tasks, &self.tasks)?;
-                self.tasks.submit(tasks, plans, room, shares.tasks, step).map(Answer::Submitted)
+            Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
+                let submission = operation.submission().unwrap_or(Submission::NONE);
+                self.pauses.check_submission(submission.tasks, &self.tasks)?;
+                self.tasks.submit(submission, room, shares.tasks, step).map(Answer::Submitted)
             }
             // The leader tells the date and lists the ticks itself. These requests were sent before the version rose.
             Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
@@ -190,10 +186,7 @@ impl State {
             Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
             Operation::Undo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
             Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => self.change_keys(operation, changes),
-            Operation::Report { task, fence, report } => {
-                self.tasks.check_report(*task, *fence)?;
-                self.change_keys(&Operation::Put(report.to_put(*task)), changes)
-            }
+            Operation::Report { task, fence, report } => self.tasks.report((*task, *fence), report, room, step),
             Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),
             Operation::Tree(operation) => self.change_tree(operation, changes),
             Operation::OpenSession(opening) => self.register(opening),

@@ -472,12 +472,13 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Skips(names) => {
             check_size(names.len(), MAX_PAGE).and(names.iter().try_for_each(|name| check_size(name.len(), MAX_KIND)))
         }
-        Query::Describe { tasks, .. } => check_size(tasks.len(), MAX_PAGE),
+        Query::Describe { tasks, .. } | Query::Progress(tasks) => check_size(tasks.len(), MAX_PAGE),
         Query::FindTasks { filter, .. } => check_size(filter.stages.len(), STAGES)
             .and(check_size(filter.kind.as_ref().map_or(0, String::len), MAX_KIND)),
         Query::Task(_)
         | Query::Calendar
         | Query::Unmet(_)
+        | Query::Checkpoint(_)
         | Query::Runners(_)
         | Query::OutsideWorkers { .. }
         | Query::OutsideAttempts(_)

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::state::{
-    ClientEnd, Host, KeyChange, Offer, Refused, ReturnedTasks, RightChange, Setbacks, StoppingAttempt, TaskSpec,
-    Ticket, TreeChange, WaitingTasks,
+    ClientEnd, Host, KeyChange, Offer, Options, Outside, Refused, ReturnedTasks, RightChange, Setbacks,
+    StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, SessionId, TaskId};
 
@@ -37,6 +37,8 @@ pub struct LiveTask {
     pub id: TaskId,
     /// The submitted description. It is shared with the task's record, not copied.
     pub spec: Arc<TaskSpec>,
+    /// Its options.
+    pub options: Options,
     /// Number of attempts granted so far.
     pub attempts: u32,
     /// The earliest time of the next attempt, if the task is pending.
@@ -77,8 +79,8 @@ pub struct NodeSession {
     pub ttl: Duration,
     /// The time at which the session expires unless it is renewed.
     pub deadline: ClusterTime,
-    /// The node through which an outside worker works. `None` for a node.
-    pub via: Option<NodeId>,
+    /// `None` for a node.
+    pub outside: Option<Outside>,
 }
 
 /// One change of the state. The master, or a client that watches, must know it.

@@ -16,9 +16,9 @@ use super::bounds::{MAX_BEGUN, MAX_KIND, Quota, cut};
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    AttemptReport, CounterOperation, Delete, DueDates, Host, Join, LimitOperation, NewJoinToken, OpenSession, Outcome,
-    Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation, ScheduleOperation, TaskPlan, TaskSpec, Ticket,
-    TokenOperation, Transaction, TreeOperation,
+    AttemptReport, CounterOperation, Delete, DueDates, Host, Join, LimitOperation, NewJoinToken, OpenSession, Options,
+    Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation, ScheduleOperation, Submission,
+    TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -164,7 +164,7 @@ pub enum Operation {
     Pause(PauseOperation),
     /// Changes keys as a tree, or connects a session for that. Since [`Version::TREE`].
     Tree(TreeOperation),
-    /// Stores the checkpoint or the progress of an attempt. Answered with [`Answer::Written`], or with
+    /// Stores the checkpoint or the progress of an attempt. Answered with [`Answer::Ok`], or with
     /// [`Refused::NotHeld`] if the attempt has ended and stopped. Since [`Version::V4`].
     Report {
         /// The task of the attempt.
@@ -177,14 +177,37 @@ pub enum Operation {
     /// Removes the records of done and cancelled tasks, a limited number at a time. The reason is not used. Answered
     /// with [`Answer::Purged`]. Since [`Version::V4`].
     RemoveEnded(Purge),
+    /// Records tasks like [`Operation::SubmitPlanned`]. Some of them have options. Since [`Version::V4`].
+    SubmitWith {
+        /// The tasks.
+        tasks: Vec<TaskSpec>,
+        /// The plans, by the places of their tasks, counted from zero.
+        plans: BTreeMap<u32, TaskPlan>,
+        /// The options, by the same places.
+        options: BTreeMap<u32, Options>,
+    },
 }
 
 impl Operation {
+    /// Returns the tasks that the operation submits, if it is a submission.
+    pub(crate) fn submission(&self) -> Option<Submission<'_>> {
+        match self {
+            Self::Submit(tasks) => Some(Submission { tasks, ..Submission::NONE }),
+            Self::SubmitPlanned { tasks, plans } => Some(Submission { tasks, plans, ..Submission::NONE }),
+            Self::SubmitWith { tasks, plans, options } => Some(Submission { tasks, plans, options }),
+            _ => None,
+        }
+    }
+
     /// Returns an upper bound of the operation's size in the log, in bytes. The session and request number are not included.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
-            Self::Submit(tasks) => tasks.iter().map(TaskSpec::size).sum(),
+            Self::Submit(_) | Self::SubmitPlanned { .. } | Self::SubmitWith { .. } => {
+                let Submission { tasks, plans, options } = self.submission().unwrap_or(Submission::NONE);
+                let parts = tasks.iter().map(TaskSpec::size).chain(plans.values().map(TaskPlan::size));
+                parts.chain(options.values().map(|options| 5 + options.size())).sum()
+            }
             Self::Cancel { reason, .. } => reason.len(),
             Self::Put(put) => put.size(),
             Self::Delete(delete) => 20 + delete.key.len(),
@@ -199,9 +222,6 @@ impl Operation {
             Self::CreateJoinToken(_) => 50,
             Self::Token(operation) => operation.size(),
             Self::ForgetTasks(tasks) => 10 * tasks.len(),
-            Self::SubmitPlanned { tasks, plans } => {
-                tasks.iter().map(TaskSpec::size).sum::<usize>() + plans.values().map(TaskPlan::size).sum::<usize>()
-            }
             Self::SetDate(_) => 10,
             Self::Schedule(operation) => operation.size(),
             Self::Undo { by, .. } => 20 + by.size(),

@@ -131,6 +131,10 @@ pub(super) enum Tag {
     Outside,
     /// The outside worker of an attempt.
     Runner,
+    /// The options of a task.
+    Options,
+    /// The checkpoint or the progress of a task.
+    Report,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -6,8 +6,8 @@
 //! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, and the
 //!    calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
-//! 4. sessions of nodes and outside workers, tasks, stopping attempts, the date, the plans, undo records, unmet needs
-//!    and runners of tasks, limits, the tasks that name limits, the date of the tree, and keys;
+//! 4. sessions of nodes and outside workers, tasks, stopping attempts, the date, the plans, undo records, unmet needs,
+//!    runners and reports of tasks, limits, the tasks that name limits, the date of the tree, and keys;
 //! 5. rights, each with its items and claims;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
@@ -45,8 +45,8 @@ use super::tree::Password;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Outside, Roster, Runner, StoppingAttempt, TaskSpec,
-    TokenHash, Value,
+    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Options, Outside, Progress, Roster, Runner,
+    StoppingAttempt, TaskSpec, TokenHash, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -232,6 +232,12 @@ pub(super) enum Item {
     },
     /// The outside worker of an attempt. The tasks come before.
     Runner(Attempt, Runner),
+    /// Like [`Item::Task`], for a task with options.
+    TaskWith(Arc<Record>, Options),
+    /// The checkpoint of a task, with the revision of its write. The tasks come before.
+    Checkpoint(TaskId, Revision, Bytes),
+    /// The progress of the live attempt of a task. The tasks come before.
+    Progress(TaskId, Progress),
 }
 
 /// A record on its way into an image.
@@ -298,7 +304,7 @@ impl Restore {
         if self.head.is_none() != matches!(item, Item::Head(_)) {
             return Err(ImageError::Misplaced("no head at its beginning, or a second one"));
         }
-        if self.payload.is_some() && !matches!(item, Item::Task(_)) {
+        if self.payload.is_some() && !matches!(item, Item::Task(_) | Item::TaskWith(..)) {
             return Err(ImageError::Misplaced("an input without its task"));
         }
         let state = &mut self.state;
@@ -348,7 +354,10 @@ impl Restore {
                 self.payload = Some(payload);
                 true
             }
-            Item::Task(record) => state.tasks.restore(Arc::unwrap_or_clone(record), self.payload.take()),
+            Item::Task(record) => state.tasks.restore(record, Options::default(), self.payload.take()),
+            Item::TaskWith(record, options) => state.tasks.restore(record, options, self.payload.take()),
+            Item::Checkpoint(task, revision, value) => state.tasks.restore_checkpoint(task, revision, value),
+            Item::Progress(task, progress) => state.tasks.restore_progress(task, progress),
             Item::Key(key, value) => state.keys.restore(key, (value, None), state.revision, &state.clients),
             Item::TreeDate(ahead_ms) => state.keys.restore_date(ahead_ms),
             Item::TreeKey(key, value, attributes) => {
@@ -435,12 +444,16 @@ fn encode(entry: &Entry) -> Vec<u8> {
         Entry::Item(item) => {
             wire::encode(item, wire::MAX_MESSAGE).expect("limits keep every record below the size of a message")
         }
-        Entry::PackedTask(task) => wire::encode_variant(TASK, task.encoded()),
+        Entry::PackedTask(task) => {
+            let (encoded, has_options) = task.encoded();
+            wire::encode_variant(if has_options { TASK_WITH } else { TASK }, encoded)
+        }
     }
 }
 
-/// The place of [`Item::Task`] in its enum.
+/// The places of [`Item::Task`] and [`Item::TaskWith`] in their enum.
 const TASK: u8 = 6;
+const TASK_WITH: u8 = 40;
 
 /// The greatest size of a restored state, in bytes. The quota of the state is no limit here: an operator may have set
 /// it below the present size. Results may exceed a quota, and a single one may exceed the limit for results.

@@ -44,7 +44,6 @@ mod tokens;
 mod tree;
 mod version;
 
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -91,15 +90,16 @@ pub use self::keys::{
 };
 use self::nodes::Nodes;
 use self::rights::Rights;
+pub(crate) use self::tasks::Submission;
 use self::tasks::Tasks;
 #[doc(hidden)]
 pub use self::tasks::encodings;
 use self::tasks::schedules::Schedules;
 pub use self::tasks::{
     AttemptReport, Delivery, Description, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation, LimitView,
-    LimitWait, Need, Outcome, Place, PlanView, Purge, Rate, ReleaseCause, ReturnedTasks, Runner, Setbacks,
-    StoppingAttempt, Submitted, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView,
-    Ticket, WaitingTasks, When, replay_key, replayed_task,
+    LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Rate, ReleaseCause, ReturnedTasks, Runner,
+    Setbacks, StoppingAttempt, Submitted, TaskFilter, TaskLimits, TaskOption, TaskPlan, TaskRange, TaskSpec, TaskStage,
+    TaskState, TaskView, Ticket, WaitingTasks, When, replay_key, replayed_task,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
@@ -170,7 +170,11 @@ impl State {
             Query::Tasks { after, limit } => Answer::Tasks(self.tasks.page(*after, *limit)),
             Query::NewestTasks { before, limit } => Answer::Tasks(self.tasks.newest(*before, *limit)),
             Query::Get(key) => {
-                self.keys.read(key).map_or_else(Answer::Refused, |found| Answer::Value { found, at: self.revision })
+                let found = match encodings::task_of_checkpoint(key) {
+                    Some(task) => Ok(self.checkpoint(task)),
+                    None => self.keys.read(key),
+                };
+                found.map_or_else(Answer::Refused, |found| Answer::Value { found, at: self.revision })
             }
             Query::Path(read) => self.tree().read(read),
             Query::List(list) => {
@@ -186,6 +190,8 @@ impl State {
             Query::Nodes | Query::AwaitNodes { .. } => Answer::Nodes(self.node_views()),
             Query::OutsideWorkers { after, limit } => Answer::OutsideWorkers(self.outside_page(*after, *limit)),
             Query::OutsideAttempts(worker) => Answer::OutsideAttempts(self.outside_attempts(*worker)),
+            Query::Checkpoint(task) => Answer::Value { found: self.checkpoint(*task), at: self.revision },
+            Query::Progress(tasks) => Answer::Progress(self.tasks.progress_of(tasks)),
             Query::Runners(task) => Answer::Runners(self.tasks.runners_of(*task)),
             Query::Sessions { after, limit } => {
                 let owned = |session| (self.keys.owned_by(session), self.rights.owned_by(session));
@@ -279,13 +285,8 @@ impl State {
     #[must_use]
     pub fn is_crowded(&self, operation: &Operation) -> bool {
         let has_place = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
-        let none = BTreeMap::new();
-        let (tasks, plans): (&[TaskSpec], _) = match operation {
-            Operation::Submit(tasks) => (tasks, &none),
-            Operation::SubmitPlanned { tasks, plans } => (tasks, plans),
-            _ => (&[], &none),
-        };
-        !self.tasks.has_room(tasks, plans, self.quota) || (is_on(Bug::FullForAll) && !has_place())
+        !self.tasks.has_room(operation.submission().unwrap_or(Submission::NONE), self.quota)
+            || (is_on(Bug::FullForAll) && !has_place())
     }
 
     /// Returns true if this is the id of a live node session.
@@ -373,6 +374,12 @@ impl State {
         };
         self.tasks.count(&mut summary);
         summary
+    }
+
+    /// Returns the last checkpoint of a task. It is in a key if it was written before version 4.
+    fn checkpoint(&self, task: TaskId) -> Option<Value> {
+        let in_key = self.keys.read(&encodings::checkpoint_key(task)).ok().flatten();
+        in_key.into_iter().chain(self.tasks.checkpoint_of(task)).max_by_key(|found| found.modified)
     }
 
     /// Returns the hash of the quota. It is zero for the standard one, as in builds that know no other.

@@ -208,8 +208,7 @@ impl Session<Run> {
     /// Returns the session as the master sees it.
     pub(super) fn for_master(&self, id: SessionId) -> NodeSession {
         let Run { node, incarnation, offer, outside } = self.holder.clone();
-        let via = outside.map(|outside| outside.via);
-        NodeSession { node, incarnation, session: id, offer, ttl: self.ttl, deadline: self.deadline, via }
+        NodeSession { node, incarnation, session: id, offer, ttl: self.ttl, deadline: self.deadline, outside }
     }
 
     /// Returns the session as users see it.

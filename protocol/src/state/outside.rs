@@ -29,6 +29,8 @@ pub struct Program {
     /// Its lease: the time for which it may run attempts after a sign of life that was answered. By its own clock, it
     /// has only the [shortened](crate::profile::shortened) time.
     pub ttl: Duration,
+    /// True if it goes on at another node when its own one is lost. Otherwise its attempts are lost with that node.
+    pub can_move: bool,
 }
 
 /// The facts that only the session of an outside worker has.

@@ -215,6 +215,10 @@ pub enum Query {
     },
     /// The attempts of an outside worker. Answered with [`Answer::OutsideAttempts`]. Since [`Version::V4`].
     OutsideAttempts(NodeId),
+    /// The last checkpoint of a task. Answered with [`Answer::Value`]. Since [`Version::V4`].
+    Checkpoint(TaskId),
+    /// The progress of these tasks. Answered with [`Answer::Progress`]. Since [`Version::V4`].
+    Progress(Vec<TaskId>),
 }
 
 impl Query {

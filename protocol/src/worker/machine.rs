@@ -21,7 +21,7 @@ use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::{Begun, Offer, Outcome, Refused, TaskEffect, check_result};
+use crate::state::{Begun, Offer, Options, Outcome, Refused, TaskEffect, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -163,7 +163,7 @@ impl Worker {
         if !is_on(Bug::ForgetsLastFence) {
             self.attempts.forget_through(last_fence);
         }
-        held.into_iter().for_each(|grant| self.start(grant, Nanos::NEVER, effects));
+        held.into_iter().for_each(|grant| self.start(grant, Options::default(), Nanos::NEVER, effects));
     }
 
     /// Begins the time limit of an attempt that its program has had for the time `ran`.
@@ -273,7 +273,8 @@ impl Worker {
             }
             ToWorker::Unknown { .. } => self.lose_session(now, effects),
             ToWorker::Refused { why, .. } => self.on_refused(why, effects),
-            ToWorker::Dispatch { grant, .. } => self.on_dispatch(now, grant, effects),
+            ToWorker::Dispatch { grant, .. } => self.on_dispatch(now, grant, Options::default(), effects),
+            ToWorker::DispatchWith { grant, options, .. } => self.on_dispatch(now, grant, options, effects),
             ToWorker::Cancel { attempt, fence, .. } => self.on_cancel(attempt, fence, effects),
             ToWorker::Stop { attempt, fence, .. } => {
                 self.on_cancel(attempt, fence, effects);
@@ -326,7 +327,7 @@ impl Worker {
         self.refused = Some(why);
     }
 
-    fn on_dispatch(&mut self, now: Nanos, grant: Grant, effects: &mut Effects) {
+    fn on_dispatch(&mut self, now: Nanos, grant: Grant, options: Options, effects: &mut Effects) {
         let (fence, attempt) = (grant.fence, grant.attempt);
         let has_right = self.session.is_some_and(|session| session.id == grant.session);
         let is_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
@@ -366,12 +367,12 @@ impl Worker {
         // executor reports nothing.
         let is_timed = !grant.timeout.is_zero() && !self.is_outside;
         let deadline = if is_timed { now + grant.timeout + LAST_WORDS } else { Nanos::NEVER };
-        self.start(grant, deadline, effects);
+        self.start(grant, options, deadline, effects);
     }
 
-    fn start(&mut self, grant: Grant, deadline: Nanos, effects: &mut Effects) {
+    fn start(&mut self, grant: Grant, options: Options, deadline: Nanos, effects: &mut Effects) {
         self.attempts.start(grant.fence, Running { attempt: grant.attempt, deadline, is_late: false });
-        effects.publish.push(Event::Start(Run { grant, epoch: self.epoch }));
+        effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options }));
     }
 
     fn on_cancel(&mut self, attempt: Attempt, fence: Fence, effects: &mut Effects) {
@@ -412,7 +413,7 @@ impl Worker {
         }
     }
 
-    /// Offers one more slot for each handler that waits for another task (D20).
+    /// Offers one more slot for each handler that waits for another task (D17).
     fn lend(&mut self, now: Nanos) {
         let lent = u32::try_from(self.attempts.waiting()).map_or(LENT_MAX, |waiting| waiting.min(LENT_MAX));
         if std::mem::replace(&mut self.lent, lent) != lent {

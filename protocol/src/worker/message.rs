@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::outside::{Address, OutsideInput};
 use super::shares::Share;
 use crate::master::{Grant, ToWorker};
-use crate::state::{Begun, Offer, Outcome};
+use crate::state::{Begun, Offer, Options, Outcome};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 
 /// Inputs of the worker.
@@ -99,6 +99,8 @@ pub struct Run {
     pub grant: Grant,
     /// The epoch of the master that sent it.
     pub epoch: Epoch,
+    /// The options of the task. A task from before version 4 has none.
+    pub options: Options,
 }
 
 /// Reason why an attempt must stop.

@@ -643,3 +643,25 @@ fn a_grant_for_an_outside_program_that_has_left_is_handed_back() {
     bench.dispatch_in(1, resize(1));
     assert_eq!((bench.started(), bench.said()), (Vec::new(), vec![hand_back(1, true)]));
 }
+
+#[test]
+fn a_handler_that_waits_for_another_task_lends_its_slot_until_it_goes_on_or_ends() {
+    let mut bench = Bench::welcome();
+    let mut offered = |input| {
+        bench.step(input);
+        bench.after(Duration::from_millis(1));
+        bench.said().into_iter().find_map(|said| match said {
+            ToMaster::Hello { offer, .. } => Some(offer.slots),
+            _ => None,
+        })
+    };
+    let lend = |fence, is_waiting| Input::Lend { fence: Fence(fence), is_waiting };
+    for fence in [1, 2] {
+        offered(Input::Message { from: MASTER, message: ToWorker::Dispatch { epoch: Epoch(1), grant: grant(fence) } });
+    }
+    assert_eq!(
+        [lend(1, true), lend(2, true), lend(9, true), lend(1, false)].map(&mut offered),
+        [Some(3), Some(4), None, Some(3)]
+    );
+    assert_eq!(offered(Input::Finished { fence: Fence(2), outcome: Outcome::done("") }), Some(2));
+}

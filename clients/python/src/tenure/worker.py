@@ -102,6 +102,7 @@ class Worker:
             "name": self._name or f"{host}:{pid}",
             "host": host,
             "pid": pid,
+            "can_move": True,
             **({"labels": self._labels} if self._labels else {}),
         }
 

@@ -127,6 +127,10 @@ pub struct NewWorker {
     /// Labels that tasks can need. It also has those of its node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// True if it sends `resume` when its node is lost. The cluster then keeps its attempts for it. Otherwise they run
+    /// again elsewhere as soon as that node is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_move: bool,
     /// Its registration at another node, if it goes on here with its attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resume: Option<ResumedWorker>,

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::{Backend, Client, unexpected};
 use crate::error::Error;
 use crate::handler::traces::SubmitSpan;
+use crate::tasks::submission;
 
 /// The private methods of [`Client`]. `tenure` does not re-export this trait, so its methods cannot clash with those
 /// that an application adds to the client.
@@ -98,6 +99,9 @@ pub trait ClientInternals {
     /// the cluster.
     async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<Description>>, Error>;
 
+    /// Returns true if the cluster has this version, as far as [`Self::require`] can tell.
+    async fn speaks(&self, version: Version) -> Result<bool, Error>;
+
     /// Does the same as [`Client::submit_planned`] for tasks whose plans are listed by their indexes.
     async fn submit_planned_part(
         &self,
@@ -150,6 +154,13 @@ impl ClientInternals for Client {
         }
         let why = format!("this needs cluster version {version}; the version rises when all nodes run this release");
         Err(Error::Invalid(why))
+    }
+
+    async fn speaks(&self, version: Version) -> Result<bool, Error> {
+        match self.require(version).await {
+            Err(Error::Invalid(_)) => Ok(false),
+            required => required.map(|()| true),
+        }
     }
 
     fn busy(&self) -> Diagnostic {
@@ -258,15 +269,14 @@ impl ClientInternals for Client {
 
     async fn submit_planned_part(
         &self,
-        mut tasks: Vec<TaskSpec>,
+        tasks: Vec<TaskSpec>,
         plans: BTreeMap<u32, TaskPlan>,
     ) -> Result<Vec<Submitted>, Error> {
         if !plans.is_empty() || tasks.iter().any(|task| task.tenant().is_some()) {
             self.require(Version::V3).await?;
         }
-        let span = SubmitSpan::begin(self, &mut tasks).await;
-        let operation =
-            if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } };
+        let span = SubmitSpan::begin(&tasks);
+        let operation = submission::of(self, tasks, plans, span.traceparent()).await;
         let result = self.write(operation).await.and_then(|answer| Ok(answer.try_into()?));
         span.end(&result);
         result

@@ -3,8 +3,10 @@
 //! | report | place | lifetime |
 //! |---|---|---|
 //! | log | the node that runs the attempt (`task_logs`) | until newer output needs the room |
-//! | progress | the key `tenure.progress/TASK` | until the attempt ends |
-//! | checkpoint | the key `tenure.checkpoints/TASK` | until the task is done, or for a week after the last change |
+//! | progress | the replicated state | until the attempt ends |
+//! | checkpoint | the replicated state | until the task is done, or its record is removed |
+//!
+//! A cluster of version 3 has the last two in keys (`report_keys`).
 //!
 //! # Invariants
 //!
@@ -20,17 +22,17 @@ use std::time::Duration;
 
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::encodings::{PROGRESS, checkpoint_key, progress_key, task_of_progress};
-use protocol::state::{AttemptReport, Operation};
+use protocol::state::encodings::checkpoint_key;
+use protocol::state::{self, AttemptReport, Operation, Query, Value};
 use protocol::version::Version;
-use protocol::{Attempt, Fence, Revision, TaskId};
-use serde::{Deserialize, Serialize};
+use protocol::{Attempt, Fence, TaskId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::handler::effects::Effects;
+use crate::handler::report_keys;
 use crate::handler::task_logs::AttemptLog;
 
 /// The reports of one attempt. Cheap to clone.
@@ -104,7 +106,10 @@ impl Reports {
         state: Bytes,
     ) -> Result<(), Error> {
         self.has_checkpoint.store(true, Ordering::SeqCst);
-        store(client, task, fence, AttemptReport::Checkpoint(state)).await.map(drop)
+        if !client.speaks(Version::V4).await? {
+            return report_keys::store_checkpoint(client, task, state).await;
+        }
+        store(client, task, fence, AttemptReport::Checkpoint(state)).await
     }
 
     pub(crate) async fn stored_checkpoint(&self, client: &Client, attempt: Attempt) -> Result<Option<Bytes>, Error> {
@@ -112,14 +117,18 @@ impl Reports {
         if attempt.number == 1 && !self.has_checkpoint.load(Ordering::SeqCst) {
             return Ok(None);
         }
-        let found = client.kv().get(checkpoint_key(attempt.task)).await?;
+        let query = match client.has_reached(Version::V4).await {
+            true => Query::Checkpoint(attempt.task),
+            false => Query::Get(checkpoint_key(attempt.task)),
+        };
+        let found: Option<Value> = client.read(query).await?.try_into()?;
         if found.is_some() {
             self.has_checkpoint.store(true, Ordering::SeqCst);
         }
         Ok(found.map(|found| found.value))
     }
 
-    /// Adds the removal of the checkpoint to the effects, if one is stored.
+    /// Adds the removal of the checkpoint's key to the effects, because it may have been written before version 4.
     pub(crate) fn remove_checkpoint(&self, effects: &Effects, task: TaskId) {
         if self.has_checkpoint.load(Ordering::SeqCst) {
             // If there is no room for another effect, the checkpoint stays until it expires.
@@ -128,70 +137,50 @@ impl Reports {
     }
 }
 
-/// The progress of an attempt, as the key stores it.
-#[derive(Serialize, Deserialize)]
-struct StoredProgress {
-    attempt: u32,
-    progress: TaskProgress,
+/// Stores a report of the attempt with this fence.
+async fn store(client: &Client, task: TaskId, fence: Fence, report: AttemptReport) -> Result<(), Error> {
+    Ok(client.write(Operation::Report { task, fence, report }).await?.try_into()?)
 }
 
-/// Stores a report of the attempt with this fence. A cluster of version 3 cannot check the fence.
-async fn store(client: &Client, task: TaskId, fence: Fence, report: AttemptReport) -> Result<Revision, Error> {
-    let operation = match client.require(Version::V4).await {
-        Ok(()) => Operation::Report { task, fence, report },
-        Err(Error::Invalid(_)) => Operation::Put(report.to_put(task)),
-        Err(error) => return Err(error),
-    };
-    Ok(client.write(operation).await?.try_into()?)
-}
-
-/// Stores the progress of an attempt until it ends, and then removes it.
+/// Stores the progress of an attempt until it ends.
 async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut changes: watch::Receiver<TaskProgress>) {
-    let key = progress_key(attempt.task);
-    let mut written = None;
+    let mut in_key = None;
     loop {
         let progress = changes.borrow_and_update().clone();
-        let stored = StoredProgress { attempt: attempt.number, progress };
-        let stored = serde_json::to_vec(&stored).expect("progress is plain data");
-        if let Ok(revision) = store(&client, attempt.task, fence, AttemptReport::Progress(stored.into())).await {
-            written = Some(revision);
+        if client.require(Version::V4).await.is_ok() {
+            let progress = state::Progress::new(progress.fraction, &progress.text);
+            let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
+        } else {
+            in_key = report_keys::store_progress(&client, attempt, progress).await.or(in_key);
         }
         tokio::time::sleep(PROGRESS_EVERY).await;
-        // If the progress does not change for long, it is written again, so that it does not expire.
+        // If the progress does not change for long, it is written again, so that its key does not expire.
         let has_ended = changes.has_changed().is_err()
-            || matches!(tokio::time::timeout(AttemptReport::PROGRESS_KEPT / 2, changes.changed()).await, Ok(Err(_)));
+            || matches!(tokio::time::timeout(report_keys::PROGRESS_KEPT / 2, changes.changed()).await, Ok(Err(_)));
         if has_ended {
             break;
         }
     }
-    if let Some(revision) = written {
-        // The next attempt may have written its own progress already. If this fails, the key expires.
-        let _ = client.kv().delete(key).if_at(revision).await;
+    if let Some(revision) = in_key {
+        report_keys::remove_progress(&client, attempt.task, revision).await;
     }
 }
 
-/// Returns the progress of an attempt such as `t42#1`, if it is known.
-pub async fn progress_of(client: &Client, task: TaskId, attempt: &str) -> Option<TaskProgress> {
-    let found = client.kv().get(progress_key(task)).await.ok()??;
-    let stored: StoredProgress = serde_json::from_slice(&found.value).ok()?;
-    (format!("{task}#{}", stored.attempt) == attempt).then_some(stored.progress)
-}
-
-/// Returns the progress of all attempts that report some, at most `PROGRESS_MAX` of them. The keys look like `t42#1`.
-pub async fn all_progress(client: &Client) -> HashMap<String, TaskProgress> {
-    let Ok(page) = client.kv().list(PROGRESS).limit(PROGRESS_MAX).await else { return HashMap::new() };
-    let known = page.entries.into_iter().filter_map(|(key, found)| {
-        let stored: StoredProgress = serde_json::from_slice(&found.value).ok()?;
-        Some((format!("{}#{}", task_of_progress(&key)?, stored.attempt), stored.progress))
-    });
-    known.collect()
+/// Returns the progress that the attempts of these tasks have reported, as far as it can be read. The keys look like
+/// `t42#1`.
+pub async fn progress_of(client: &Client, tasks: Vec<TaskId>) -> HashMap<String, TaskProgress> {
+    if client.require(Version::V4).await.is_err() {
+        return report_keys::all_progress(client).await;
+    }
+    let found: Option<Vec<(Attempt, state::Progress)>> =
+        client.read(Query::Progress(tasks)).await.ok().and_then(|answer| answer.try_into().ok());
+    let shown =
+        |(attempt, it): (Attempt, state::Progress)| (attempt.to_string(), TaskProgress::new(it.fraction(), it.text()));
+    found.into_iter().flatten().map(shown).collect()
 }
 
 /// The shortest time between two writes of the progress of a task.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-
-/// Maximum number of attempts whose progress a list shows.
-const PROGRESS_MAX: u32 = 1_000;
 
 /// Maximum size of a checkpoint, in bytes.
 pub const CHECKPOINT_MAX: usize = 256 * 1024;

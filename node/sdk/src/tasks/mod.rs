@@ -9,4 +9,5 @@ pub mod pauses;
 pub mod replays;
 pub mod schedules;
 pub mod search;
+pub(crate) mod submission;
 pub mod submit;

@@ -9,7 +9,7 @@ use crate::error::Error;
 
 /// Returns at most `limit` outside workers with greater ids than `after`. A cluster of version 3 knows none.
 pub async fn page(client: &Client, after: NodeId, limit: u32) -> Result<OutsidePage, Error> {
-    if !has_sessions(client).await? {
+    if !client.speaks(Version::V4).await? {
         return Ok(OutsidePage::default());
     }
     Ok(client.read(Query::OutsideWorkers { after, limit }).await?.try_into()?)
@@ -37,16 +37,8 @@ pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
 
 /// Returns the outside workers of a task, by the numbers of their attempts.
 pub async fn runners(client: &Client, task: TaskId) -> Result<Vec<(u32, Runner)>, Error> {
-    if !has_sessions(client).await? {
+    if !client.speaks(Version::V4).await? {
         return Ok(Vec::new());
     }
     Ok(client.read(Query::Runners(task)).await?.try_into()?)
-}
-
-/// Returns true if outside workers get sessions of their own in this cluster.
-pub async fn has_sessions(client: &Client) -> Result<bool, Error> {
-    match client.require(Version::V4).await {
-        Err(Error::Invalid(_)) => Ok(false),
-        required => required.map(|()| true),
-    }
 }

@@ -130,8 +130,10 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -
     let mut tasks: Vec<Task> = tasks.collect();
     let calendar = state.calendar().await;
     tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
-    if tasks.iter().any(|task| task.attempt.is_some()) {
-        let mut known = reports::all_progress(&state.progress_reader(&headers)).await;
+    let running = tasks.iter().filter(|task| task.attempt.is_some()).filter_map(|task| task_id(&task.id).ok());
+    let running: Vec<TaskId> = running.collect();
+    if !running.is_empty() {
+        let mut known = reports::progress_of(&state.progress_reader(&headers), running).await;
         for task in &mut tasks {
             task.progress = task.attempt.as_ref().and_then(|attempt| known.remove(attempt));
         }
@@ -169,7 +171,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
         }
     }
     if let Some(attempt) = &task.attempt {
-        task.progress = reports::progress_of(&state.progress_reader(&headers), id, attempt).await;
+        task.progress = reports::progress_of(&state.progress_reader(&headers), vec![id]).await.remove(attempt);
     }
     Ok(task)
 }

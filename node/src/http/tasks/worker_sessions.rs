@@ -52,7 +52,7 @@ async fn register(
     body: Body<NewWorker>,
 ) -> Answer<Reply<RegisteredWorker>> {
     let body = body::counted(body, &shapes::WORKER)?;
-    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, resume } =
+    let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, can_move, resume } =
         read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
     for kind in &kinds {
         admission::allow_running(kind)?;
@@ -63,11 +63,12 @@ async fn register(
     let client = state.client(&headers);
     // An older master would not know which slots belong to the worker.
     state.answer(client.require(Version::V3)).await?;
+    let can_move = can_move || resume.is_some();
     let moved = match resume {
         Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(ended)?),
         None => None,
     };
-    let gets_session = moved.is_some() || state.answer(outside::has_sessions(&client)).await?;
+    let gets_session = moved.is_some() || state.answer(client.speaks(Version::V4)).await?;
     if !gets_session && !labels.is_empty() {
         state.answer(client.require(Version::V4)).await?;
     }
@@ -77,7 +78,8 @@ async fn register(
         kinds: kinds.into_iter().collect(),
         labels,
     };
-    let program = Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis) };
+    let program =
+        Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis), can_move };
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
     let new = Registration { offer, program, gets_session, moved, token, revocation };
     // If this is given up, the worker ends by its silence. One that has moved may still run its attempts until then.

@@ -158,7 +158,12 @@ impl Team {
         let grant =
             Grant { attempt, fence, session, kind, payload: payload.clone().into(), delivery, timeout, once_key: None };
         let handler = fixture.http_workers.handler_by_kind(&grant);
-        let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "toy", CancellationToken::new(), unlimited(fixture));
+        let cx = TaskCx::new(
+            &Run { grant, epoch: Epoch(1), options: Default::default() },
+            "toy",
+            CancellationToken::new(),
+            unlimited(fixture),
+        );
         let cx = cx.reporting_to(Reports::new(fixture.task_logs.begin(attempt)));
         tokio::spawn(async move {
             let outcome = match handler.run(&cx, payload.into()).await {

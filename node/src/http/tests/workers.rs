@@ -43,7 +43,12 @@ impl Fixture {
         let (handler, toy) = (self.http_workers.handler_by_kind(&grant), self.toy.clone());
         let reports = Reports::new(self.task_logs.begin(attempt));
         let client = Client::new(toy.clone(), protocol::Profile::WAN);
-        let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "toy", CancellationToken::new(), client);
+        let cx = TaskCx::new(
+            &Run { grant, epoch: Epoch(1), options: Default::default() },
+            "toy",
+            CancellationToken::new(),
+            client,
+        );
         let cx = cx.reporting_to(reports);
         tokio::spawn(async move {
             let outcome = match handler.run(&cx, "[1,2]".into()).await {

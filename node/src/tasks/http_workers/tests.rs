@@ -76,7 +76,12 @@ impl Fixture {
         };
         let (handler, _) = self.workers.handler(&grant, None);
         let payload = grant.payload.clone();
-        let cx = TaskCx::new(&Run { grant, epoch: Epoch(1) }, "test", cancel, crate::fixtures::idle_client());
+        let cx = TaskCx::new(
+            &Run { grant, epoch: Epoch(1), options: Default::default() },
+            "test",
+            cancel,
+            crate::fixtures::idle_client(),
+        );
         tokio::spawn(async move { handler.run(&cx, payload).await })
     }
 

@@ -13,10 +13,8 @@ fn incoming_as(bench: &mut Bench, specs: Vec<TaskSpec>) -> (Command, Vec<Incomin
     let (session, seq) = bench.client;
     let incoming = specs.iter().zip(0..).map(|(spec, place)| IncomingTask {
         ticket: Ticket { client: session, seq, place },
-        kind: spec.kind.clone(),
-        needs: spec.needs.clone(),
+        need: crate::state::Need::of(spec),
         priority: spec.priority,
-        retries: spec.retries,
     });
     let tasks = incoming.collect();
     (Command::Client { session, seq, first_incomplete: seq, operation: Operation::Submit(specs) }, tasks)

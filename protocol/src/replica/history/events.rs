@@ -94,9 +94,9 @@ impl Replica {
         for change in changes {
             let fact = match change {
                 // The id of a session is the revision at which it was opened. An older one was only updated.
-                ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => Some(match opened.via {
+                ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => Some(match &opened.outside {
                     None => Fact::rare("node.joined", "joined the cluster").node(opened.node),
-                    Some(via) => of_worker(opened.node, via, "worker.joined", "has registered"),
+                    Some(outside) => of_worker(opened.node, outside.via, "worker.joined", "has registered"),
                 }),
                 ClusterChange::NodeEnded { node, via: None, .. } => Some(node_end(command).node(*node)),
                 &ClusterChange::NodeEnded { node, via: Some(via), .. } => Some(match command {

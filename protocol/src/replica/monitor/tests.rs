@@ -54,6 +54,7 @@ fn granted(task: u64, number: u32, fence: u64, session: u64) -> ClusterChange {
     ClusterChange::Assigned(Box::new(LiveTask {
         id: TaskId(task),
         spec: Arc::new(TaskSpec::new("echo", "x")),
+        options: Default::default(),
         attempts: number,
         not_before: ClusterTime(0),
         assigned: Some(assigned),
@@ -95,7 +96,7 @@ fn owned_key(session: u64) -> ClusterChange {
 
 fn opened(session: u64) -> ClusterChange {
     ClusterChange::NodeOpened(Box::new(NodeSession {
-        via: None,
+        outside: None,
         node: NodeId(1),
         incarnation: Incarnation(1),
         session: SessionId(session),

@@ -6,10 +6,11 @@ use super::{Answer, NodeView, Room, RosterView, Summary};
 use crate::events::EventPage;
 use crate::state::{
     Agenda, Calendar, Changes, ClaimState, Claimed, Counted, Description, FrozenState, JoinedWorker, KeyPage, KindView,
-    LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, RightLine, RightView, Runner,
-    ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
+    LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, RightLine, RightView,
+    Runner, ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults,
+    Value,
 };
-use crate::types::{ClaimId, Revision, SessionId};
+use crate::types::{Attempt, ClaimId, Revision, SessionId};
 
 /// An answer that does not fit its request. The cluster is newer than the client, or there is a bug.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +59,7 @@ contents! {
     Vec<Skips>: Answer::Skips(skips) => skips,
     Option<StoppingAttempt>: Answer::Stopping(stopping) => stopping,
     Vec<(u32, Runner)>: Answer::Runners(runners) => runners,
+    Vec<(Attempt, Progress)>: Answer::Progress(progress) => progress,
     OutsidePage: Answer::OutsideWorkers(page) => page,
     Option<OutsideAttempts>: Answer::OutsideAttempts(attempts) => attempts,
 

@@ -81,6 +81,8 @@ impl Tasks {
 
     fn description(&self, record: &Record, with_input: bool) -> Description {
         let mut spec = record.spec().clone();
+        // Released programs read the tenant there.
+        spec.set_tenant(record.tenant().unwrap_or_default());
         if !with_input {
             spec.payload = Bytes::new();
         }

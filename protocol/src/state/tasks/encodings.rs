@@ -1,4 +1,6 @@
-//! Facts about a task that are stored in its labels, in its once key or in a key, because [`TaskSpec`] cannot grow.
+//! The forms in which cluster version 3 and its clients write facts about a task into labels, once keys and keys.
+//!
+//! Version 4 has typed places for them (`options`, `reports`), and fills these from the forms that it still gets.
 //!
 //! | fact | place | form |
 //! |---|---|---|
@@ -6,17 +8,20 @@
 //! | trace | label | `tenure.trace` |
 //! | session that the task ends with | once key | `while-s42-RANDOM` |
 //! | dead task that it replays | once key | `KIND/replay/t42` |
-//! | schedule that submitted it | once key | `schedule/NAME/DATE` |
 //! | progress | key | `tenure.progress/t42` |
 //! | checkpoint | key | `tenure.checkpoints/t42` |
-//! | output before a cancellation | key | `tenure/output/t42` |
+//!
+//! Two more forms are in use in every version: the once key `schedule/NAME/DATE`, and the key `tenure/output/t42` with
+//! the output before a cancellation.
 //!
 //! # Invariants
 //!
 //! * Only this module builds and parses these forms. They are stored, and other releases read them, so they never change.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use super::options::{Options, TaskOption};
 use super::types::TaskSpec;
 use crate::types::{SessionId, TaskId, UnixTime};
 
@@ -47,6 +52,33 @@ impl TaskSpec {
     pub(crate) fn has_encoded_labels(&self) -> bool {
         self.needs.contains_key(Self::TENANT) || self.needs.contains_key(Self::TRACE)
     }
+}
+
+/// Returns the options that the labels and the once key of a task contain.
+pub fn options_in(task: &TaskSpec) -> impl Iterator<Item = TaskOption> + use<> {
+    let key = task.once_key.as_deref();
+    let options = [
+        task.tenant().map(|tenant| TaskOption::Tenant(tenant.to_owned())),
+        task.needs.get(TaskSpec::TRACE).cloned().map(TaskOption::Trace),
+        key.and_then(attached_to).map(TaskOption::AttachedTo),
+        replayed_task(&task.kind, key).map(TaskOption::ReplayOf),
+    ];
+    options.into_iter().flatten()
+}
+
+/// Removes the labels that contain options. The once key stays, because it also keeps the task from being repeated.
+pub fn strip(task: &mut TaskSpec) {
+    task.needs = split_labels(std::mem::take(&mut task.needs)).0;
+}
+
+/// Returns a task as version 4 stores it. The options that were given come before those that the task contains.
+pub(super) fn lift<'a>(task: &'a TaskSpec, given: Option<&Options>) -> (Cow<'a, TaskSpec>, Options) {
+    let (mut task, mut options) = (Cow::Borrowed(task), given.cloned().unwrap_or_default());
+    options.extend(options_in(&task));
+    if task.has_encoded_labels() {
+        strip(task.to_mut());
+    }
+    (task, options)
 }
 
 /// Stores the trace of a submission with its task.
@@ -122,6 +154,12 @@ pub fn task_of_progress(key: &str) -> Option<TaskId> {
 #[must_use]
 pub fn checkpoint_key(task: TaskId) -> String {
     format!("{CHECKPOINTS}{task}")
+}
+
+/// Returns the task whose checkpoint a key holds. `None` for any other key.
+pub(crate) fn task_of_checkpoint(key: &str) -> Option<TaskId> {
+    let task = TaskId(key.strip_prefix(CHECKPOINTS)?.strip_prefix('t')?.parse().ok()?);
+    (checkpoint_key(task) == key).then_some(task)
 }
 
 /// Returns the key that holds the output of a cancelled task.

@@ -12,7 +12,7 @@
 //! `returned` the other pending tasks for a new master, `plans` the times and tasks that tasks wait for, `limits` the
 //! limits by name, `schedules` the repeated submissions, `pauses` the orders to start nothing, `effects` the writes that
 //! come with a result, `undo` the tasks that undo an attempt, `stopping` the attempts that may outlast their grant,
-//! `reports` their checkpoints, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds` the
+//! `reports` their checkpoints and progress, `options` the facts beside a description, `runners` their outside workers, `unmet` what dead tasks waited for, `kinds` the
 //! numbers of tasks of each kind, `encodings` the facts that are stored in labels and keys, and `types` the types of
 //! requests and answers.
 //!
@@ -27,6 +27,7 @@ pub(super) mod effects;
 pub mod encodings;
 mod kinds;
 mod limits;
+mod options;
 pub(super) mod pauses;
 mod plans;
 mod record;
@@ -43,8 +44,8 @@ mod undo;
 mod unmet;
 mod waiting;
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -61,11 +62,13 @@ pub use self::kinds::KindView;
 use self::limits::permits::Permits;
 pub(super) use self::limits::permits::{LimitedTask, Seat, Window};
 pub use self::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
+pub use self::options::{Options, TaskOption};
 pub(super) use self::plans::Conditions;
 use self::plans::Plans;
 pub use self::plans::{PlanView, TaskPlan, When};
 pub(super) use self::record::Record;
-pub use self::reports::AttemptReport;
+use self::reports::Reports;
+pub use self::reports::{AttemptReport, Progress};
 pub use self::returned::ReturnedTasks;
 pub use self::runners::Runner;
 use self::runners::Runners;
@@ -86,8 +89,8 @@ use self::unmet::UnmetNeeds;
 pub use self::waiting::{Need, Place, WaitingTasks};
 use super::Step;
 use super::bounds::{
-    MAX_BACKLOG, MAX_KEY, MAX_PAGE, MAX_PAGE_BYTES, PACKED_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, Share,
-    TASK_BYTES, check_batch, full,
+    MAX_BACKLOG, MAX_KEY, MAX_PAGE, MAX_PAGE_BYTES, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES,
+    Share, TASK_BYTES, check_batch, full,
 };
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::{Entry, Item};
@@ -115,6 +118,7 @@ pub(super) struct Tasks {
     stopping: Stopping,
     unmet: UnmetNeeds,
     runners: Runners,
+    reports: Reports,
     permits: Permits,
     counts: Counts,
     kinds: KindCounts,
@@ -127,6 +131,19 @@ pub(super) struct Tasks {
     /// Size of the records of the backlog, in bytes.
     backlog: u64,
     digest: Sum,
+}
+
+/// Tasks that are recorded together, with the plans and options of some of them by their places.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Submission<'a> {
+    pub(crate) tasks: &'a [TaskSpec],
+    pub(crate) plans: &'a BTreeMap<u32, TaskPlan>,
+    pub(crate) options: &'a BTreeMap<u32, Options>,
+}
+
+impl Submission<'_> {
+    pub(crate) const NONE: Submission<'static> =
+        Submission { tasks: &[], plans: &BTreeMap::new(), options: &BTreeMap::new() };
 }
 
 /// Numbers of tasks, results and attempts. The first four and `cancelled` count the existing records; the others only grow.
@@ -155,19 +172,22 @@ pub(super) struct Totals {
 }
 
 impl Tasks {
-    /// Records all of these tasks or none. `plans` has the plans of some of them, by their places in the submission.
-    /// `room` is the number of bytes that may be added, and `share` is that of all tasks.
+    /// Records all of these tasks or none. `room` is the number of bytes that may be added, and `share` is that of all
+    /// tasks.
     pub(super) fn submit(
         &mut self,
-        specs: &[TaskSpec],
-        plans: &BTreeMap<u32, TaskPlan>,
+        submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
         room: u64,
         share: Share,
         step: &mut Step<'_>,
     ) -> Result<Vec<Submitted>, Refused> {
         check_batch(specs)?;
         self.check_plans(specs, plans)?;
-        let fresh = self.fresh_weight(specs) + self.plans_weight(specs, plans);
+        options.values().try_for_each(Options::check)?;
+        if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
+            return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
+        }
+        let fresh = self.weight_of(submission);
         if !share.has_room(fresh) {
             let (taken, ended) = (share.in_words(), self.ended.len());
             return Err(Refused::Quota(format!(
@@ -178,7 +198,10 @@ impl Tasks {
         if fresh > room {
             return Err(full());
         }
-        Ok((0..).zip(specs).map(|(place, spec)| self.record(spec, plans.get(&place), step)).collect())
+        Ok((0..)
+            .zip(specs)
+            .map(|(place, spec)| self.record(spec, plans.get(&place), options.get(&place), step))
+            .collect())
     }
 
     /// Removes the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
@@ -208,7 +231,9 @@ impl Tasks {
     }
 
     /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid or a duplicate.
-    pub(super) fn restore(&mut self, mut record: Record, payload: Option<Bytes>) -> bool {
+    pub(super) fn restore(&mut self, record: Arc<Record>, options: Options, payload: Option<Bytes>) -> bool {
+        let mut record = Arc::unwrap_or_clone(record);
+        record.options = options;
         let is_sound = record.restore(payload, &mut self.digest);
         let id = record.id();
         let has_long_key = record.spec().once_key.as_ref().is_some_and(|key| key.len() > MAX_KEY);
@@ -232,13 +257,18 @@ impl Tasks {
                 StoredTask::Packed(task) => (None, Entry::PackedTask(task)),
                 StoredTask::Whole(record) => {
                     let (payload, record) = record.parts();
-                    (payload, Entry::Item(Item::Task(record)))
+                    let item = match record.options.clone() {
+                        options if options.is_empty() => Item::Task(record),
+                        options => Item::TaskWith(record, options),
+                    };
+                    (payload, Entry::Item(item))
                 }
             };
             payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
         });
         let plans = self.stopping.into_items().chain(self.plans.into_items());
         let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
+        let plans = plans.chain(self.reports.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
@@ -257,8 +287,7 @@ impl Tasks {
     pub(super) fn is_queued(&self, id: TaskId) -> bool {
         let is_fresh = |stored: &StoredTask| {
             let record = stored.record();
-            let place = (Reverse(record.spec().priority), id);
-            self.waiting.queue(&Need::of(record.spec())).is_some_and(|queue| queue.contains(&place))
+            self.waiting.queue(&record.need()).is_some_and(|queue| queue.contains(&record.place()))
         };
         self.returned.contains(&id) || self.records.get(&id).is_some_and(is_fresh)
     }
@@ -323,8 +352,8 @@ impl Tasks {
 
     /// Returns true if the backlog has room for these tasks and plans. Tasks that a once key has recorded already need no
     /// room.
-    pub(super) fn has_room(&self, specs: &[TaskSpec], plans: &BTreeMap<u32, TaskPlan>, quota: Quota) -> bool {
-        let fresh = self.fresh_weight(specs) + self.plans_weight(specs, plans);
+    pub(super) fn has_room(&self, submission: Submission<'_>, quota: Quota) -> bool {
+        let fresh = self.weight_of(submission);
         fresh == 0 || self.backlog() + fresh <= self.backlog_limit(quota)
     }
 
@@ -339,6 +368,16 @@ impl Tasks {
             Weights::First => MAX_BACKLOG,
             Weights::Current => quota.for_backlog(),
         }
+    }
+
+    /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
+    fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
+        let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
+        let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
+        // Each tenant may need a queue of its own.
+        let queues = fresh().filter_map(Options::tenant).collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
+        let options = queues + fresh().map(Options::size).sum::<usize>() as u64;
+        self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + options
     }
 
     /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
@@ -358,7 +397,8 @@ impl Tasks {
 
     /// Returns the size of all tasks, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        let plans = self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes();
+        let plans =
+            self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
         self.bytes + self.master_bytes() + plans + self.permits.bytes()
     }
 
@@ -390,6 +430,7 @@ impl Tasks {
             self.stopping.digest(),
             self.unmet.digest(),
             self.runners.digest(),
+            self.reports.digest(),
         ];
         parts.into_iter().fold(self.digest.value(), u64::wrapping_add)
     }
@@ -404,13 +445,24 @@ impl Tasks {
         fingerprint(Tag::Head, &(self.last_id, self.counts))
     }
 
-    fn record(&mut self, spec: &TaskSpec, plan: Option<&TaskPlan>, step: &mut Step<'_>) -> Submitted {
+    fn record(
+        &mut self,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        options: Option<&Options>,
+        step: &mut Step<'_>,
+    ) -> Submitted {
         if let Some(&task) = spec.once_key.as_ref().and_then(|key| self.once.get(key.as_str())) {
             return Submitted { task, fresh: false };
         }
         self.last_id = self.last_id.next();
         let id = self.last_id;
-        let mut record = Record::new(id, spec, step.grant(), step.time);
+        let (spec, options) = if self.version < Version::V4 {
+            (Cow::Borrowed(spec), Options::default())
+        } else {
+            encodings::lift(spec, options)
+        };
+        let mut record = Record::new(id, &spec, options, step.grant(), step.time);
         record.seal(&mut self.digest);
         step.changes.push(ClusterChange::Submitted(id));
         if let Some(key) = &spec.once_key {
@@ -418,7 +470,7 @@ impl Tasks {
         }
         self.counts.pending += 1;
         self.kinds.change(&spec.kind, None, TaskStage::Pending);
-        self.waiting.insert(spec, id);
+        self.waiting.insert(&record);
         self.insert(id, record);
         if let Some(plan) = plan {
             self.plan(id, plan, step.time);
@@ -454,6 +506,10 @@ impl Tasks {
         self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
         match old {
             TaskState::Assigned { session, .. } => {
+                self.reports.forget_progress(id);
+                if record.state().stage() == TaskStage::Done {
+                    self.reports.forget_checkpoint(id);
+                }
                 if let Some(tasks) = self.held.get_mut(&session) {
                     tasks.remove(&id);
                     if tasks.is_empty() {
@@ -462,11 +518,11 @@ impl Tasks {
                 }
             }
             _ if self.returned.remove(&id).is_some() => {}
-            _ if self.plans.holds_back(id) => self.waiting.remove_held_back(record.spec()),
+            _ if self.plans.holds_back(id) => self.waiting.remove_held_back(record),
             // After an attempt, a task that a limit holds back is in no index here.
             _ if self.permits.holds_back(id) && record.attempts > 0 => {}
-            _ if self.permits.holds_back(id) => self.waiting.remove_held_back(record.spec()),
-            _ => self.waiting.remove(record.spec(), id),
+            _ if self.permits.holds_back(id) => self.waiting.remove_held_back(record),
+            _ => self.waiting.remove(record),
         }
         let (is_stopping, end, is_dead) = (self.stopping.has(id), record.end(), record.state().stage().is_dead());
         match (record.grant(), end) {
@@ -527,6 +583,7 @@ impl Tasks {
         self.permits.forget(id);
         self.unmet.forget(id);
         self.runners.forget(id);
+        self.reports.forget_checkpoint(id);
         self.counts.change(record.state(), |count| *count -= 1);
         self.digest.remove(record.digest());
     }
@@ -537,7 +594,7 @@ impl Tasks {
             (Some(grant), _) => drop(self.held.entry(grant.session).or_default().insert(id)),
             (None, Some(end)) => drop(self.ended.insert((end, id))),
             (None, None) if record.attempts > 0 => drop(self.returned.insert(id)),
-            (None, None) => self.waiting.insert(record.spec(), id),
+            (None, None) => self.waiting.insert(record),
         }
     }
 
@@ -640,10 +697,12 @@ impl Tasks {
             fresh.index(id, &record);
         }
         let plans = self.stopping.clone().into_items().chain(self.plans.clone().into_items());
-        let plans = plans.chain(self.runners.clone().into_items());
+        let plans = plans.chain(self.runners.clone().into_items()).chain(self.reports.clone().into_items());
         for item in plans.chain(self.undo.clone().into_items()).chain(self.unmet.clone().into_items()) {
             let is_sound = match item {
                 Item::Stopping(stopping) => fresh.restore_stopping(stopping),
+                Item::Checkpoint(task, revision, value) => fresh.restore_checkpoint(task, revision, value),
+                Item::Progress(task, progress) => fresh.restore_progress(task, progress),
                 Item::Runner(attempt, runner) => fresh.restore_runner(attempt, runner),
                 Item::Unmet(task, unmet) => fresh.restore_unmet(task, unmet),
                 Item::Plan(task, conditions, after) => fresh.restore_plan(task, conditions, &after),

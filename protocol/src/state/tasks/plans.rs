@@ -437,7 +437,7 @@ impl Tasks {
         if self.plans.holds_back(id)
             && let Some(stored) = self.records.get(&id)
         {
-            self.waiting.hold_back(stored.record().spec(), id);
+            self.waiting.hold_back(&stored.record());
         }
     }
 
@@ -474,7 +474,7 @@ impl Tasks {
             return;
         }
         let stored = self.records.get(&id).expect("a plan belongs to a recorded task");
-        self.waiting.release(stored.record().spec(), id);
+        self.waiting.release(&stored.record());
         step.changes.push(ClusterChange::Due(id));
     }
 

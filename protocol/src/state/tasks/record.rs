@@ -5,6 +5,7 @@
 //! * The outcome of an attempt is decided once. After that, the attempt's fence has no effect.
 //! * History, stored attempts and texts are bounded, however many attempts a task has.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::bounds::{MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
 use crate::state::digest::{Sum, Tag, fingerprint};
-use crate::state::{Assigned, HistoryEvent, HistoryLine, LiveTask, Setbacks, TaskSpec, TaskState, TaskView};
+use crate::state::{
+    Assigned, HistoryEvent, HistoryLine, LiveTask, Need, Options, Place, Setbacks, TaskSpec, TaskState, TaskView,
+};
 use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
 use crate::wire::MAX_VALUE;
 
@@ -38,6 +41,9 @@ pub(in crate::state) struct Record {
     history: VecDeque<HistoryLine>,
     /// Number of history lines ever written, including removed ones.
     lines: u64,
+    /// They are encoded after the record, and only if there are any, so that other records keep their form.
+    #[serde(skip)]
+    pub(super) options: Options,
     // Hashes of the parts that are long or rarely change, so that a change does not hash the whole record again.
     #[serde(skip)]
     spec_digest: u64,
@@ -72,7 +78,7 @@ pub(super) enum Fate {
 
 impl Record {
     /// Returns the record of a new task, which is pending.
-    pub(super) fn new(id: TaskId, spec: &TaskSpec, recorded: Revision, now: ClusterTime) -> Self {
+    pub(super) fn new(id: TaskId, spec: &TaskSpec, options: Options, recorded: Revision, now: ClusterTime) -> Self {
         let state = TaskState::Pending { not_before: now };
         Self {
             id,
@@ -88,6 +94,7 @@ impl Record {
             past: VecDeque::new(),
             history: VecDeque::new(),
             lines: 0,
+            options,
             history_digest: Sum::default(),
             digest: 0,
         }
@@ -166,7 +173,7 @@ impl Record {
         let Some(first) = self.lines.checked_sub(self.history.len() as u64) else { return false };
         self.rehash(first);
         sum.add(self.digest);
-        self.history.len() <= MAX_HISTORY && self.past.len() <= MAX_PAST
+        self.history.len() <= MAX_HISTORY && self.past.len() <= MAX_PAST && self.options.check().is_ok()
     }
 
     /// Returns the record for a snapshot image. The input is separate if the record would be too large for a message.
@@ -187,6 +194,21 @@ impl Record {
     /// Returns the task as its submitter described it.
     pub(super) fn spec(&self) -> &TaskSpec {
         &self.spec
+    }
+
+    /// Returns the tenant of the task, if it has one. A record of version 3 has it in a label.
+    pub(super) fn tenant(&self) -> Option<&str> {
+        self.options.tenant().or_else(|| self.spec.tenant())
+    }
+
+    /// Returns what the task needs for its first attempt.
+    pub(super) fn need(&self) -> Need {
+        Need::of(&self.spec).for_tenant(self.options.tenant())
+    }
+
+    /// Returns its place in the queue of its need.
+    pub(super) fn place(&self) -> Place {
+        (Reverse(self.spec.priority), self.id)
     }
 
     /// Returns the time of its submission.
@@ -237,7 +259,7 @@ impl Record {
 
     /// Returns the size that the record counts for while it is not packed, in bytes.
     pub(super) fn weight(&self) -> u64 {
-        spec_weight(&self.spec) + self.outcome_bytes() as u64
+        spec_weight(&self.spec) + (self.options.size() + self.outcome_bytes()) as u64
     }
 
     /// Returns the size of its input and outcome, in bytes.
@@ -274,6 +296,7 @@ impl Record {
         LiveTask {
             id: self.id,
             spec: self.spec.clone(),
+            options: self.options.clone(),
             attempts: self.attempts,
             not_before: self.not_before(),
             assigned: self.grant(),
@@ -314,7 +337,9 @@ impl Record {
     fn fingerprint(&self) -> u64 {
         let counts = (self.attempts, self.failures, self.deaths, self.lines);
         let parts = (self.spec_digest, self.state_digest, self.history_digest.value());
+        let options = if self.options.is_empty() { 0 } else { fingerprint(Tag::Options, &(self.id, &self.options)) };
         fingerprint(Tag::Task, &(self.id, self.recorded, self.submitted, counts, &self.past, parts))
+            .wrapping_add(options)
     }
 
     /// Computes every hash again. `first` is the number of the oldest stored line of the history.
@@ -373,7 +398,7 @@ mod tests {
     fn a_task_takes_no_more_room_where_it_is_shown_than_is_reckoned_with() {
         let spec = TaskSpec { once_key: Some("k".repeat(300)), ..TaskSpec::new("kind".repeat(60), "input") };
         let far = ClusterTime(u64::MAX);
-        let mut record = Record::new(TaskId(u64::MAX), &spec, Revision(1), far);
+        let mut record = Record::new(TaskId(u64::MAX), &spec, Options::default(), Revision(1), far);
         for number in 0..MAX_HISTORY as u32 {
             let why = HistoryEvent::Failed("w".repeat(MAX_LINE));
             record.note(

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use self::ticks::Hold;
 pub(in crate::state) use self::ticks::Tally;
 pub use self::ticks::{DueDates, NextDate, Skips};
+use super::Submission;
 use super::Tasks;
 use super::encodings::schedule_key;
 use crate::mutants::{Bug, is_on};
@@ -373,7 +374,12 @@ impl Submitter<'_, '_> {
         let plans = BTreeMap::from([(0, plan)]);
         let (before, specs) = (self.tasks.bytes(), [spec]);
         self.pauses.check_submission(&specs, self.tasks)?;
-        let submitted = self.tasks.submit(&specs, &plans, self.room, self.share, self.step)?;
+        let submitted = self.tasks.submit(
+            Submission { tasks: &specs, plans: &plans, ..Submission::NONE },
+            self.room,
+            self.share,
+            self.step,
+        )?;
         let added = self.tasks.bytes().saturating_sub(before);
         (self.room, self.share) = (self.room.saturating_sub(added), self.share.with(added));
         Ok(submitted[0])

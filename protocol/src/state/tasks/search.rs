@@ -97,7 +97,7 @@ impl Tasks {
                     break;
                 }
                 tasks.push(record.view());
-                tenants.extend(record.spec().tenant().map(|tenant| (id, tenant.to_owned())));
+                tenants.extend(record.tenant().map(|tenant| (id, tenant.to_owned())));
             }
             next = Some(id);
         }
@@ -176,7 +176,8 @@ impl Tasks {
             let record = stored.record();
             let spec = record.spec();
             // The once key of a replay is the only sign that its dead task was replayed.
-            let origin = replayed_task(&spec.kind, spec.once_key.as_deref()).filter(|origin| *origin < id);
+            let origin = record.options.replay_of().or_else(|| replayed_task(&spec.kind, spec.once_key.as_deref()));
+            let origin = origin.filter(|origin| *origin < id);
             let is_needed = self.stopping.has(id)
                 || self.plans.has_followers(id)
                 || origin.is_some_and(|origin| self.records.contains_key(&origin));

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::record::{Record, spec_weight};
 use crate::state::bounds::{MAX_PACKED, PACKED_BYTES, QUEUED_BYTES};
-use crate::state::{TaskSpec, TaskStage};
+use crate::state::{Options, TaskSpec, TaskStage};
 use crate::version::Version;
 use crate::wire;
 
@@ -26,7 +26,8 @@ pub(super) enum StoredTask {
     Packed(PackedTask),
 }
 
-/// A task record as bytes: its hash, the length of its once key together with its stage, and then the encoded record.
+/// A task record as bytes: its hash, the length of its once key together with its stage, and then the encoded record
+/// with its options, if it has any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::state) struct PackedTask(Arc<[u8]>);
 
@@ -141,6 +142,7 @@ struct Head<'a> {
     /// The length of the once key.
     once_key: u16,
     stage: TaskStage,
+    has_options: bool,
     /// The encoded record.
     body: &'a [u8],
 }
@@ -149,32 +151,53 @@ impl PackedTask {
     fn of(record: &Record) -> Self {
         let once = record.spec().once_key.as_ref().map_or(0, String::len);
         let once = u16::try_from(once).expect("keys are bounded") | (record.state().stage() as u16) << STAGE_SHIFT;
-        let body = wire::encode(record, wire::MAX_MESSAGE).expect("what is packed is far smaller than a message");
+        let (body, once) = match &record.options {
+            options if options.is_empty() => (wire::encode(record, wire::MAX_MESSAGE), once),
+            options => (wire::encode(&(record, options), wire::MAX_MESSAGE), once | HAS_OPTIONS),
+        };
+        let body = body.expect("what is packed is far smaller than a message");
         Self([&record.digest().to_le_bytes()[..], &once.to_le_bytes(), &body].concat().into())
     }
 
     fn unpack(&self) -> Record {
-        let Head { digest, body, .. } = self.head();
-        let record: Record = wire::decode(body, wire::MAX_MESSAGE).expect("it was packed here");
+        let Head { digest, has_options, body, .. } = self.head();
+        let decoded = if has_options {
+            wire::decode(body, wire::MAX_MESSAGE)
+        } else {
+            wire::decode(body, wire::MAX_MESSAGE).map(|record| (record, Options::default()))
+        };
+        let (mut record, options): (Record, _) = decoded.expect("it was packed here");
+        record.options = options;
         record.sealed(digest)
     }
 
-    /// Returns the encoded record.
-    pub(in crate::state) fn encoded(&self) -> &[u8] {
-        self.head().body
+    /// Returns the encoded record, and true if its options follow.
+    pub(in crate::state) fn encoded(&self) -> (&[u8], bool) {
+        let Head { body, has_options, .. } = self.head();
+        (body, has_options)
     }
 
     fn head(&self) -> Head<'_> {
         let (digest, rest) = self.0.split_first_chunk().expect("it was packed here");
         let (once, body) = rest.split_first_chunk().expect("it was packed here");
         let once = u16::from_le_bytes(*once);
-        let stage = TaskStage::ALL[usize::from(once >> STAGE_SHIFT)];
-        Head { digest: u64::from_le_bytes(*digest), once_key: once & ((1 << STAGE_SHIFT) - 1), stage, body }
+        let (stage, has_options) =
+            (TaskStage::ALL[usize::from((once & !HAS_OPTIONS) >> STAGE_SHIFT)], once & HAS_OPTIONS != 0);
+        Head {
+            digest: u64::from_le_bytes(*digest),
+            once_key: once & ((1 << STAGE_SHIFT) - 1),
+            stage,
+            has_options,
+            body,
+        }
     }
 }
 
 /// The position of the stage beside the length of the once key, which needs fewer bits.
 const STAGE_SHIFT: u16 = 12;
+
+/// The bit above the stage.
+const HAS_OPTIONS: u16 = 1 << 15;
 
 /// An upper bound of what a new record has in addition to its description when it is packed, in bytes.
 const RECORD_BYTES: u64 = 64;

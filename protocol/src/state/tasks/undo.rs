@@ -171,7 +171,7 @@ impl Tasks {
     ) -> bool {
         let Some(spec) = self.undo.pop(id) else { return false };
         let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
-        let by = self.record(&spec, plan.as_ref(), step).task;
+        let by = self.record(&spec, plan.as_ref(), None, step).task;
         self.undo.begin(id, Undoing { by, not_before });
         true
     }

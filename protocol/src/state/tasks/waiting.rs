@@ -20,6 +20,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::encodings::split_labels;
+use super::record::Record;
 use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
 use crate::state::{Offer, Pauses, TaskSpec};
 use crate::types::TaskId;
@@ -75,6 +76,15 @@ impl Need {
     pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
         let (labels, tenant) = split_labels(needs);
         Self { kind, labels, is_last_try, tenant }
+    }
+
+    /// Returns the same need for this tenant, if there is one.
+    #[must_use]
+    pub fn for_tenant(self, tenant: Option<&str>) -> Self {
+        match tenant {
+            Some(tenant) => Self { tenant: tenant.to_owned(), ..self },
+            None => self,
+        }
     }
 
     /// Returns true if the needs differ only in the tenant, if at all.
@@ -158,8 +168,8 @@ impl Need {
 
 impl WaitingTasks {
     /// Adds a task.
-    pub(super) fn insert(&mut self, spec: &TaskSpec, task: TaskId) {
-        let (need, place) = (Need::of(spec), (Reverse(spec.priority), task));
+    pub(super) fn insert(&mut self, task: &Record) {
+        let (need, place) = (task.need(), task.place());
         let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
         let queue = self.queues.entry(Arc::new(need)).or_default();
         self.bytes += if queue.is_empty() { bytes } else { 0 };
@@ -167,10 +177,10 @@ impl WaitingTasks {
     }
 
     /// Removes a task.
-    pub(super) fn remove(&mut self, spec: &TaskSpec, task: TaskId) {
-        let need = Need::of(spec);
+    pub(super) fn remove(&mut self, task: &Record) {
+        let need = task.need();
         let Some(queue) = self.queues.get_mut(&need) else { return };
-        self.len -= usize::from(queue.remove(&(Reverse(spec.priority), task)).is_some());
+        self.len -= usize::from(queue.remove(&task.place()).is_some());
         if queue.is_empty() {
             self.queues.remove(&need);
             self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
@@ -178,20 +188,20 @@ impl WaitingTasks {
     }
 
     /// Takes a task out of its queue until it is released.
-    pub(super) fn hold_back(&mut self, spec: &TaskSpec, task: TaskId) {
-        *self.held_back.entry(Arc::new(Need::of(spec))).or_default() += 1;
-        self.remove(spec, task);
+    pub(super) fn hold_back(&mut self, task: &Record) {
+        *self.held_back.entry(Arc::new(task.need())).or_default() += 1;
+        self.remove(task);
     }
 
     /// Adds a task that was held back to its queue.
-    pub(super) fn release(&mut self, spec: &TaskSpec, task: TaskId) {
-        self.insert(spec, task);
-        self.remove_held_back(spec);
+    pub(super) fn release(&mut self, task: &Record) {
+        self.insert(task);
+        self.remove_held_back(task);
     }
 
     /// Removes a task that is held back.
-    pub(super) fn remove_held_back(&mut self, spec: &TaskSpec) {
-        let need = Need::of(spec);
+    pub(super) fn remove_held_back(&mut self, task: &Record) {
+        let need = task.need();
         let Some(count) = self.held_back.get_mut(&need) else { return };
         *count -= 1;
         if *count == 0 {
@@ -283,6 +293,12 @@ impl WaitingTasks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::Options;
+    use crate::types::{ClusterTime, Revision};
+
+    fn record(spec: &TaskSpec, id: TaskId) -> Record {
+        Record::new(id, spec, Options::default(), Revision(1), ClusterTime(1))
+    }
 
     fn spec(kind: &str, needs: &[(&str, &str)]) -> TaskSpec {
         let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -309,7 +325,7 @@ mod tests {
         specs.extend(fitting.clone());
         specs.extend([spec("c", &[]), spec("a", &[("gpu", "1"), ("zone", "far7")]), spec("a", &[("gpu", "2")])]);
         for (place, spec) in specs.iter().enumerate() {
-            waiting.insert(spec, TaskId(place as u64));
+            waiting.insert(&record(spec, TaskId(place as u64)));
         }
         let labels = [("zone", "near"), ("gpu", "1")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let kinds = ["a", "b"].map(str::to_owned);
@@ -328,7 +344,7 @@ mod tests {
             for kind in ["a", "b"] {
                 let mut spec = spec(kind, &[("gpu", "1")]);
                 spec.set_tenant(format!("t{number:03}"));
-                waiting.insert(&spec, TaskId(number));
+                waiting.insert(&record(&spec, TaskId(number)));
             }
         }
         let (kinds, labels) = (["a", "b"].map(str::to_owned), [("gpu".to_owned(), "1".to_owned())]);
@@ -347,14 +363,14 @@ mod tests {
     fn an_empty_queue_is_removed_and_the_number_of_tasks_is_right() {
         let mut waiting = WaitingTasks::default();
         let (first, second) = (spec("a", &[]), TaskSpec { priority: 1, ..spec("a", &[]) });
-        waiting.insert(&first, TaskId(1));
-        waiting.insert(&second, TaskId(2));
-        waiting.insert(&second, TaskId(2));
+        waiting.insert(&record(&first, TaskId(1)));
+        waiting.insert(&record(&second, TaskId(2)));
+        waiting.insert(&record(&second, TaskId(2)));
         assert_eq!(waiting.queue(&Need::of(&first)).unwrap().get_min(), Some(&(Reverse(1), TaskId(2))));
-        waiting.remove(&first, TaskId(2));
+        waiting.remove(&record(&first, TaskId(2)));
         assert_eq!(waiting.len(), 2, "a task with another priority has another place");
-        waiting.remove(&first, TaskId(1));
-        waiting.remove(&second, TaskId(2));
+        waiting.remove(&record(&first, TaskId(1)));
+        waiting.remove(&record(&second, TaskId(2)));
         assert_eq!(waiting, WaitingTasks::default());
     }
 
@@ -362,18 +378,18 @@ mod tests {
     fn a_task_that_is_held_back_counts_like_one_in_its_queue() {
         let mut waiting = WaitingTasks::default();
         let spec = spec("a", &[("zone", "near")]);
-        waiting.insert(&spec, TaskId(1));
+        waiting.insert(&record(&spec, TaskId(1)));
         let bytes = waiting.bytes();
-        waiting.hold_back(&spec, TaskId(1));
+        waiting.hold_back(&record(&spec, TaskId(1)));
         assert_eq!((waiting.len(), waiting.bytes(), waiting.bytes_of_new([&spec].into_iter())), (0, bytes, 0));
-        waiting.insert(&spec, TaskId(2));
+        waiting.insert(&record(&spec, TaskId(2)));
         assert_eq!((waiting.len(), waiting.bytes()), (1, bytes));
-        waiting.release(&spec, TaskId(1));
+        waiting.release(&record(&spec, TaskId(1)));
         assert_eq!((waiting.len(), waiting.bytes()), (2, bytes));
-        waiting.hold_back(&spec, TaskId(1));
-        waiting.remove(&spec, TaskId(2));
+        waiting.hold_back(&record(&spec, TaskId(1)));
+        waiting.remove(&record(&spec, TaskId(2)));
         assert_eq!(waiting.bytes(), bytes);
-        waiting.remove_held_back(&spec);
+        waiting.remove_held_back(&record(&spec, TaskId(1)));
         assert_eq!(waiting, WaitingTasks::default());
     }
 }

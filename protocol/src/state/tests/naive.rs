@@ -227,6 +227,7 @@ impl Naive {
             | Operation::Join(_)
             | Operation::Token(_)
             | Operation::SubmitPlanned { .. }
+            | Operation::SubmitWith { .. }
             | Operation::SetDate(_)
             | Operation::Schedule(_)
             | Operation::Undo { .. }
@@ -347,7 +348,15 @@ impl Naive {
                 self.end_hosted(|about, run| about.host.is_some_and(|host| host.node == node && run < incarnation));
                 let (session, deadline) = (SessionId(self.grant()), self.time + ttl);
                 let offer = offer.clone();
-                self.content.nodes.push(NodeSession { node, incarnation, session, offer, ttl, deadline, via: None });
+                self.content.nodes.push(NodeSession {
+                    node,
+                    incarnation,
+                    session,
+                    offer,
+                    ttl,
+                    deadline,
+                    outside: None,
+                });
                 Ok(Answer::Registered(session))
             }
             MasterCommand::EndReleased(host) => {

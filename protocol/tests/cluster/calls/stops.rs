@@ -52,8 +52,10 @@ impl World {
     pub fn starts_after_the_stop(&self, id: TaskId) -> Verdict {
         let oracle = &self.check.oracle;
         let Some(since) = oracle.stops_since.filter(|_| self.options.is_clock_bound_kept) else { return Ok(()) };
-        for (fence, other) in self.programs.iter().flat_map(|program| program.running(self.time)) {
-            if other == id || oracle.must_wait(id, other, fence) {
+        for program in &self.programs {
+            let is_awaited =
+                |&(fence, other): &_| (other == id && program.can_move) || oracle.must_wait(id, other, fence);
+            if let Some((fence, other)) = program.running(self.time).find(is_awaited) {
                 return Err(format!("D19 {id} starts while an outside worker still runs {other} under {fence}"));
             }
         }
@@ -87,7 +89,7 @@ impl Oracle {
             return Ok(());
         };
         let last = self.task(*id).and_then(|task| task.fences.last().copied());
-        if matches!(answer, Answer::Written(_)) && !is_repeated && last != Some(*fence) {
+        if *answer == Answer::Ok && !is_repeated && last != Some(*fence) {
             return Err(format!("D15 a checkpoint of {id} was stored under {fence}, and its last fence is {last:?}"));
         }
         Ok(())

@@ -115,11 +115,6 @@ impl Book {
             {
                 Ok(vec![self.put(put, *revision, at)])
             }
-            (Command::Client { operation: Operation::Report { task, report, .. }, .. }, Answer::Written(revision))
-                if *revision > at.before =>
-            {
-                Ok(vec![self.put(&report.to_put(*task), *revision, at)])
-            }
             (Command::Client { operation: Operation::Put(put), .. }, Answer::Sequenced { key, revision })
                 if *revision > at.before =>
             {

@@ -21,6 +21,7 @@ use crate::options::{MS, SECOND};
 /// A program.
 pub struct Program {
     address: Address,
+    pub can_move: bool,
     /// The host of its present node.
     at: usize,
     /// The end of its lease. `None` until its first registration is answered.
@@ -68,7 +69,19 @@ impl Program {
 
     fn new(worker: NodeId, at: usize, cut_until: u64) -> Self {
         let (address, held) = (Address { worker, moves: Incarnation(0) }, BTreeMap::new());
-        Self { address, at, lease: None, patience: 0, has_arrived: false, cut_until, held, last_fence: Fence(0) }
+        // The second program is of an earlier release.
+        let can_move = (worker.0 - FIRST_ID) % IDS_APART != 1;
+        Self {
+            address,
+            can_move,
+            at,
+            lease: None,
+            patience: 0,
+            has_arrived: false,
+            cut_until,
+            held,
+            last_fence: Fence(0),
+        }
     }
 }
 
@@ -168,17 +181,19 @@ impl World {
 
     /// Stops all attempts of a program, which then has a new id.
     fn replace_program(&mut self, index: usize) {
-        let (old, count) = (&self.programs[index], self.programs.len() as u64);
-        if old.held.values().any(|held| held.outcome.is_none()) {
+        if self.programs[index].held.values().any(|held| held.outcome.is_none()) {
             self.seen.iter_mut().for_each(|seen| seen.push(Seen::Line("the program stops its attempts".into())));
         }
         let old = &self.programs[index];
-        self.programs[index] = Program::new(NodeId(old.address.worker.0 + count), old.at, old.cut_until);
+        self.programs[index] = Program::new(NodeId(old.address.worker.0 + IDS_APART), old.at, old.cut_until);
     }
 
     /// Registers a program at the next node, with its attempts if it still has a session.
     fn register(&mut self, index: usize) {
-        let Program { address, lease, last_fence, .. } = self.programs[index];
+        let Program { address, can_move, lease, last_fence, .. } = self.programs[index];
+        if !can_move && lease.is_some() {
+            return;
+        }
         let Answer::OutsideAttempts(found) = self.check.oracle.state.query(&Query::OutsideAttempts(address.worker))
         else {
             panic!("the state answers every query");
@@ -199,7 +214,7 @@ impl World {
         let (address, at) = (program.address, program.at);
         let (kinds, labels) = (KINDS.map(str::to_owned).into(), [("at".to_owned(), "outside".to_owned())].into());
         let offer = Offer { label: format!("p{index}"), slots: 2, kinds, labels };
-        let program = state::Program { ttl: TTL, ..state::Program::default() };
+        let program = state::Program { ttl: TTL, can_move, ..state::Program::default() };
         let registration = Box::new(Registration { program, offer, moved });
         self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
     }
@@ -270,6 +285,9 @@ fn stopped() -> Outcome {
 
 /// The ids of programs are far above those of nodes.
 const FIRST_ID: u64 = 1 << 32;
+
+/// The distance between the ids that one program has. It is more than the number of programs.
+const IDS_APART: u64 = 16;
 
 /// The input that marks the attempts which a program has brought to a node.
 const BROUGHT: &str = "brought along";

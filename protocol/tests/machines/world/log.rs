@@ -66,10 +66,8 @@ impl World {
     pub(super) fn announce(&mut self, name: NodeId, client: SessionId, seq: Seq, tasks: &[TaskSpec]) {
         let incoming = tasks.iter().zip(0..).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
-            kind: task.kind.clone(),
-            needs: task.needs.clone(),
+            need: protocol::state::Need::of(task),
             priority: task.priority,
-            retries: task.retries,
         });
         let (epoch, tasks) = (self.log.epoch, incoming.collect());
         self.hand_over(name, Local::Master(master::Input::Submitting { epoch, tasks }));

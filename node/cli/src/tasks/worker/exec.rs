@@ -67,6 +67,7 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
         host,
         pid: Some(pid),
         labels: labels.into_iter().collect(),
+        can_move: true,
         resume: None,
     };
     let mut is_known = false;

@@ -61,7 +61,7 @@ impl Link {
             Err(error)
                 if error.code == Code::Invalid && new.labels.is_empty() && error.message.contains("unknown field") =>
             {
-                let plain = NewWorker { name: None, host: None, pid: None, ..new.clone() };
+                let plain = NewWorker { name: None, host: None, pid: None, can_move: false, ..new.clone() };
                 anywhere.send(workers::REGISTER.request((), &plain)).await?
             }
             reply => reply?,

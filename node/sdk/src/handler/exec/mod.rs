@@ -160,7 +160,7 @@ mod tests {
             timeout: Duration::ZERO,
             once_key: None,
         };
-        TaskCx::new(&Run { grant, epoch: Epoch(1) }, "test", cancel, Client::nowhere())
+        TaskCx::new(&Run { grant, epoch: Epoch(1), options: Default::default() }, "test", cancel, Client::nowhere())
     }
 
     pub(super) fn shell(script: &str) -> Exec {

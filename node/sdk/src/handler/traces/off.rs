@@ -15,8 +15,12 @@ pub fn within<F: Future>(_traceparent: Option<&str>, work: F) -> F {
 pub struct SubmitSpan;
 
 impl SubmitSpan {
-    pub(crate) async fn begin(_: &Client, _: &mut [TaskSpec]) -> Self {
+    pub(crate) fn begin(_: &[TaskSpec]) -> Self {
         Self
+    }
+
+    pub(crate) fn traceparent(&self) -> Option<String> {
+        None
     }
 
     pub(crate) fn end(self, _: &Result<Vec<Submitted>, Error>) {}

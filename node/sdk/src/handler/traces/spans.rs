@@ -9,8 +9,7 @@ use opentelemetry::trace::{FutureExt as _, SpanKind, Status, TraceContextExt as 
 use opentelemetry::{Context, KeyValue, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use protocol::TaskId;
-use protocol::state::bounds::{MAX_LABELS, fitting};
-use protocol::state::encodings::{set_trace, take_trace};
+use protocol::state::encodings::take_trace;
 use protocol::state::{Outcome, Submitted, TaskSpec, TaskState};
 use protocol::version::Version;
 use protocol::worker::Run;
@@ -27,22 +26,15 @@ pub fn within<F: Future>(traceparent: Option<&str>, work: F) -> impl Future<Outp
 pub struct SubmitSpan(Context);
 
 impl SubmitSpan {
-    /// Begins the span, and gives the tasks its label if it is sampled.
-    pub(crate) async fn begin(client: &Client, tasks: &mut [TaskSpec]) -> Self {
+    pub(crate) fn begin(tasks: &[TaskSpec]) -> Self {
         let kind = tasks.first().map(|task| KeyValue::new("tenure.kind", task.kind.clone()));
         let attributes = kind.into_iter().chain([number("tenure.tasks", tasks.len() as u64)]);
-        let context = start("submit", SpanKind::Producer, attributes, &Context::current());
-        if let Some(label) = format(&context)
-            && client.require(Version::V3).await.is_ok()
-        {
-            for task in tasks.iter_mut().filter(|task| task.needs.len() < MAX_LABELS) {
-                set_trace(task, &label);
-            }
-            if fitting(tasks, Version::NEWEST) < tasks.len() {
-                tasks.iter_mut().for_each(|task| drop(take_trace(task)));
-            }
-        }
-        Self(context)
+        Self(start("submit", SpanKind::Producer, attributes, &Context::current()))
+    }
+
+    /// Returns the span as the tasks store it, if it is sampled.
+    pub(crate) fn traceparent(&self) -> Option<String> {
+        format(&self.0)
     }
 
     pub(crate) fn end(self, result: &Result<Vec<Submitted>, Error>) {
@@ -60,17 +52,19 @@ impl SubmitSpan {
 pub struct AttemptSpan(Option<(TaskId, Context)>);
 
 impl AttemptSpan {
-    /// Reads the label of the task, because a grant does not contain it, and begins the span.
+    /// Begins the span. A cluster of version 3 has the trace in a label of the task, which a grant does not contain.
     pub async fn begin(client: &Client, run: &Run) -> Self {
         let (grant, client) = (&run.grant, client.clone().timeout(LABEL_TIMEOUT));
         let id = grant.attempt.task;
-        let described = match client.require(Version::V3).await {
-            Ok(()) => client.describe(&[id]).await.ok().and_then(|mut found| found.pop()?),
-            Err(_) => None,
+        let in_label = async {
+            client.require(Version::V3).await.ok()?;
+            take_trace(&mut client.describe(&[id]).await.ok()?.pop()??.spec)
         };
-        let Some(label) = described.and_then(|mut found| take_trace(&mut found.spec)) else {
-            return Self(None);
+        let label = match run.options.trace() {
+            Some(trace) => Some(trace.to_owned()),
+            None => in_label.await,
         };
+        let Some(label) = label else { return Self(None) };
         let attributes = [
             task(id),
             KeyValue::new("tenure.kind", grant.kind.clone()),

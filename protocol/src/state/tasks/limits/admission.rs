@@ -77,7 +77,7 @@ impl Tasks {
                 self.returned.insert(id);
                 step.changes.push(ClusterChange::Readmitted(Box::new(record.for_master())));
             } else {
-                self.waiting.release(record.spec(), id);
+                self.waiting.release(&record);
                 step.changes.push(ClusterChange::Due(id));
             }
         }
@@ -127,7 +127,7 @@ impl Tasks {
     fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<Seat>) {
         task.seat = seat;
         if let Some(stored) = self.records.get(&id) {
-            let need = Need::of(stored.record().spec());
+            let need = stored.record().need();
             // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
             task.describe(if seat.is_some() { need } else { Need { kind: need.kind, ..Need::default() } });
         }
@@ -142,7 +142,7 @@ impl Tasks {
     fn leave_queues(&mut self, id: TaskId) -> bool {
         let is_returned = self.returned.remove(&id).is_some();
         if !is_returned && let Some(stored) = self.records.get(&id) {
-            self.waiting.hold_back(stored.record().spec(), id);
+            self.waiting.hold_back(&stored.record());
         }
         is_returned
     }

@@ -1,6 +1,10 @@
-//! Tests of the rules that version 4 has for the life of a task: dates, stops, and turns under a limit.
+//! Tests of the rules that version 4 has for the life of a task: options, dates, outside workers, reports, stops, and
+//! turns under a limit.
 
 mod dates;
+mod options;
+mod outside;
+mod reports;
 mod stops;
 mod turns;
 

@@ -8,7 +8,7 @@ fn cancel(world: &mut World, task: TaskId) {
 
 fn checkpoint(world: &mut World, task: TaskId, fence: Fence) -> bool {
     let report = AttemptReport::Checkpoint("row 1".into());
-    matches!(world.client(Operation::Report { task, fence, report }), Answer::Written(_))
+    world.client(Operation::Report { task, fence, report }) == Answer::Ok
 }
 
 fn remove_ended(world: &mut World) -> Answer {

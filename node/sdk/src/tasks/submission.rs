@@ -1,0 +1,50 @@
+//! The operation that submits tasks, in the newest form that the cluster is known to read.
+
+use std::collections::BTreeMap;
+
+use protocol::state::bounds::{MAX_LABELS, fitting};
+use protocol::state::{Operation, Options, TaskOption, TaskPlan, TaskSpec, encodings};
+use protocol::version::Version;
+
+use crate::client::{Client, ClientInternals as _};
+
+/// Returns the operation for these tasks. Their trace is left out if it would make the operation too large.
+pub(crate) async fn of(
+    client: &Client,
+    mut tasks: Vec<TaskSpec>,
+    plans: BTreeMap<u32, TaskPlan>,
+    trace: Option<String>,
+) -> Operation {
+    let options_of = |task: &TaskSpec| {
+        let mut options = Options::default();
+        options.extend(trace.clone().map(TaskOption::Trace).into_iter().chain(encodings::options_in(task)));
+        options
+    };
+    let options: BTreeMap<u32, Options> =
+        (0..).zip(tasks.iter().map(options_of)).filter(|(_, it)| !it.is_empty()).collect();
+    if !options.is_empty() && has_room(&tasks, &plans, &options) && client.has_reached(Version::V4).await {
+        tasks.iter_mut().for_each(encodings::strip);
+        return Operation::SubmitWith { tasks, plans, options };
+    }
+    if let Some(trace) = trace
+        && client.require(Version::V3).await.is_ok()
+    {
+        tasks
+            .iter_mut()
+            .filter(|task| task.needs.len() < MAX_LABELS)
+            .for_each(|task| encodings::set_trace(task, &trace));
+        if fitting(&tasks, Version::NEWEST) < tasks.len() {
+            tasks.iter_mut().for_each(|task| drop(encodings::take_trace(task)));
+        }
+    }
+    if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } }
+}
+
+/// Returns true if a command has room for the options, too.
+fn has_room(tasks: &[TaskSpec], plans: &BTreeMap<u32, TaskPlan>, options: &BTreeMap<u32, Options>) -> bool {
+    let sizes = tasks.iter().map(TaskSpec::size).chain(plans.values().map(TaskPlan::size));
+    sizes.chain(options.values().map(Options::size)).sum::<usize>() + MARGIN <= Version::V4.max_command()
+}
+
+/// Room for the other parts of a command, in bytes.
+const MARGIN: usize = 64 * 1024;

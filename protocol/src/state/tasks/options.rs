@@ -1,0 +1,109 @@
+//! The options of a task: facts for which [`TaskSpec`](super::TaskSpec) has no field, because its form never changes.
+//!
+//! The next such fact is one more variant of [`TaskOption`].
+//!
+//! # Invariants
+//!
+//! * A task has at most one option of each variant.
+//! * Since version 4, a new record has its options here, even if its submitter wrote them into labels (`encodings`).
+
+use std::mem::discriminant;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::Refused;
+use crate::state::bounds::{MAX_KIND, check_size};
+use crate::types::{SessionId, TaskId};
+
+/// One option of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TaskOption {
+    /// Its tenant. Ready tasks of equal priority are taken in turns between tenants.
+    Tenant(String),
+    /// The trace of its submission, as the header `traceparent` has it.
+    Trace(String),
+    /// The session with which it ends.
+    AttachedTo(SessionId),
+    /// The dead task that it replays.
+    ReplayOf(TaskId),
+}
+
+/// The options of one task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Options(Vec<TaskOption>);
+
+impl TaskOption {
+    fn text(&self) -> &str {
+        match self {
+            Self::Tenant(text) | Self::Trace(text) => text,
+            Self::AttachedTo(_) | Self::ReplayOf(_) => "",
+        }
+    }
+}
+
+impl Options {
+    /// Adds an option, unless there is one of this variant.
+    pub fn add(&mut self, option: TaskOption) {
+        if !self.0.iter().any(|known| discriminant(known) == discriminant(&option)) {
+            self.0.push(option);
+        }
+    }
+
+    /// Returns true if there are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the tenant, if there is one.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.0.iter().find_map(|option| if let TaskOption::Tenant(tenant) = option { Some(&**tenant) } else { None })
+    }
+
+    /// Returns the trace, if there is one.
+    #[must_use]
+    pub fn trace(&self) -> Option<&str> {
+        self.0.iter().find_map(|option| if let TaskOption::Trace(trace) = option { Some(&**trace) } else { None })
+    }
+
+    /// Returns the session with which the task ends, if there is one.
+    #[must_use]
+    pub fn attached_to(&self) -> Option<SessionId> {
+        self.0.iter().find_map(|option| if let TaskOption::AttachedTo(id) = option { Some(*id) } else { None })
+    }
+
+    /// Returns the dead task that this one replays, if there is one.
+    #[must_use]
+    pub fn replay_of(&self) -> Option<TaskId> {
+        self.0.iter().find_map(|option| if let TaskOption::ReplayOf(dead) = option { Some(*dead) } else { None })
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.0.iter().map(|option| OPTION_BYTES + option.text().len()).sum()
+    }
+
+    /// Refuses options that repeat a variant, or whose texts are empty or too long.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        let mut distinct = Self::default();
+        for option in &self.0 {
+            check_size(option.text().len(), MAX_KIND)?;
+            distinct.add(option.clone());
+        }
+        if distinct != *self || self.tenant() == Some("") {
+            return Err(Refused::Invalid("a task has each option once, and a tenant has a name".into()));
+        }
+        Ok(())
+    }
+}
+
+impl Extend<TaskOption> for Options {
+    fn extend<I: IntoIterator<Item = TaskOption>>(&mut self, options: I) {
+        options.into_iter().for_each(|option| self.add(option));
+    }
+}
+
+/// The size of an option without its text, including its share of the list, in bytes.
+const OPTION_BYTES: usize = 16;

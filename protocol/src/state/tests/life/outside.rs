@@ -1,0 +1,63 @@
+//! The sessions of outside workers (D18).
+
+use super::*;
+
+const WORKER: NodeId = NodeId(77);
+
+fn open(world: &mut World, worker: NodeId, moves: u64, via: u64) -> Answer {
+    let offer = Offer { label: "mailer".into(), slots: 2, kinds: ["mail".to_owned()].into(), ..Offer::default() };
+    let outside = Box::new(Outside { via: NodeId(via), program: Program::default() });
+    let (moves, ttl) = (Incarnation(moves), Duration::from_secs(10));
+    world.master(MasterCommand::OpenOutside { worker, moves, offer, ttl, outside })
+}
+
+#[test]
+fn a_move_keeps_the_session_and_its_attempts_and_opens_none() {
+    let mut world = World::dated();
+    assert_eq!(open(&mut world, WORKER, 1, 1), Answer::Refused(Refused::SessionExpired));
+    let session = open(&mut world, WORKER, 0, 1).try_into().unwrap();
+    let task = world.submit(TaskSpec::new("mail", ""));
+    world.assign_raw(task, 1, session);
+    assert_eq!(open(&mut world, WORKER, 2, 2), Answer::Registered(session));
+    assert_eq!(open(&mut world, WORKER, 1, 1), Answer::Refused(Refused::SessionExpired));
+    world.reload();
+    assert!(matches!(world.view(task).state, TaskState::Assigned { number: 1, .. }));
+    let runner = Runner { worker: WORKER, name: "mailer".into(), via: NodeId(2) };
+    assert_eq!(world.state.query(&Query::Runners(task)), Answer::Runners(vec![(1, runner)]));
+
+    world.advance(Duration::from_secs(11));
+    world.expire();
+    assert!(world.state.is_queued(task));
+    assert_eq!(world.state.query(&Query::OutsideAttempts(WORKER)), Answer::OutsideAttempts(None));
+}
+
+#[test]
+fn an_outside_worker_is_no_node_but_counts_for_its_node_and_is_drained_with_it() {
+    let mut world = World::dated();
+    assert!(matches!(open(&mut world, NodeId(1), 0, 1), Answer::Refused(Refused::Invalid(_))));
+    let session = open(&mut world, WORKER, 0, 1).try_into().unwrap();
+    let nodes = Vec::<NodeView>::try_from(world.state.query(&Query::Nodes)).unwrap();
+    assert_eq!((nodes.len(), nodes[0].offer.slots, nodes[0].offer.kinds.len()), (1, 6, 2));
+    assert_eq!(world.state.speakers(Version::V4), (1, 1));
+
+    let task = world.submit(TaskSpec::new("mail", ""));
+    for drained in [NodeId(1), WORKER] {
+        world.client(Operation::Pause(PauseOperation::DrainWorker(drained)));
+        assert!(matches!(world.assign_raw(task, 1, session), Answer::Refused(_)));
+        world.client(Operation::Pause(PauseOperation::ResumeWorker(drained)));
+    }
+    assert_eq!(world.assign_raw(task, 1, session), Answer::Ok);
+}
+
+#[test]
+fn pages_have_every_outside_worker_once() {
+    let mut world = World::dated();
+    (10..15).for_each(|id| drop(open(&mut world, NodeId(id), 0, 1)));
+    let (mut ids, mut next) = (Vec::new(), Some(NodeId(0)));
+    while let Some(after) = next {
+        let page = OutsidePage::try_from(world.state.query(&Query::OutsideWorkers { after, limit: 2 })).unwrap();
+        ids.extend(page.workers.iter().map(|view| view.worker.node.0));
+        next = page.next;
+    }
+    assert_eq!(ids, [10, 11, 12, 13, 14]);
+}

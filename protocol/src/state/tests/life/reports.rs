@@ -1,0 +1,41 @@
+//! The places of checkpoints and progress.
+
+use super::*;
+
+fn checkpoint(world: &World, task: TaskId) -> Option<Bytes> {
+    let [typed, by_key] = [Query::Checkpoint(task), Query::Get(encodings::checkpoint_key(task))];
+    assert_eq!(world.state.query(&typed), world.state.query(&by_key));
+    Option::<Value>::try_from(world.state.query(&typed)).unwrap().map(|found| found.value)
+}
+
+#[test]
+fn a_checkpoint_is_no_key_and_stays_until_its_task_is_done() {
+    let mut world = World::dated();
+    let task = world.submit(task());
+    let fence = world.assign(task, 1);
+    let progress = Progress::new(Some(1.0 / 3.0), "row 1");
+    for report in [AttemptReport::Checkpoint("row 1".into()), AttemptReport::Progress(progress.clone())] {
+        assert_eq!(world.client(Operation::Report { task, fence, report }), Answer::Ok);
+    }
+    world.reload();
+    assert_eq!(world.summary().keys, 0);
+    let shown = |world: &World| world.state.query(&Query::Progress(vec![task]));
+    assert_eq!(shown(&world), Answer::Progress(vec![(Attempt { task, number: 1 }, progress)]));
+
+    world.release(task, fence, ReleaseCause::NotHeld);
+    let fence = world.assign(task, 2);
+    assert_eq!((checkpoint(&world, task), shown(&world)), (Some("row 1".into()), Answer::Progress(Vec::new())));
+    world.finish(task, fence, Outcome::done(""));
+    assert_eq!(checkpoint(&world, task), None);
+}
+
+#[test]
+fn a_checkpoint_of_version_3_counts_until_a_newer_one_is_stored() {
+    let mut world = World::dated();
+    let task = world.submit(task());
+    let fence = world.assign(task, 1);
+    world.client(put(&encodings::checkpoint_key(task), "old", Expect::Any));
+    assert_eq!(checkpoint(&world, task), Some("old".into()));
+    world.client(Operation::Report { task, fence, report: AttemptReport::Checkpoint("new".into()) });
+    assert_eq!(checkpoint(&world, task), Some("new".into()));
+}

@@ -1,0 +1,118 @@
+//! Tests of the sessions of outside workers: their list, their moves, and the ends of their attempts.
+
+use std::process::Stdio;
+
+use api::client::Request;
+use api::types::{NewTask, TaskEventKind, TaskState, Worker, Workers};
+use serde_json::{Value, json};
+
+use crate::command_line::{ask, out};
+use crate::support::{Running, TestCluster, command};
+
+/// Starts `tenure worker exec job` with these flags and this script.
+fn start(cluster: &TestCluster, nodes: &[String], flags: &[&str], script: &str) -> Running {
+    let args = [&["worker", "exec", "job"], flags, &["--", "sh", "-c", script]].concat();
+    let mut worker = command(&args, cluster.processes.folder());
+    Running(worker.env("TENURE_NODES", nodes.join(",")).stdin(Stdio::null()).spawn().expect("the binary is there"))
+}
+
+fn workers(cluster: &TestCluster) -> Vec<Worker> {
+    cluster.wait(cluster.http().get::<Workers>("/v1/workers")).map(|page| page.workers).unwrap_or_default()
+}
+
+fn job() -> NewTask {
+    NewTask { queue: true, ..NewTask::new("job", &()) }
+}
+
+fn post(cluster: &TestCluster, path: &str, body: &Value) -> Value {
+    let reply = cluster.wait(cluster.http().send(Request::post(path).json(body)));
+    reply.and_then(|reply| reply.json()).expect("the node accepts it")
+}
+
+#[test]
+fn six_busy_workers_go_on_when_their_nodes_are_killed_and_restarted() {
+    let mut cluster = TestCluster::start();
+    let (runs, nodes) = (cluster.ledger("runs"), cluster.processes.https());
+    let script = format!("{}; {}; echo done", runs.append("$TENURE_ATTEMPT"), runs.until_open());
+    let _workers: Vec<_> = (0..6).map(|_| start(&cluster, &nodes, &["--ttl", "40s"], &script)).collect();
+    let tasks: Vec<String> = (0..6).map(|_| cluster.submit(job())).collect();
+    cluster.until("all workers are busy", || runs.lines().len() == 6);
+    for index in 0..3 {
+        let name = format!("n{}", index + 1);
+        cluster.processes.kill(index);
+        cluster.until("no worker is at the dead node", || {
+            workers(&cluster).iter().filter(|worker| worker.label != name).count() == 6
+        });
+        cluster.processes.restart(index).expect("it has started before");
+        cluster.ready();
+    }
+    runs.open();
+    for task in &tasks {
+        let ended = cluster.ended(task);
+        assert_eq!((ended.attempts, ended.output.as_deref()), (1, Some("done\n")));
+    }
+    assert_eq!(runs.lines().len(), 6);
+}
+
+#[test]
+fn a_worker_is_listed_named_by_its_attempts_and_drained() {
+    let cluster = TestCluster::of_any_size();
+    let nodes = cluster.processes.https();
+    let first = start(&cluster, &nodes, &["--name", "first", "--label", "gpu=yes", "--slots", "2"], "echo first");
+    let _second = start(&cluster, &nodes, &["--name", "second"], "echo second");
+    cluster.until("both are listed", || workers(&cluster).len() == 2);
+    let listed = workers(&cluster).into_iter().find(|worker| worker.name == "first").expect("it is listed");
+    assert_eq!((listed.pid, listed.slots, &listed.kinds[..]), (Some(first.0.id()), 2, &["job".to_owned()][..]));
+
+    let task = cluster.submit(NewTask { needs: [("gpu".to_owned(), "yes".to_owned())].into(), ..job() });
+    assert_eq!(cluster.ended(&task).output.as_deref(), Some("first\n"));
+    let assigned = cluster.task(&task).history.remove(0);
+    assert_eq!((assigned.worker, assigned.worker_name.as_deref()), (Some(listed.id), Some("first")));
+
+    assert_eq!(out(&ask(&cluster, &["worker", "drain", "first"])), "first  drained");
+    assert!(out(&ask(&cluster, &["worker", "ls"])).lines().any(|row| row.contains("first") && row.contains("drained")));
+    for _ in 0..4 {
+        assert_eq!(cluster.ended(&cluster.submit(job())).output.as_deref(), Some("second\n"));
+    }
+}
+
+#[test]
+fn a_worker_with_a_thousand_kinds_has_its_time_limit_from_the_poll_on() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let kinds: Vec<String> = (1..1_000).map(|number| format!("kind{number}")).chain(["job".to_owned()]).collect();
+    let registered = post(&cluster, "/v1/workers", &json!({ "kinds": kinds, "ttl_ms": 300_000 }));
+    let path = format!("/v1/workers/{}", registered["worker"].as_str().expect("it has an id"));
+    let task = cluster.submit(NewTask { timeout_ms: Some(1), retries: Some(0), ..job() });
+    // This task ends later than a time limit that began with the grant.
+    cluster.ended(&cluster.submit_script("sleep 2.5"));
+    assert_eq!(cluster.task(&task).state, TaskState::Assigned);
+    let polled = post(&cluster, &format!("{path}/poll"), &json!({ "wait_ms": 20_000 }));
+    assert_eq!(polled["tasks"][0]["attempt"], format!("{task}#1"));
+    assert!(cluster.ended(&task).message.is_some_and(|why| why.contains("timed out")));
+}
+
+#[test]
+fn a_task_does_not_wait_for_a_worker_that_does_not_poll() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));
+    let task = cluster.submit(job());
+    cluster.until("the idle worker has the task", || cluster.count(&task, TaskEventKind::Assigned) == 1);
+    let _worker = start(&cluster, &cluster.processes.https(), &[], "echo done");
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
+}
+
+#[test]
+fn a_worker_without_a_node_has_stopped_its_program_when_the_next_task_of_the_key_starts() {
+    let mut cluster = TestCluster::start();
+    let (busy, nodes) = (cluster.processes.folder().join("busy"), cluster.processes.https());
+    // The lock ends with the process, however that ends.
+    let hold = format!("exec 9>'{0}.lock'; flock 9; touch '{0}'; exec sleep 1000", busy.display());
+    let _cut_off = start(&cluster, &nodes[2..], &["--ttl", "6s"], &hold);
+    let keyed = NewTask { one_per: Some("k".into()), retries: Some(0), ..job() };
+    let first = cluster.submit(keyed.clone());
+    cluster.until("the first program runs", || busy.exists());
+    let _other = start(&cluster, &nodes[..1], &[], &format!("flock -n '{}.lock' true", busy.display()));
+    cluster.processes.kill(2);
+    cluster.until("the task is cancelled", || ask(&cluster, &["task", "cancel", &first]).status.success());
+    assert_eq!(cluster.ended(&cluster.submit(keyed)).state, TaskState::Done);
+}
