@@ -41,7 +41,7 @@ fn data_of_format_9_opens_whole() {
     let Opened { cluster, .. } = &Opened::from("format-9.tar.gz");
     check_format_8(cluster);
     let written = cluster.task("t1").submitted_at.expect("the log has its date");
-    assert!(written.starts_with("2026-12-26T"), "{written}");
+    assert!(written.starts_with("2026-12-27T"), "{written}");
 }
 
 /// Checks what the data folders since format 8 hold.

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::Write as _;
 use std::process::{Output, Stdio};
 
-use api::types::NewTask;
+use api::types::{NewTask, TaskState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{TestCluster, comes_true, command, shell, sized};
+use crate::support::{BINARY, TestCluster, comes_true, command, shell, sized};
 
 /// Runs `map` with these lines on stdin. Meanwhile calls `meanwhile` with its process id.
 fn map(
@@ -180,4 +180,12 @@ fn a_keep_that_is_too_short_is_raised_and_one_that_is_too_long_starts_no_line() 
     let long = map(&mut cluster, &["--keep", "1000h", "--", "echo"], &numbers(2), |_, _| {});
     let stderr = text(&long.stderr);
     assert!(!long.status.success() && stderr.contains("30 days at most") && !stderr.contains("line 1"), "{stderr}");
+}
+
+#[test]
+fn a_command_lends_the_only_slot_while_it_waits_for_a_task() {
+    let cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 1));
+    let parent = cluster.submit_script(&format!("echo inner | '{BINARY}' map -- echo"));
+    let ended = cluster.ended(&parent);
+    assert_eq!((ended.state, ended.attempts), (TaskState::Done, 1));
 }

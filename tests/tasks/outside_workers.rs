@@ -7,7 +7,7 @@ use api::types::{NewTask, TaskEventKind, TaskState, Worker, Workers};
 use serde_json::{Value, json};
 
 use crate::command_line::{ask, out};
-use crate::support::{Running, TestCluster, command};
+use crate::support::{BINARY, Running, TestCluster, command};
 
 /// Starts `tenure worker exec job` with these flags and this script.
 fn start(cluster: &TestCluster, nodes: &[String], flags: &[&str], script: &str) -> Running {
@@ -52,6 +52,15 @@ fn six_busy_workers_go_on_when_their_nodes_are_killed_and_restarted() {
         assert_eq!((ended.attempts, ended.output.as_deref()), (1, Some("done\n")));
     }
     assert_eq!(runs.lines().len(), 6);
+}
+
+#[test]
+fn a_program_lends_its_only_slot_while_it_waits_for_a_task() {
+    let cluster = TestCluster::of_any_size();
+    let script = format!("if grep -q child; then echo inner; else '{BINARY}' submit job child --wait; fi");
+    let _worker = start(&cluster, &cluster.processes.https(), &[], &script);
+    let parent = cluster.submit(job());
+    assert_eq!(cluster.ended(&parent).output.as_deref(), Some("inner\n"));
 }
 
 #[test]

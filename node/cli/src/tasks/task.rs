@@ -11,6 +11,7 @@ use api::types::{
 use jiff::SignedDuration;
 use protocol::TaskId;
 use sdk::handler::exec;
+use sdk::handler::exec::Waiting;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
@@ -116,6 +117,7 @@ pub(crate) async fn end_of(
     frame: &Frame,
 ) -> Result<Document<Task>, Diagnostic> {
     let cluster = frame.cluster()?;
+    let _waiting = Waiting::begin();
     loop {
         let left = frame.timeout.map_or(SLICE, |timeout| timeout.saturating_sub(wait_state.begin.elapsed()).min(SLICE));
         let cluster = cluster.clone().timeout(Duration::from_secs(10));

@@ -46,6 +46,7 @@ use futures_util::future::FusedFuture;
 use futures_util::stream::{self, StreamExt as _};
 use lines::Line;
 use sdk::handler::exec::Report;
+use sdk::handler::exec::Waiting;
 use sdk::handler::word::Word;
 use serde::Serialize;
 use settings::settings;
@@ -113,6 +114,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let settings = settings(&args.options, &frame.output)?;
     let mut counts = Counts::new(settings.retries.unwrap_or_default());
     let asked = frame.cluster()?;
+    let _waiting = Waiting::begin();
     // Only here is an unreachable cluster an error. Later, the run waits for it.
     if let Err(error) = asked.send(status::STATUS.at(())).await
         && error.code == Code::Unreachable

@@ -54,6 +54,7 @@ pub(super) async fn run(
             () = tokio::time::sleep(CHECKPOINT_EVERY) => {
                 let progress = reports.progress();
                 running.set_progress(task.fence, progress);
+                running.set_waiting(task.fence, link.can_move() && reports.is_waiting());
                 save(link, task.fence, file.path(), &mut known).await;
             }
         }

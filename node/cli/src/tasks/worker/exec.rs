@@ -119,7 +119,7 @@ impl Worker {
             if self.attempts.is_empty() && !is_taking {
                 break;
             }
-            if is_taking && self.attempts.len() < slots && polling.is_terminated() {
+            if is_taking && self.attempts.len() < slots + running.waiting().len() && polling.is_terminated() {
                 polling.set(poll(&link, &running, (slots, self.answers), std::mem::take(&mut pause)).fuse());
             }
             tokio::select! {
@@ -140,6 +140,7 @@ impl Worker {
                     running.stop_all();
                 }
                 Some(_) = self.attempts.join_next(), if !self.attempts.is_empty() => {}
+                () = running.lent() => {}
                 polled = &mut polling, if !lease.is_terminated() => match polled {
                     Ok(polled) => {
                         pause = if polled.is_leaving { PAUSE } else { Duration::ZERO };

@@ -106,9 +106,9 @@ impl Link {
     /// Asks for attempts. `key` changes whenever an answer was read.
     pub(super) async fn poll(&self, running: &Running, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
         drop(self.place.subscribe().wait_for(|place| place.is_settled).await);
-        let (wait, held) = (self.ttl / 2, running.fences());
-        let max = u32::try_from(slots.saturating_sub(held.len())).ok();
-        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting: Vec::new() };
+        let (wait, held, waiting) = (self.ttl / 2, running.fences(), running.waiting());
+        let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
+        let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), waiting };
         self.send(workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string()), wait).await
     }
 

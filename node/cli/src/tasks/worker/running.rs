@@ -5,11 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use api::types::{AttemptProgress, HeldAttempt, TaskProgress, millis};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// The attempts of one registration. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Running(Arc<Mutex<Attempts>>);
+pub(super) struct Running {
+    attempts: Arc<Mutex<Attempts>>,
+    lent: Arc<Notify>,
+}
 
 #[derive(Default)]
 struct Attempts {
@@ -24,6 +28,8 @@ struct Attempt {
     stop: CancellationToken,
     since: Instant,
     progress: Option<TaskProgress>,
+    /// True while it waits for other tasks. It takes no slot meanwhile.
+    is_waiting: bool,
 }
 
 /// The result of adding an attempt.
@@ -45,7 +51,9 @@ impl Running {
         }
         let stop = CancellationToken::new();
         attempts.last_fence = attempts.last_fence.max(fence);
-        attempts.running.insert(fence, Attempt { stop: stop.clone(), since: Instant::now(), progress: None });
+        attempts
+            .running
+            .insert(fence, Attempt { stop: stop.clone(), since: Instant::now(), progress: None, is_waiting: false });
         Added::New(stop)
     }
 
@@ -60,6 +68,25 @@ impl Running {
         if let Some(attempt) = self.lock().running.get_mut(&fence) {
             attempt.progress = progress;
         }
+    }
+
+    pub(super) fn set_waiting(&self, fence: u64, is_waiting: bool) {
+        if let Some(attempt) = self.lock().running.get_mut(&fence) {
+            attempt.is_waiting = is_waiting;
+        }
+        if is_waiting {
+            self.lent.notify_one();
+        }
+    }
+
+    /// Returns the attempts that wait for other tasks.
+    pub(super) fn waiting(&self) -> Vec<u64> {
+        self.lock().running.iter().filter(|(_, one)| one.is_waiting).map(|(&fence, _)| fence).collect()
+    }
+
+    /// Waits until an attempt lends its slot.
+    pub(super) async fn lent(&self) {
+        self.lent.notified().await;
     }
 
     pub(super) fn progress(&self) -> Vec<AttemptProgress> {
@@ -94,7 +121,7 @@ impl Running {
     }
 
     fn lock(&self) -> MutexGuard<'_, Attempts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

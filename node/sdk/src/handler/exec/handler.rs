@@ -1,5 +1,6 @@
 //! The handler of `exec` tasks: it starts the command, and takes its output and effects as the result of the task.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -26,9 +27,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use super::group::{Cause, FOREVER, attend};
-use super::{Order, Report, wrapped_by};
+use super::{Order, Report, waiting, wrapped_by};
 use crate::handler::effects::Effects;
 use crate::handler::janitor::Janitor;
+use crate::handler::slot::Slot;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
@@ -57,7 +59,8 @@ pub struct ExecHandler {
 pub(super) struct Files {
     effects: PathBuf,
     progress: PathBuf,
-    /// Removed when this is dropped, also with the files that the command has put beside these two.
+    waiting: PathBuf,
+    /// Removed when this is dropped, also with the files that the command has put beside these.
     folder: TempDir,
 }
 
@@ -92,8 +95,10 @@ impl ExecHandler {
         let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| folder.path().join(name));
         File::create(&effects)?;
         File::create(&progress)?;
-        File::create(folder.path().join(spare::INTACT))?;
-        Ok(Files { effects, progress, folder })
+        // No command writes to this file, so it can also carry the locks.
+        let waiting = folder.path().join(spare::INTACT);
+        File::create(&waiting)?;
+        Ok(Files { effects, progress, waiting, folder })
     }
 
     fn janitor(&self) -> Option<Arc<Janitor>> {
@@ -139,6 +144,7 @@ impl ExecHandler {
             .envs(described(previous))
             .env("TENURE_EFFECTS", &files.effects)
             .env("TENURE_PROGRESS", &files.progress)
+            .env(waiting::VARIABLE, &files.waiting)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -217,7 +223,10 @@ impl RawHandler for ExecHandler {
                 cx.grace() / 5 * 4
             };
             let work = self.execute(&order, command, stdin, cx.reports().log().clone(), stop);
-            let report = reporting(work, &files, cx).await?;
+            let report = tokio::select! {
+                report = reporting(work, &files, cx) => report?,
+                never = lend_slot(&files) => match never {},
+            };
             let gathered = gather(&files.effects, cx.effects());
             // Checked afterwards, because the files may give way while they are read.
             files.check_intact()?;
@@ -247,6 +256,11 @@ impl Files {
             "files beside TENURE_EFFECTS were emptied or removed, as happens to large ones when the node's disk is short \
              of space: keep them elsewhere",
         ))
+    }
+
+    /// Returns true if the command waits for other tasks.
+    pub(super) fn is_waiting(&self) -> bool {
+        open(&self.waiting).is_ok_and(|file| waiting::is_locked(&file))
     }
 
     /// Reads the effects that the command has written.
@@ -279,6 +293,22 @@ async fn reporting<T>(work: impl Future<Output = T> + Send, files: &Files, cx: &
             now.iter().for_each(|now| cx.report_progress(now.clone()));
             known = now;
         }
+    }
+}
+
+/// Lends the slot of the calling handler whenever its command waits for other tasks.
+async fn lend_slot(files: &Files) -> Infallible {
+    let until = |is_waiting| async move {
+        loop {
+            tokio::time::sleep(WAITING_EVERY).await;
+            if files.is_waiting() == is_waiting {
+                break;
+            }
+        }
+    };
+    loop {
+        until(true).await;
+        Slot::default().lend_during(until(false)).await;
     }
 }
 
@@ -376,6 +406,9 @@ const PROGRESS_MAX: u64 = 4 * 1024;
 
 /// Interval between two looks at the progress of a command.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+/// Interval between two checks whether a command waits for other tasks.
+const WAITING_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

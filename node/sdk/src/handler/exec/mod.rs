@@ -18,6 +18,7 @@ mod group;
 mod handler;
 mod program;
 mod report;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,6 +31,8 @@ pub use handler::{EffectLine, ExecHandler};
 pub use program::{Program, ProgramReports};
 pub use report::Report;
 use serde::{Deserialize, Serialize};
+#[doc(hidden)]
+pub use waiting::Waiting;
 
 use super::word::{self, Word};
 use crate::handler::task_error::TaskError;

@@ -48,6 +48,13 @@ impl ProgramReports {
         self.files.progress()
     }
 
+    /// Returns true if the program waits for other tasks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.files.is_waiting()
+    }
+
     /// Waits for output after this position. Returns its position, the output, and true if nothing follows.
     ///
     /// If the output is not taken in time, its beginning is dropped.
