@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use api::client::Request;
+use api::client::{Cluster, Request};
 use api::types::{NewTask, TaskEventKind, TaskState, Worker, Workers};
 use serde_json::{Value, json};
 
@@ -55,6 +55,29 @@ fn six_busy_workers_go_on_when_their_nodes_are_killed_and_restarted() {
 }
 
 #[test]
+fn the_output_after_a_move_has_no_note_about_a_loss() {
+    let cluster = TestCluster::start();
+    let nodes = cluster.processes.https();
+    let post_at = |index: usize, path: &str, body: Value| -> Value {
+        let node = Cluster::new([nodes[index].clone()]);
+        cluster.wait(node.post(path, &body)).expect("the node accepts it")
+    };
+    let registered = post_at(0, "/v1/workers", json!({ "kinds": ["job"], "ttl_ms": 60_000, "can_move": true }));
+    let worker = registered["worker"].as_str().expect("it has an id");
+    let task = cluster.submit(job());
+    let polled = post_at(0, &format!("/v1/workers/{worker}/poll"), json!({ "wait_ms": 30_000 }));
+    let (attempt, fence) = (&polled["tasks"][0]["attempt"], &polled["tasks"][0]["fence"]);
+    post_at(0, &format!("/v1/workers/{worker}/log"), json!({ "fence": fence, "offset": 0, "output": "before\n" }));
+
+    let resume =
+        json!({ "worker": worker, "moves": 1, "held": [{ "fence": fence, "ran_ms": 1 }], "last_fence": fence });
+    post_at(1, "/v1/workers", json!({ "kinds": ["job"], "ttl_ms": 60_000, "resume": resume }));
+    post_at(1, &format!("/v1/workers/{worker}/log"), json!({ "fence": fence, "offset": 7, "output": "after\n" }));
+    post_at(1, &format!("/v1/workers/{worker}/complete"), json!({ "attempt": attempt, "fence": fence }));
+    cluster.until("the output is stored", || out(&ask(&cluster, &["task", "logs", &task])) == "after");
+}
+
+#[test]
 fn a_program_lends_its_only_slot_while_it_waits_for_a_task() {
     let cluster = TestCluster::of_any_size();
     let script = format!("if grep -q child; then echo inner; else '{BINARY}' submit job child --wait; fi");
@@ -73,7 +96,8 @@ fn a_worker_is_listed_named_by_its_attempts_and_drained() {
     let listed = workers(&cluster).into_iter().find(|worker| worker.name == "first").expect("it is listed");
     assert_eq!((listed.pid, listed.slots, &listed.kinds[..]), (Some(first.0.id()), 2, &["job".to_owned()][..]));
 
-    let task = cluster.submit(NewTask { needs: [("gpu".to_owned(), "yes".to_owned())].into(), ..job() });
+    let needs = [("gpu".to_owned(), "yes".to_owned()), ("name".to_owned(), listed.label.clone())].into();
+    let task = cluster.submit(NewTask { needs, ..job() });
     assert_eq!(cluster.ended(&task).output.as_deref(), Some("first\n"));
     let assigned = cluster.task(&task).history.remove(0);
     assert_eq!((assigned.worker, assigned.worker_name.as_deref()), (Some(listed.id), Some("first")));
@@ -97,7 +121,22 @@ fn a_worker_with_a_thousand_kinds_has_its_time_limit_from_the_poll_on() {
     assert_eq!(cluster.task(&task).state, TaskState::Assigned);
     let polled = post(&cluster, &format!("{path}/poll"), &json!({ "wait_ms": 20_000 }));
     assert_eq!(polled["tasks"][0]["attempt"], format!("{task}#1"));
-    assert!(cluster.ended(&task).message.is_some_and(|why| why.contains("timed out")));
+    assert_eq!(cluster.ended(&task).state, TaskState::Failed);
+}
+
+#[test]
+fn an_attempt_beyond_its_time_limit_has_failed_when_its_worker_leaves() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let registered = post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));
+    let worker = registered["worker"].as_str().expect("it has an id");
+    let path = format!("/v1/workers/{worker}");
+    let task = cluster.submit(NewTask { timeout_ms: Some(1), retries: Some(0), ..job() });
+    let polled = post(&cluster, &format!("{path}/poll"), &json!({ "wait_ms": 20_000 }));
+    let held = json!([polled["tasks"][0]["fence"]]);
+    let orders = post(&cluster, &format!("{path}/heartbeat"), &json!({ "held": held, "wait_ms": 20_000 }));
+    assert_eq!(orders["stop"], held);
+    cluster.wait(cluster.http().call(api::tasks::workers::REMOVE, worker, &())).expect("the node knows the worker");
+    assert_eq!(cluster.ended(&task).state, TaskState::Failed);
 }
 
 #[test]

@@ -206,6 +206,35 @@ class Workers(Cluster):
         assert stopped.wait(20)
         cluster.fault = lambda method, path: None
 
+    def test_a_function_that_returns_because_its_lease_has_ended_has_no_result(self) -> None:
+        cluster, client = self.start()
+        begun, stopped = threading.Event(), threading.Event()
+
+        @tenure.task
+        def rows() -> str:
+            if begun.is_set():
+                return "all"
+            begun.set()
+            tenure.current().stopped.wait(20)
+            stopped.set()
+            return "half"
+
+        def fault(method: str, path: str) -> None:
+            if begun.is_set() and not stopped.is_set() and path.endswith("/heartbeat"):
+                raise ConnectionError
+
+        cluster.fault = fault
+        self.work(cluster, rows)
+        task = client.submit(rows)
+        assert stopped.wait(20)
+        with cluster.changed:
+            # The session expires, unless the task has ended before.
+            lost = cluster.tasks["t1"]["worker"]
+            cluster.workers[lost]["kinds"] = []
+            cluster.drop(lost)
+        assert task.result(20) == "all"
+        assert sum(request.endswith("/complete") for request in cluster.requests) == 1
+
     def test_an_async_function_that_was_stopped_early_is_cancelled(self) -> None:
         import asyncio
         from concurrent.futures import CancelledError

@@ -249,7 +249,9 @@ impl HttpWorkers {
         attempts.retain(|&fence, relayed| {
             let is_served = table.serves(relayed);
             let may_be_cause = relayed.holder.is_some() && relayed.attempt.cx.attempt().number >= FREE_LOSSES;
-            if !is_served && relayed.reply.is_some() && !may_be_cause {
+            // An attempt that has exceeded its time limit has failed, whatever becomes of its worker.
+            let is_stopped = relayed.attempt.cx.is_cancelled();
+            if !is_served && relayed.reply.is_some() && !may_be_cause && !is_stopped {
                 // This comes before the end of the handler, which would otherwise count as a failure.
                 self.tell(Input::Lost { fence, may_have_started: relayed.holder.is_some() });
             }

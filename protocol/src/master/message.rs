@@ -121,7 +121,7 @@ pub enum Input {
 pub struct IncomingTask {
     /// Identifies the task until it has an id.
     pub ticket: Ticket,
-    /// What it needs.
+    /// Its needs.
     pub need: Need,
     /// The priority; higher is granted first.
     pub priority: i32,

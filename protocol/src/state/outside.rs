@@ -97,7 +97,7 @@ impl State {
         self.nodes.check(&run, ttl)?;
         let worker = run.node;
         let session = match self.nodes.of_node(worker) {
-            Some((session, moves)) if moves <= run.incarnation => {
+            Some((session, moves)) if moves <= run.incarnation && moves != LAST_MOVE => {
                 self.tasks.move_attempts(session, run.location());
                 self.nodes.update(session, self.time, run, ttl);
                 session
@@ -109,6 +109,14 @@ impl State {
             _ => return Err(Refused::SessionExpired),
         };
         Ok(self.announce_session(worker, session, changes))
+    }
+
+    /// Ends the sessions of all outside workers for their programs. They stay in the state until they expire.
+    pub(super) fn abandon_outside(&mut self) {
+        let outside = self.nodes.sessions().iter().filter(|(_, session)| session.holder.outside.is_some());
+        for (id, Session { ttl, holder, .. }) in outside.map(|(id, it)| (id, it.clone())).collect::<Vec<_>>() {
+            self.nodes.update(id, self.time, Run { incarnation: LAST_MOVE, ..holder }, ttl);
+        }
     }
 
     /// Returns true if an operator has drained this worker, or the node through which it works.
@@ -159,8 +167,11 @@ impl State {
 
     /// Returns the attempts of an outside worker, if it has a session.
     pub(super) fn outside_attempts(&self, worker: NodeId) -> Option<OutsideAttempts> {
-        let (session, _) = self.nodes.of_node(worker)?;
+        let (session, _) = self.nodes.of_node(worker).filter(|&(_, moves)| moves != LAST_MOVE)?;
         self.nodes.sessions().get(session)?.holder.outside.as_ref()?;
         Some(OutsideAttempts { session, attempts: self.tasks.attempts_under(session) })
     }
 }
+
+/// The number of moves that no other move can follow.
+const LAST_MOVE: Incarnation = Incarnation(u64::MAX);

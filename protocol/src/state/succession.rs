@@ -9,6 +9,7 @@
 //!
 //! * No client can renew, resume or use a session of the lost cluster, and its claims have ended (F33 in
 //!   `docs/internals/rules.md`).
+//! * No outside worker can resume its session. Its attempts keep their permits until that has expired.
 //! * A right that was held stays held, under its fence, for the time to live of its session.
 
 use super::joins::Joins;
@@ -27,6 +28,7 @@ impl State {
         while let Some(session) = self.oldest_session().filter(|session| session.id <= newest_session) {
             self.abandon(session);
         }
+        self.abandon_outside();
         self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
         self.roster.found(&[voter], self.roster.target);
         // Nodes of the lost cluster cannot be in the new one with their old data.

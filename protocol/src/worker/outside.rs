@@ -74,7 +74,7 @@ pub struct Registration {
     pub program: Program,
     /// Its name, slots, task kinds and labels. It also gets the other labels of the node.
     pub offer: Offer,
-    /// What it brings from another node, if it moves.
+    /// The session and attempts that it brings from another node, if it moves.
     pub moved: Option<Moved>,
 }
 
@@ -122,7 +122,9 @@ impl OutsideWorker {
     pub(super) fn new(own: &Worker, address: Address, new: Registration, now: Nanos, effects: &mut Effects) -> Self {
         let Registration { program, mut offer, moved } = new;
         let Config { offer: of_node, profile, .. } = own.config();
-        offer.labels = of_node.labels.clone().into_iter().chain(offer.labels).collect();
+        // Tasks that need the name of the node may run here, too.
+        let name = (!of_node.label.is_empty()).then(|| ("name".to_owned(), of_node.label.clone()));
+        offer.labels = name.into_iter().chain(of_node.labels.clone()).chain(offer.labels).collect();
         let mut machine = own.beside(Config { incarnation: address.moves, offer, ..own.config().clone() }, now);
         let silent_at = now + program.session_ttl(profile);
         let former_lease = if moved.is_some() { silent_at } else { now };

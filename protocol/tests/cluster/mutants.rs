@@ -24,7 +24,7 @@ fn every_deliberate_bug_is_found() {
     let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether];
     let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && SCRIPTED.iter().all(|(other, ..)| other != bug);
     let bugs = asked().map_or_else(|| Bug::ALL.iter().copied().filter(is_for_chance).collect(), |bug| vec![bug]);
-    // Number of seeds in which the swarm must find a bug: about a minute of processor time in the profile `sim`.
+    // Number of seeds in which the swarm must find a bug: about ten minutes of processor time in the profile `sim`.
     let seeds = crate::number("TENURE_SEEDS").unwrap_or(1_400);
     let next = AtomicUsize::new(0);
     let survivors = Mutex::new(Vec::new());
@@ -66,8 +66,12 @@ fn every_deliberate_bug_of_a_rare_order_is_found() {
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
 const SCRIPTED: [(Bug, &str, &str); 3] = [
     (Bug::EvidenceFreesPermits, "D14", include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")),
-    (Bug::LeaseOutlivesSession, "D19", include_str!("scripts/tasks/d19_a_node_without_a_master_renews_no_lease.txt")),
-    (Bug::ForgetsLastFence, "I5", include_str!("scripts/tasks/d18_a_move_repeats_no_attempt.txt")),
+    (
+        Bug::LeaseOutlivesSession,
+        "D19",
+        include_str!("scripts/outside_workers/d19_a_node_without_a_master_renews_no_lease.txt"),
+    ),
+    (Bug::ForgetsLastFence, "I5", include_str!("scripts/outside_workers/d18_a_move_repeats_no_attempt.txt")),
 ];
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
@@ -123,15 +127,20 @@ fn options(bug: Bug, seed: u64) -> Options {
 /// makes it miss the bug, the search goes on with all seeds, and prints the one to put here.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::GoodbyeLosesAll => Some(40),
-        Bug::MarginBehindTheEnd => Some(45),
-        Bug::ReadsBlindly => Some(57),
-        Bug::RefusalSpeaksForAll | Bug::PurgesAssigned | Bug::ForgetsQuota => Some(58),
-        Bug::RaisesForOldRuns => Some(72),
-        Bug::AcceptsAlone | Bug::AcceptsBelowPromise => Some(81),
+        Bug::MarginBehindTheEnd | Bug::NeverReconciles | Bug::WorksUntilTold | Bug::CountsFromAnswer => Some(11),
+        Bug::RaisesForOldRuns | Bug::StartsAfterDeadline => Some(17),
+        Bug::StartsTwice => Some(19),
+        Bug::HearsFormerNode => Some(26),
+        Bug::AcceptsAlone | Bug::AcceptsBelowPromise => Some(41),
+        Bug::GoodbyeLosesAll | Bug::GoodbyeNamesNothing | Bug::UnknownIsNo => Some(58),
+        Bug::PurgesAssigned | Bug::ForgetsQuota => Some(58),
+        Bug::OutlivesItsSession => Some(69),
+        Bug::ReadsBlindly => Some(70),
+        Bug::RefusalSpeaksForAll => Some(115),
+        Bug::FoundsOnMajority => Some(131),
         Bug::AwaitsOwnDisk => Some(137),
-        Bug::AdmitsOldBuilds => Some(166),
-        Bug::FullForAll => Some(185),
+        Bug::FullForAll => Some(140),
+        Bug::AdmitsOldBuilds => Some(206),
         _ => None,
     }
 }

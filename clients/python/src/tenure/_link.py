@@ -78,7 +78,8 @@ class Link:
             body = {**self._description, "resume": {"worker": self._worker, **begin()}}
             try:
                 # A repetition would have the same number.
-                self._http.send("POST", "/v1/workers", body, node=node, timeout=min(self.ttl / 5, end - asked), once=True)
+                timeout = min(self.ttl / 5, end - asked)
+                self._http.send("POST", "/v1/workers", body, node=node, timeout=timeout, once=True)
             except TenureError as error:
                 if isinstance(error, NotFound) or error.code == "unauthorized":
                     raise

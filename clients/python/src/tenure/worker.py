@@ -1,7 +1,7 @@
 """A worker: runs tasks with functions of this process.
 
-A worker registers at any node. If this node dies, the worker goes on at another one with its attempts. If it reaches none
-before its lease ends, it tells its attempts to stop, because they run again elsewhere, and registers anew.
+A worker registers at any node. If this node dies, the worker goes on at another one with its attempts. If it reaches
+none before its lease ends, it tells its attempts to stop, because they run again elsewhere, and registers anew.
 
 A function runs once for a fence, even if a node of an older release sends the attempt again. If a report does not get
 through, a short failure with the reason takes its place.
@@ -249,7 +249,8 @@ class _Place:
     def _run(self, given: dict[str, Any], attempt: Attempt) -> None:
         try:
             verb, report = self._report(given, attempt)
-            if verb == "complete" or not attempt.stopped.is_set():
+            # The node knows of a stop that it has ordered. After any other stop, it would accept a partial result.
+            if not attempt.stopped.is_set() or (verb == "complete" and not self._is_lost.is_set()):
                 self._deliver(verb, report)
         except Lost as error:
             self._worker._note(str(error))
@@ -274,7 +275,8 @@ class _Place:
             else:
                 message, retry = report["message"], report["retry"]
             why = {"message": _sendable(message[:SHORT_MESSAGE_MAX]).decode(), "retry": retry}
-            self.link.insist("fail", {"attempt": report["attempt"], "fence": report["fence"], **why}, timeout=2 * self._ttl)
+            failure = {"attempt": report["attempt"], "fence": report["fence"], **why}
+            self.link.insist("fail", failure, timeout=2 * self._ttl)
             raise
 
     def _report(self, given: dict[str, Any], attempt: Attempt) -> tuple[str, dict[str, Any]]:

@@ -108,7 +108,8 @@ impl Reader<'_> {
             };
             let begin = reply.header("x-offset").and_then(|begin| begin.parse().ok()).unwrap_or(offset);
             if begin > offset {
-                output.note(format!("{} bytes of older output are not stored any more", begin - offset));
+                let missing = begin - offset;
+                output.note(format!("{missing} bytes of older output are not stored any more, or at a former node"));
             }
             if output.is_json() && !reply.body.is_empty() {
                 let (text, encoding) = encoded(&reply.body);

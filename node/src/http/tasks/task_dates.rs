@@ -34,17 +34,21 @@ pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
     task.not_before_at = task.not_before_ms.and_then(date);
     task.deadline_at = task.deadline_ms.and_then(date);
     task.ended_at = task.ended_ms.and_then(date);
+    // The difference of dates includes the time without a master. Times from before version 4 have no date.
+    let between = |from_ms: u64, to_ms: u64| {
+        let (from_ms, to_ms) = date_ms(from_ms).zip(date_ms(to_ms)).unwrap_or((from_ms, to_ms));
+        to_ms.saturating_sub(from_ms)
+    };
     let mut running = None;
     for event in &mut task.history {
         event.date = date(event.at_ms);
-        // The difference of dates includes the time without a master.
-        let at_ms = date_ms(event.at_ms).unwrap_or(event.at_ms);
+        let at_ms = event.at_ms;
         match event.event {
             TaskEventKind::Assigned => running = Some((event.attempt, at_ms)),
             TaskEventKind::LateResultRefused => {}
             _ => {
                 let begin = running.take_if(|(attempt, _)| *attempt == event.attempt);
-                event.duration_ms = begin.map(|(_, since_ms)| at_ms.saturating_sub(since_ms));
+                event.duration_ms = begin.map(|(_, since_ms)| between(since_ms, at_ms));
             }
         }
     }
@@ -52,3 +56,21 @@ pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
 
 /// Time limit for reading the calendar, on a node that does not hold the log.
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_attempt_that_began_before_the_first_date_has_its_true_duration() {
+        let spans = json!([{ "since": 2_000, "ahead_ms": 1_800_000_000_000_u64 }]);
+        let calendar = from_value(json!({ "spans": spans, "resumed": 0 })).unwrap();
+        let event = |event, at_ms| api::types::TaskEvent { event, at_ms, ..Default::default() };
+        let history = vec![event(TaskEventKind::Assigned, 1_000), event(TaskEventKind::Done, 4_000)];
+        let mut task = Task { history, ..Task::default() };
+        add_dates(&mut task, &calendar);
+        assert_eq!(task.history[1].duration_ms, Some(3_000));
+    }
+}

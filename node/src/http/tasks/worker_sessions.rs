@@ -84,7 +84,8 @@ async fn register(
     let new = Registration { offer, program, gets_session, moved, token, revocation };
     // If this is given up, the worker ends by its silence. One that has moved may still run its attempts until then.
     let (worker, ttl) = state.in_time(&headers, state.node.http_workers().register(new)).await?;
-    let (id, node) = (gets_session.then(|| worker_id(&worker).to_string()), state.node.identity().node.to_string());
+    let (id, node) =
+        (gets_session.then(|| worker_id(&worker, token).to_string()), state.node.identity().node.to_string());
     Ok(Reply::new(RegisteredWorker { schema: Schema, worker, id, ttl_ms: millis(ttl), node })
         .status(StatusCode::CREATED))
 }
@@ -97,7 +98,8 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
             "a worker resumes with the id of its registration, and counts `moves` from 1".into(),
         ));
     }
-    let found: Option<OutsideAttempts> = client.read(Query::OutsideAttempts(worker_id(&id))).await?.try_into()?;
+    let worker = worker_id(&id, admission::token());
+    let found: Option<OutsideAttempts> = client.read(Query::OutsideAttempts(worker)).await?.try_into()?;
     let Some(OutsideAttempts { session, mut attempts }) = found else { return Ok(None) };
     let mut ran: BTreeMap<Fence, Duration> =
         held.into_iter().map(|held| (Fence(held.fence), Duration::from_millis(held.ran_ms))).collect();

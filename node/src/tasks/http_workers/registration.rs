@@ -75,7 +75,8 @@ impl HttpWorkers {
     fn insert(self: &Arc<Self>, new: Registration) -> Result<(String, SignOfLife), Diagnostic> {
         let Registration { mut offer, mut program, gets_session, moved, token, revocation } = new;
         let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
-        let address = Address { worker: worker_id(&id), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
+        let address =
+            Address { worker: worker_id(&id, token), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
         let mut table = self.lock();
         self.check(&table, &offer, gets_session)?;
         if table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves)) {
@@ -248,16 +249,22 @@ impl SignOfLife {
         match answer.as_deref() {
             Ok(Ok(_)) => Ok(self.ttl),
             Ok(Err(Refused::SessionExpired)) | Err(_) => Err(unknown(id)),
+            Ok(Err(Refused::Busy)) => {
+                Err(Diagnostic::new(Code::Busy, "this node shuts down, or still ends an earlier stay of the worker")
+                    .hint("try again, here or at another node, and raise `moves` with every try"))
+            }
             Ok(Err(why)) => Err(Error::from(why.clone()).into()),
         }
     }
 }
 
-/// Returns the public id of a worker. Only the worker can find the secret one that leads to it.
-pub(crate) fn worker_id(secret: &str) -> NodeId {
+/// Returns the public id of a worker. Only its own secret and its own token lead to it, at any node.
+pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
     let mut bytes = [0; 32];
     bytes.iter_mut().zip(secret.bytes()).for_each(|(byte, of_secret)| *byte = of_secret);
-    let hash = security::token_hash(&bytes);
+    let mut mixed = security::token_hash(&bytes);
+    mixed.iter_mut().zip(token.map_or([0; 32], |token| token.0)).for_each(|(byte, of_token)| *byte ^= of_token);
+    let hash = security::token_hash(&mixed);
     NodeId(hash.first_chunk().map_or(1, |first| u64::from_be_bytes(*first).max(1)))
 }
 

@@ -35,6 +35,8 @@ pub(crate) struct Outside {
     pub(crate) timeout: Duration,
     /// The attempt before this one, with the checkpoint.
     pub(crate) previous: Option<LostAttempt>,
+    /// True if the worker has brought it from another node.
+    pub(crate) is_brought: bool,
     /// The number of bytes of output that the worker has sent.
     pub(crate) output: Arc<Mutex<u64>>,
 }
@@ -124,11 +126,21 @@ impl RawHandler for Relay {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
             cx.need_time();
-            let previous = if self.is_brought(cx.fence()) { None } else { cx.previous().await };
+            let is_brought = self.is_brought(cx.fence());
+            let previous = if is_brought { None } else { cx.previous().await };
             let (reply, result) = oneshot::channel();
             let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
             let _entry = self.workers.add(Relayed {
-                attempt: Outside { cx: cx.clone(), kind, payload, delivery, timeout, previous, output: Arc::default() },
+                attempt: Outside {
+                    cx: cx.clone(),
+                    kind,
+                    payload,
+                    delivery,
+                    timeout,
+                    previous,
+                    is_brought,
+                    output: Arc::default(),
+                },
                 owner: self.owner,
                 pace: Arc::clone(&self.pace),
                 is_waiting: false,
@@ -196,7 +208,9 @@ impl Outside {
         let mut known = self.output.lock().unwrap_or_else(PoisonError::into_inner);
         let offset = offset.unwrap_or(*known);
         let log = self.cx.reports().log();
-        if offset > *known {
+        if self.is_brought && *known == 0 {
+            log.begin_at(offset);
+        } else if offset > *known {
             log.skip(offset - *known);
         }
         let repeated = usize::try_from(known.saturating_sub(offset)).unwrap_or(usize::MAX);

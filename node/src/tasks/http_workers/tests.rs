@@ -286,3 +286,9 @@ async fn workers_with_a_kind_in_common_share_their_slots() {
     let last = fixture.told.lock().unwrap().last().cloned();
     assert_eq!(last, Some(Input::Shares(vec![share(&["a", "b"], 5), share(&["c"], 2)])));
 }
+
+#[test]
+fn a_secret_leads_to_its_worker_only_with_the_same_token() {
+    let ids = [None, Some(1), Some(2)].map(|byte| worker_id("secret", byte.map(|byte| TokenHash([byte; 32]))));
+    assert_eq!(BTreeSet::from(ids).len(), 3);
+}

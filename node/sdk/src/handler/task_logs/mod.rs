@@ -54,7 +54,7 @@ struct Store {
 struct Source {
     attempt: Attempt,
     state: watch::Sender<State>,
-    /// The position of the next output. Only the thread that writes changes it.
+    /// The position of the next output. Once there is output, only the thread that writes changes it.
     position: AtomicU64,
     /// The number of bytes that were lost since the last output that was stored.
     lost: AtomicU64,
@@ -234,6 +234,13 @@ impl AttemptLog {
     pub fn write_now(&self, bytes: &[u8]) {
         let Some((logs, source)) = &self.0 else { return };
         bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, chunk, logs.room(chunk)));
+    }
+
+    /// Begins the output at this position, because another node has what came before. Call it before any output.
+    pub fn begin_at(&self, position: u64) {
+        if let Some((_, source)) = &self.0 {
+            source.position.store(position, Ordering::Relaxed);
+        }
     }
 
     /// Notes that output is missing at this place.

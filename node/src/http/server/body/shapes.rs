@@ -34,8 +34,11 @@ pub(crate) const TREE_TRANSACTION: Shape =
 
 pub(crate) const IMPORT: Shape = Object(&[("keys", List(Count::new(MAX_TREE_STEPS, "keys", TooLarge), &WITH_ACCESS))]);
 
-pub(crate) const WORKER: Shape =
-    Object(&[("kinds", List(Count::new(MAX_KINDS, "kinds of task", Invalid), &Plain)), ("resume", HELD)]);
+pub(crate) const WORKER: Shape = Object(&[
+    ("kinds", List(Count::new(MAX_KINDS, "kinds of task", Invalid), &Plain)),
+    ("labels", Map(Count::new(MAX_LABELS, "labels for one worker", TooLarge))),
+    ("resume", HELD),
+]);
 
 /// A poll or a heartbeat of a worker.
 pub(crate) const HELD: Shape = Object(&[("held", ATTEMPTS), ("waiting", ATTEMPTS), ("progress", ATTEMPTS)]);

@@ -50,6 +50,23 @@ fn an_outside_worker_is_no_node_but_counts_for_its_node_and_is_drained_with_it()
 }
 
 #[test]
+fn no_worker_resumes_its_session_in_a_restored_cluster() {
+    let mut world = World::dated();
+    let session = open(&mut world, WORKER, 0, 1).try_into().unwrap();
+    let task = world.submit(TaskSpec::new("mail", ""));
+    world.assign_raw(task, 1, session);
+    world.state.succeed(NodeId(9), |last| last + 1_000);
+    assert_eq!(world.state.query(&Query::OutsideAttempts(WORKER)), Answer::OutsideAttempts(None));
+    for moves in [1, u64::MAX] {
+        assert_eq!(open(&mut world, WORKER, moves, 9), Answer::Refused(Refused::SessionExpired));
+    }
+    assert!(matches!(world.view(task).state, TaskState::Assigned { .. }));
+    world.advance(Duration::from_secs(11));
+    world.expire();
+    assert!(world.state.is_queued(task));
+}
+
+#[test]
 fn pages_have_every_outside_worker_once() {
     let mut world = World::dated();
     (10..15).for_each(|id| drop(open(&mut world, NodeId(id), 0, 1)));
