@@ -115,10 +115,12 @@ impl BlockingQueries {
         watched
     }
 
-    /// Returns true if a query waits for a change of a key, claim or right. Such a query should learn of commits at
-    /// once.
+    /// Returns true if a query waits for the end of a task, or for a change of a key, claim or right. Such a query
+    /// should learn of commits at once.
     pub(super) fn wants_commits(&self) -> bool {
-        self.queries.range(Subject::Keys(String::new())..).next().is_some()
+        let first_of = |least| self.queries.range(least..).next().map(|(subject, _)| subject);
+        matches!(first_of(Subject::Task(TaskId(0))), Some(Subject::Task(_)))
+            || first_of(Subject::Keys(String::new())).is_some()
     }
 
     /// Returns true if no query waits.

@@ -271,6 +271,7 @@ fn a_wait_that_was_given_up_holds_no_place() {
         assert_eq!(alone.ask(number, wait.clone()), None, "the task has not ended");
     }
     assert_eq!(alone.replica.blocking_queries.len(), 100);
+    assert!(alone.replica.blocking_queries.wants_commits());
     alone.pass(HOLD / 2);
     assert_eq!(alone.ask(3, wait), None, "this one still waits and asks again");
     alone.pass(HOLD * 3 / 4);
