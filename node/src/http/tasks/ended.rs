@@ -14,11 +14,12 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::TaskId;
-use protocol::state::{TaskState, TaskView};
+use protocol::state::{Calendar, TaskState, TaskView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::task;
+use super::task_dates::add_dates;
 use crate::http::HttpState;
 use crate::http::server::routes::Answer;
 
@@ -33,7 +34,8 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     let timeout = if wait.is_zero() { wait } else { wait + MARGIN };
     let look = |id| client.wait(id, timeout).map(move |task| (id, task));
     let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| look(id)).collect();
-    let mut found = Found::default();
+    // An answer that comes soon does not wait for the calendar.
+    let mut found = Found { calendar: state.calendar().await, ..Found::default() };
     if wait.is_zero() {
         while !found.is_full()
             && let Some((id, task)) = tasks.next().await
@@ -66,6 +68,8 @@ struct Found {
     missing: Vec<String>,
     /// Total size of the outputs, in bytes.
     size: usize,
+    /// The dates as they were at the beginning of the request.
+    calendar: Calendar,
 }
 
 impl Found {
@@ -91,7 +95,9 @@ impl Found {
     }
 
     async fn respond(self, state: &HttpState, client: &Client, begin: Instant) -> axum::response::Response {
-        let tasks = join_all(self.ended.iter().map(|task| task::with_output(state, client, task, begin))).await;
+        let mut tasks = join_all(self.ended.iter().map(|task| task::with_output(state, client, task, begin))).await;
+        let calendar = if begin.elapsed() < CALENDAR_AGE_MAX { self.calendar } else { state.calendar().await };
+        tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
         Json(EndedTasks { schema: Schema, tasks, missing: self.missing }).into_response()
     }
 }
@@ -107,3 +113,6 @@ const IDS_MAX: usize = 1_000;
 const OUTPUTS_MAX: usize = 4 * 1024 * 1024;
 
 const MARGIN: Duration = Duration::from_secs(1);
+
+/// The calendar changes with the master, and an election takes longer than this.
+const CALENDAR_AGE_MAX: Duration = Duration::from_millis(50);

@@ -153,6 +153,8 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     }
     .map_err(|error| about(id, error))?;
     let mut task = with_output(&state, &client, &task, begin).await;
+    let calendar = state.calendar().await;
+    add_dates(&mut task, &calendar);
     if (wait.is_zero() || !task.is_final) && client.has_reached(Version::V3).await {
         // The rest of the answer is useful without this.
         if wait.is_zero() {
@@ -167,7 +169,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
             && let Ok(Some(plan)) = client.plan_of(id).await
         {
             add_plan(&mut task, plan);
-            add_dates(&mut task, &state.calendar().await);
+            add_dates(&mut task, &calendar);
         }
     }
     if let Some(attempt) = &task.attempt {
@@ -195,11 +197,10 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
     Ok(ExplainedTask { schema: Schema, explanation: facts.explanation() })
 }
 
-/// Returns the answer for a task. If the task was cancelled, its output so far is included. The request for it began at
-/// `begin`.
+/// Returns the answer for a task, without dates. If the task was cancelled, its output so far is included. The request
+/// for it began at `begin`.
 pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
     let mut task = task_answer::task(view, &state.node.members());
-    add_dates(&mut task, &state.calendar().await);
     if let Some(output) = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await {
         (task.output, task.output_encoding) = encoded(&output);
     }
