@@ -140,6 +140,18 @@ fn an_attempt_beyond_its_time_limit_has_failed_when_its_worker_leaves() {
 }
 
 #[test]
+fn an_attempt_that_is_handed_back_uses_up_no_retry() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let registered = post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));
+    let path = format!("/v1/workers/{}", registered["worker"].as_str().expect("it has an id"));
+    let poll = || post(&cluster, &format!("{path}/poll"), &json!({ "wait_ms": 20_000 }))["tasks"][0].take();
+    let task = cluster.submit(NewTask { retries: Some(0), ..job() });
+    post(&cluster, &format!("{path}/release"), &json!({ "fence": poll()["fence"], "message": "no fault" }));
+    let next = poll();
+    assert_eq!((&next["attempt"], &next["previous"]["end"]), (&json!(format!("{task}#2")), &json!("handed-back")));
+}
+
+#[test]
 fn a_task_does_not_wait_for_a_worker_that_does_not_poll() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));

@@ -193,6 +193,16 @@ impl HttpWorkers {
         reply.send(result).is_ok()
     }
 
+    /// Hands back an attempt that a worker no longer runs. Does nothing if the worker does not have it.
+    pub(crate) fn release(&self, id: &str, fence: Fence, why: String) {
+        let Some(held) = self.held(id, fence) else { return };
+        if held.cx.attempt().number < FREE_LOSSES && !held.cx.is_cancelled() {
+            // This comes before the end of the handler, which would otherwise count as a failure.
+            self.tell(Input::Lost { fence, may_have_started: true });
+        }
+        self.finish(id, fence, Err(TaskError::retry(why)));
+    }
+
     /// Waits until a report of this worker may be answered.
     pub(crate) async fn before_answer(&self, id: &str) {
         let delay = self.lock().workers.get(id).map(|worker| worker.overlap.delay(Instant::now()));

@@ -51,6 +51,9 @@ endpoints! {
         .optional_body()
     };
 
+    /// Cancel those of these tasks that have not begun.
+    WITHDRAW: Endpoint<(), Body<WithdrawTasks>, WithdrawnTasks> = POST "/v1/tasks:withdraw", "withdrawTasks", repeatable;
+
     /// Read the output of an attempt, also while it runs.
     LOGS: Endpoint<Name, LogsQuery, Raw> = GET "/v1/tasks/{id}/logs", "getTaskOutput" {
         .other(200, "text/plain", "The output. `X-Offset` is the position of its first byte.")
@@ -281,6 +284,31 @@ pub struct CancelTask {
     /// The reason, which is shown with the task.
     #[serde(default)]
     pub reason: String,
+}
+
+/// Tasks to cancel, unless they have had an attempt.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WithdrawTasks {
+    /// The ids of the tasks, at most 1000.
+    pub tasks: Vec<String>,
+    /// The reason, which clients that wait for the tasks see.
+    #[serde(default)]
+    pub reason: String,
+}
+
+/// Those of the requested tasks that are cancelled and never had an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WithdrawnTasks {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// Their ids. Their records expire within seconds.
+    pub tasks: Vec<String>,
 }
 
 /// The tasks to remove. All given conditions must hold.

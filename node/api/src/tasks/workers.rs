@@ -36,6 +36,14 @@ endpoints! {
     COMPLETE: Endpoint<Name, Body<CompleteAttempt>, RecordedAttempt> =
         POST "/v1/workers/{id}/complete", "completeAttempt", repeatable;
 
+    /// Send several results without effects.
+    RESULTS: Endpoint<Name, Body<AttemptResults>, RecordedResults> =
+        POST "/v1/workers/{id}/results", "sendResults", repeatable;
+
+    /// Hand back an attempt that has ended through no fault of its task.
+    RELEASE: Endpoint<Name, Body<ReleaseAttempt>, ChangedWorker> =
+        POST "/v1/workers/{id}/release", "releaseAttempt", repeatable;
+
     /// Report a failure; 409 says why it came too late.
     FAIL: Endpoint<Name, Body<FailAttempt>, RecordedAttempt> = POST "/v1/workers/{id}/fail", "failAttempt", repeatable;
 
@@ -357,6 +365,58 @@ pub struct CompleteAttempt {
     /// Changes that are written together with the result, in the form of the lines of `TENURE_EFFECTS`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Value>,
+}
+
+/// The results of several attempts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AttemptResults {
+    /// The results, at most 1000.
+    pub results: Vec<AttemptResult>,
+}
+
+/// The result of an attempt that has no effects.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AttemptResult {
+    /// The id of the attempt, such as `t42#1`.
+    pub attempt: String,
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The output of the task.
+    #[serde(default)]
+    pub output: String,
+    /// The encoding of `output`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_encoding: Option<Encoding>,
+}
+
+/// The answer to several results.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RecordedResults {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The fences of the results that are recorded. Send any other one to `complete`, which has the reason.
+    pub recorded: Vec<u64>,
+}
+
+/// An attempt that its worker hands back. That is no failure, unless it is the tenth attempt or a later one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ReleaseAttempt {
+    /// The fence of the attempt.
+    pub fence: u64,
+    /// The reason, which the task shows if this counts as a failure.
+    pub message: String,
 }
 
 /// The failure of an attempt.

@@ -68,7 +68,7 @@ struct Chosen {
 
 /// Returns the tasks that the body names, or the first ones that meet its conditions.
 async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>) -> Result<Chosen, Diagnostic> {
-    let body = body::counted(body, &shapes::DEAD_TASKS)?;
+    let body = body::counted(body, &shapes::TASK_IDS)?;
     let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all } =
         parsed(body).map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}, or {"all": true}"#))?;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));

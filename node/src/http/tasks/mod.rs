@@ -13,6 +13,7 @@ pub(crate) mod task_answer;
 mod task_dates;
 pub(crate) mod task_input;
 pub(crate) mod task_logs;
+mod withdrawal;
 mod worker_sessions;
 pub(crate) mod workers;
 
@@ -22,6 +23,7 @@ pub(super) fn routes(routes: &mut Routes) {
     task::routes(routes);
     task_input::routes(routes);
     task_logs::routes(routes);
+    withdrawal::routes(routes);
     dead_tasks::routes(routes);
     worker_sessions::routes(routes);
     workers::routes(routes);

@@ -15,12 +15,14 @@ use api::endpoint::{Body, Name};
 use api::parse;
 use api::tasks::workers;
 use api::types::{
-    ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewUndo, PollTasks, PolledTask, PolledTasks,
-    RecordedAttempt, Schema, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders, encoded, given, millis,
+    AttemptResult, AttemptResults, ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, NewUndo,
+    PollTasks, PolledTask, PolledTasks, RecordedAttempt, RecordedResults, ReleaseAttempt, Schema, TaskEventKind,
+    TaskProgress, WorkerHeartbeat, WorkerOrders, encoded, given, millis,
 };
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use protocol::state::{HistoryEvent, TaskSpec, TaskState, TaskView};
+use futures_util::future::join_all;
+use protocol::state::{HistoryEvent, HistoryLine, TaskSpec, TaskState, TaskView};
 use protocol::{Attempt, Fence};
 use sdk::client::ClientInternals as _;
 use sdk::handler::effects::Effects;
@@ -44,6 +46,8 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::POLL, poll);
     routes.add(workers::HEARTBEAT, heartbeat);
     routes.add(workers::COMPLETE, complete);
+    routes.add(workers::RESULTS, results);
+    routes.add(workers::RELEASE, release);
     routes.add(workers::FAIL, fail);
     routes.add(workers::CHECKPOINT, checkpoint);
     routes.add(workers::UNDO, undo);
@@ -117,6 +121,43 @@ async fn complete(
     let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_DONE)).await?;
     state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, |event| *event == HistoryEvent::Done)
+}
+
+/// Takes several results, which then share a commit.
+async fn results(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: Body<AttemptResults>,
+) -> Answer<RecordedResults> {
+    let example = r#"{"results": [{"attempt": "t42#1", "fence": 7, "output": "done"}]}"#;
+    let AttemptResults { results, .. } = read(body::counted(body, &shapes::RESULTS)?, example)?;
+    let parse = |AttemptResult { attempt, fence, output, output_encoding, .. }| {
+        let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
+        Ok((attempt_of(&attempt)?, Fence(fence), output))
+    };
+    let results: Vec<_> = results.into_iter().map(parse).collect::<Result<_, Diagnostic>>()?;
+    let workers = state.node.http_workers();
+    workers.touch(&id, admission::token())?;
+    let record = async |(attempt, fence, output)| {
+        let is_held = workers.held(&id, fence).is_some_and(|held| held.cx.attempt() == attempt);
+        let is_new = is_held && workers.finish(&id, fence, Ok(output));
+        let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_DONE)).await.ok()?;
+        let is_done = |line: &HistoryLine| line.attempt == attempt.number && line.what == HistoryEvent::Done;
+        view.history.iter().any(is_done).then_some(fence.0)
+    };
+    let mut answer = RecordedResults::default();
+    answer.recorded = join_all(results.into_iter().map(|result| record(result))).await.into_iter().flatten().collect();
+    workers.before_answer(&id).await;
+    Ok(answer)
+}
+
+async fn release(state: HttpState, _: HeaderMap, id: Name, body: Body<ReleaseAttempt>) -> Answer<ChangedWorker> {
+    let ReleaseAttempt { fence, message, .. } = read(body, r#"{"fence": 7, "message": "another task has crashed"}"#)?;
+    let workers = state.node.http_workers();
+    workers.touch(&id, admission::token())?;
+    workers.release(&id, Fence(fence), message);
+    Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
 async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAttempt>) -> Answer<RecordedAttempt> {

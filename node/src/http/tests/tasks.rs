@@ -278,6 +278,22 @@ async fn waiting_tasks_are_removed_by_conditions() {
 }
 
 #[tokio::test]
+async fn a_withdrawal_cancels_only_the_named_tasks_that_have_not_begun() {
+    let fixture = fixture();
+    let session = fixture.toy.add_worker("render");
+    fixture.toy.upgrade();
+    fixture.post("/v1/tasks:batch", json!({ "tasks": vec![json!({ "kind": "render" }); 5] })).await.unwrap();
+    let attempt = Attempt { task: TaskId(2), number: 1 };
+    fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
+    for _ in 0..2 {
+        let asked = json!({ "tasks": ["t5", "t1", "t2", "t3", "t99"] });
+        assert_eq!(fixture.post("/v1/tasks:withdraw", asked).await.unwrap()["tasks"], json!(["t1", "t3", "t5"]));
+    }
+    assert_eq!(fixture.get("/v1/tasks/t2").await["state"], "assigned");
+    assert_eq!(fixture.get("/v1/tasks/t4").await["state"], "pending");
+}
+
+#[tokio::test]
 async fn a_full_cluster_names_the_reason_and_everything_else_goes_on() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");

@@ -101,6 +101,22 @@ async fn a_worker_gets_a_task_and_its_result_is_recorded_with_its_effects() {
 }
 
 #[tokio::test]
+async fn several_results_are_recorded_together_but_not_one_under_a_wrong_fence() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    let result =
+        |number, fence, output| json!({ "attempt": format!("{task}#{number}"), "fence": fence, "output": output });
+    let results = json!({ "results": [result(2, fence.0 + 1, "other"), result(1, fence.0, "thumb")] });
+    for _ in 0..2 {
+        let answer = fixture.post(&format!("{worker}/results"), results.clone()).await.unwrap();
+        assert_eq!(answer["recorded"], json!([fence.0]), "a repeated request gets the same answer");
+    }
+    assert_eq!(fixture.get(&format!("/v1/tasks/{task}")).await["output"], "thumb");
+}
+
+#[tokio::test]
 async fn an_attempt_whose_report_was_refused_fails_with_the_reason_at_the_next_poll() {
     for (verb, field, value, poll, words) in [
         ("complete", "effects", json!(1), json!({ "held": [] }), "invalid type"),

@@ -19,7 +19,7 @@ pub(crate) const TASK: Shape = Object(&[
 
 pub(crate) const BATCH: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK))]);
 
-pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks", Usage), &Plain))]);
+pub(crate) const TASK_IDS: Shape = Object(&[("tasks", List(Count::new(TASKS_MAX, "tasks", Usage), &Plain))]);
 
 pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK)]);
 
@@ -42,6 +42,8 @@ pub(crate) const WORKER: Shape = Object(&[
 
 /// A poll or a heartbeat of a worker.
 pub(crate) const HELD: Shape = Object(&[("held", ATTEMPTS), ("waiting", ATTEMPTS), ("progress", ATTEMPTS)]);
+
+pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
 
 pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);

@@ -1,0 +1,75 @@
+//! `POST /v1/tasks:withdraw`: cancels tasks unless they have begun, as a future of an executor is cancelled.
+//!
+//! The state cancels a task of a range only if it waits, so no attempt is ever stopped by this. Such a command needs an
+//! operator, because a range can have any tasks. So the node sends it for the client, with ranges that have only tasks
+//! which the client may cancel.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Body;
+use api::tasks::task;
+use api::types::{WithdrawTasks, WithdrawnTasks};
+use axum::http::HeaderMap;
+use futures_util::future::try_join_all;
+use protocol::TaskId;
+use protocol::state::{Operation, Purge, TaskFilter, TaskStage, TaskView};
+use protocol::version::Version;
+use sdk::client::{Client, ClientInternals as _};
+
+use super::task::{parsed, task_id};
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body::{self, shapes};
+use crate::http::server::routes::{Answer, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(task::WITHDRAW, withdraw);
+}
+
+async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<WithdrawTasks>) -> Answer<WithdrawnTasks> {
+    let WithdrawTasks { tasks, reason, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
+        .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}"#))?;
+    let ids: BTreeSet<TaskId> = tasks.iter().map(|id| task_id(id)).collect::<Result<_, _>>()?;
+    // This checks the role. The prefix is checked when the tasks are read.
+    ids.iter().try_for_each(|&task| admission::allow_write(&Operation::Cancel { task, reason: String::new() }))?;
+    let client = state.client(&headers);
+    state.answer(client.require(Version::V3)).await?;
+    let waiting = never_begun(&state, &client, &ids, TaskStage::Pending).await?;
+    let own = state.node.client().timeout(client.call_timeout());
+    let cancel = async |range: &[TaskId]| {
+        let (mut next, before) = (Some(TaskId(range[0].0.saturating_sub(1))), Some(range[range.len() - 1].next()));
+        while let Some(after) = next {
+            let purge = Purge { filter: TaskFilter::default(), after, before, reason: reason.clone() };
+            next = match state.answer(own.write(Operation::Purge(purge))).await? {
+                protocol::state::Answer::Purged { next, .. } => next,
+                _ => None,
+            };
+        }
+        Ok::<_, Diagnostic>(())
+    };
+    let ranges: Vec<_> = waiting.chunk_by(|task, next| task.next() == *next).map(|range| cancel(range)).collect();
+    try_join_all(ranges).await?;
+    let cancelled = never_begun(&state, &client, &ids, TaskStage::Cancelled).await?;
+    let mut answer = WithdrawnTasks::default();
+    answer.tasks = cancelled.iter().map(TaskId::to_string).collect();
+    Ok(answer)
+}
+
+/// Returns those of these tasks that are in this stage and have had no attempt, in their order.
+async fn never_begun(
+    state: &HttpState,
+    client: &Client,
+    ids: &BTreeSet<TaskId>,
+    stage: TaskStage,
+) -> Result<Vec<TaskId>, Diagnostic> {
+    let is_meant = |task: TaskView| task.attempts == 0 && task.state.stage() == stage;
+    let look = |&id| async move {
+        match state.answer(client.wait(id, Duration::ZERO)).await {
+            Err(error) if error.code == Code::NotFound => Ok(None),
+            task => task.map(|task| is_meant(task).then_some(id)),
+        }
+    };
+    Ok(try_join_all(ids.iter().map(look)).await?.into_iter().flatten().collect())
+}
