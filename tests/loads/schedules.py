@@ -19,6 +19,7 @@ def add_options(parser: ArgumentParser) -> None:
 
 def measure(options: Namespace) -> Iterator[dict[str, object]]:
     with Tenure(options.binary) as cluster:
+        wait_for_version(cluster)
 
         def add(first: int) -> None:
             client = cluster.master()
@@ -30,6 +31,15 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
             list(pool.map(add, range(WRITERS)))
         for _ in range(options.rounds):
             yield {"schedules": options.schedules, "seconds": round(wait_for_round(cluster, options.schedules), 2)}
+
+
+def wait_for_version(cluster: Tenure) -> None:
+    """Wait until the state decides about schedules. A new cluster begins with the first version."""
+    end = time.monotonic() + TIMEOUT_S
+    while (cluster.master().get("/v1/status")["version"] or 0) < 4:
+        if time.monotonic() > end:
+            raise RequestError("the cluster has not reached version 4")
+        time.sleep(0.05)
 
 
 def wait_for_round(cluster: Tenure, count: int) -> float:
