@@ -65,7 +65,7 @@ def main(binary: str) -> None:
     with contextlib.ExitStack() as stack:
         master, *_ = stack.enter_context(started_nodes(binary))
         subprocess.run([sys.executable, str(EXAMPLES / "stock.py")], check=True, timeout=30)
-        work = [sys.executable, "-m", "tenure", "worker", str(EXAMPLES / "squares.py"), "--slots", "8"]
+        work = [sys.executable, "-m", "tenure", "worker", str(EXAMPLES / "squares.py"), "--slots", "8", "--quiet"]
         for _ in range(2):
             stack.enter_context(running(work))
         sys.path.insert(0, str(EXAMPLES))

@@ -1,4 +1,4 @@
-"""A small imitation of a cluster: a few HTTP servers on this machine that share their tasks."""
+"""A small imitation of a cluster of release 0.3.0: a few HTTP servers on this machine that share their tasks."""
 
 from __future__ import annotations
 
@@ -60,6 +60,8 @@ class MockCluster:
         query = {name: values[0] for name, values in parse_qs(url.query, keep_blank_values=True).items()}
         parts = url.path.strip("/").split("/")[1:]
         with self.changed:
+            if parts[0] == "tasks:withdraw":
+                return 404, {"code": "not-found", "detail": "no such route"}
             if parts[0] == "tasks:batch":
                 return 201, {"tasks": [self.submit(task) for task in body["tasks"]]}
             if parts[0] == "tasks" and method == "POST":
@@ -91,6 +93,7 @@ class MockCluster:
             if task["once_key"] == new["once_key"]:
                 return {"id": task["id"], "fresh": False}
         id = f"t{len(self.tasks) + 1}"
+        new["payload"] = json.loads(new["payload_text"])
         self.tasks[id] = {**new, "id": id, "state": "pending", "attempts": 0, "worker": None, "results": 0}
         self.changed.notify_all()
         return {"id": id, "fresh": True}
@@ -167,7 +170,7 @@ class MockCluster:
         attempt = f"{task['id']}#{task['attempts']}"
         if task.get("message"):
             given["previous"] = {"number": task["attempts"] - 1, "end": "failed", "message": task["message"]}
-        return {**given, "attempt": attempt, "payload": json.dumps(task["payload"]), "payload_encoding": "utf-8"}
+        return {**given, "attempt": attempt, "payload": task["payload_text"], "payload_encoding": "utf-8"}
 
 
 class _Server(ThreadingHTTPServer):

@@ -41,7 +41,7 @@ def main(binary: str) -> None:
     with started_nodes(binary) as (master, other, *_), tempfile.TemporaryDirectory() as folder:
         script = Path(folder, "squares.py")
         script.write_text(program[1])
-        work = [sys.executable, "-m", "tenure", "worker", str(script), "--slots", "8"]
+        work = [sys.executable, "-m", "tenure", "worker", str(script), "--processes", "2", "--quiet"]
         with running(work), running([sys.executable, str(script)], stdout=subprocess.PIPE) as caller:
             recorded = until_recorded(other["http"], 100)
             assert recorded < 1000, "the program was faster than this test"

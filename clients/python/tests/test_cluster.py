@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
+import socket
 import subprocess
 import sys
 import threading
@@ -15,6 +17,8 @@ from unittest import mock
 from mock_cluster import MockCluster
 
 import tenure
+from tenure._worker.messages import Channel, Exit, Failed, Start, Stop
+from tenure._worker.runner import Runner
 
 
 @tenure.task
@@ -67,6 +71,14 @@ class Executors(Cluster):
             assert executor.submit(add, 1).result() == 2
         assert all(task["results"] == 1 for task in cluster.tasks.values())
         assert list(client.map(double, [1, 2])) == [2, 4]
+
+    def test_a_shutdown_waits_for_the_callbacks(self) -> None:
+        cluster, client = self.start()
+        executor, seen = tenure.Executor(client=client), []
+        executor.submit(double, 1).add_done_callback(lambda _: seen.append(len(executor._sender.get()._open)))
+        self.work(cluster, double)
+        executor.shutdown()
+        assert seen == [1]
 
     def test_a_node_that_dies_costs_no_result(self) -> None:
         cluster, client = self.start(3)
@@ -140,7 +152,7 @@ class Executors(Cluster):
         assert begun.wait(20)
         executor.shutdown(wait=False, cancel_futures=True)
         go.set()
-        assert isinstance(future.exception(20), tenure.TaskFailed)
+        self.until(future.cancelled)
 
     def test_a_program_that_forgets_the_shutdown_has_submitted_its_tasks(self) -> None:
         cluster, _ = self.start()
@@ -236,22 +248,20 @@ class Workers(Cluster):
         assert sum(request.endswith("/complete") for request in cluster.requests) == 1
 
     def test_an_async_function_that_was_stopped_early_is_cancelled(self) -> None:
-        import asyncio
-        from concurrent.futures import CancelledError
-
         @tenure.task
         async def wait() -> None:
             await asyncio.sleep(60)
 
-        _, client = self.start()
-        worker = tenure.Worker([wait], client=client)
-        worker.stop()
-        worker._start_loop()
-        self.addCleanup(worker.run)  # ends the thread of the loop
-        attempt = tenure.Attempt(task="t1", attempt="t1#1", fence=1, once_key="t1")
-        attempt.stop()
-        with self.assertRaises(CancelledError):
-            worker._call(wait, attempt, [])
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            channel = Channel(ours)
+            channel.send(Start(1, "t1", "t1#1", "wait", "t1", b"", None, None), Stop(1))
+            runner = threading.Thread(target=Runner(Channel(theirs), {"wait": wait}).run)
+            runner.start()
+            while not any(isinstance(message, Failed) for message in channel.receive() or ()):
+                pass
+            channel.send(Exit())
+            runner.join()
 
     def test_a_result_that_no_node_accepts_fails_the_task_once(self) -> None:
         cluster, client = self.start()
@@ -311,8 +321,9 @@ class Workers(Cluster):
         assert client.submit(pay, "c7").result(20) == "1 ValueError: it died"
         task = cluster.tasks["t1"]
         undone = [(undo["kind"], undo["payload"]) for undo in task["undo"]]
-        assert undone == [("math.add", "[1, 2]"), ("refund", '"c7"')]
-        assert [(log["offset"], log["output"]) for log in task["log"]] == [(0, "pays\n"), (5, "für 7\n")]
+        assert undone == [("math.add", "[1, 2]    "), ("refund", '"c7"')]
+        assert "".join(log["output"] for log in task["log"]).startswith("pays\nfür 7\nTraceback")
+        assert task["log"][-1]["offset"] == sum(len(log["output"].encode()) for log in task["log"][:-1])
 
     def test_an_attempt_that_must_stop_is_told_and_its_result_is_refused(self) -> None:
         cluster, client = self.start()
@@ -333,8 +344,6 @@ class Workers(Cluster):
         assert client.task("t1").result(20) == "other"
 
     def test_an_async_function_is_cancelled(self) -> None:
-        import asyncio
-
         cluster, client = self.start()
         begun, cancelled = threading.Event(), threading.Event()
 

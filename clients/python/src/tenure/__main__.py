@@ -3,51 +3,89 @@
 from __future__ import annotations
 
 import argparse
-import importlib
 import os
 import re
 import signal
 import sys
+from collections.abc import Mapping
+from contextlib import suppress
 
-from ._fork import process
+from ._http import Transport
+from ._text import printable
+from ._worker.reports import Notes
+from ._worker.supervisor import Supervisor, process_plan
+from .client import Client
 from .errors import TenureError
-from .tasks import TaskFunction
-from .worker import Worker
 
 
 def main(words: list[str] | None = None) -> int:
     """Run the command line, and return its exit code."""
-    parser = argparse.ArgumentParser(prog="python -m tenure", description=__doc__)
-    verbs = parser.add_subparsers(dest="verb", required=True)
-    worker = verbs.add_parser("worker", help="run the functions of modules that are marked with @tenure.task")
-    worker.add_argument("modules", nargs="+", metavar="MODULE", help="name of a module, or path of its file")
-    worker.add_argument("--slots", type=int, default=4, help="number of tasks that run at the same time [default: 4]")
-    worker.add_argument("--name", help="name in `tenure worker ls` and in histories [default: HOST:PID]")
-    worker.add_argument(
-        "--label", type=_label, action="append", default=[], metavar="KEY=VALUE", help="a label that tasks can need"
-    )
+    parser = _parser()
     args = parser.parse_args(words)
-    functions = [function for name in args.modules for function in _load(name)]
-    if not functions:
-        parser.error("no function of these modules is marked with @tenure.task")
-    running = Worker(functions, slots=args.slots, name=args.name, labels=dict(args.label), note=_say)
-    own = process()
+    limits = {"slots": args.slots, "max_tasks": args.max_tasks, "max_memory": args.max_memory}
+    plan = process_plan(args.modules, None, processes=args.processes, **limits)
+    notes = Notes(event=_say, routine=(lambda line: None) if args.quiet else _say)
+    try:
+        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, name=args.name, labels=dict(args.label))
+    except ValueError as error:
+        parser.error(str(error))
 
-    def stop(kind: int, _frame: object) -> None:
-        signal.signal(kind, signal.SIG_DFL)  # A second signal ends the process at once.
-        if process() == own:
-            running.stop()
-        else:
-            signal.raise_signal(kind)  # A task has forked this process, and ends it as `Pool.terminate` does.
+    def stop(*_: object) -> None:
+        for kind in _ENDING:
+            signal.signal(kind, signal.SIG_DFL)  # A second signal ends the worker and its children at once.
+        supervisor.stop()
 
-    for kind in (signal.SIGTERM, signal.SIGINT):
+    for kind in _ENDING:
         signal.signal(kind, stop)
     try:
-        running.run()
+        supervisor.run()
     except TenureError as error:
-        _say(f"error: {error}")
+        _say(f"error: {error}".rstrip(), keep="\n")
         return 3 if error.code == "unreachable" else 1
     return 0
+
+
+def _connect(settings: Mapping[str, str]) -> Transport:
+    os.environ.update(settings)
+    return Client()._http
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="python -m tenure", description=__doc__)
+    verbs = parser.add_subparsers(dest="verb", required=True)
+    add = verbs.add_parser("worker", help="run the functions of modules that are marked with @tenure.task").add_argument
+    add("modules", nargs="+", metavar="MODULE", help="name of a module, or path of its file")
+    add(
+        "--processes", type=_processes, metavar="N", help="number of processes, or `auto` for one per core [default: 1]"
+    )
+    add("--slots", type=_count, metavar="N", help="tasks at the same time in each [default: 4, or 1 with --processes]")
+    add("--max-tasks", type=_count, metavar="N", help="renew a process after this many tasks")
+    add(
+        "--max-memory", type=_size, metavar="SIZE", help="renew a process that has more memory after a task, as in 2GiB"
+    )
+    add("--name", help="name in `tenure worker ls` and in histories [default: HOST:PID]")
+    add("--label", type=_label, action="append", default=[], metavar="KEY=VALUE", help="a label that tasks can need")
+    add("-q", "--quiet", action="store_true", help="print no lines for attempts that succeed")
+    return parser
+
+
+def _count(text: str) -> int:
+    if not re.fullmatch(r"0*[1-9][0-9]{0,17}", text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number from 1 on")
+    return int(text)
+
+
+def _processes(text: str) -> int:
+    if text != "auto":
+        return _count(text)
+    return len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+
+
+def _size(text: str) -> int:
+    found = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]+)?) ?([kmgt])(i?)b?", text.lower())
+    if not found or not float(found[1]):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a size; use for example 500MB or 2GiB")
+    return int(float(found[1]) * (1024 if found[3] else 1000) ** (1 + "kmgt".index(found[2])))
 
 
 def _label(text: str) -> tuple[str, str]:
@@ -57,22 +95,13 @@ def _label(text: str) -> tuple[str, str]:
     return key, value
 
 
-def _say(line: str) -> None:
-    """Print a line whose control characters cannot command the terminal."""
-    print(_CONTROL.sub(lambda sign: sign[0].encode("unicode_escape").decode(), line), file=sys.stderr, flush=True)
+def _say(line: str, keep: str = "") -> None:
+    with suppress(OSError):  # The terminal is gone, or the disk is full.
+        sys.stderr.write(f"{printable(line, keep)}\n")
+        sys.stderr.flush()
 
 
-def _load(name: str) -> list[TaskFunction[..., object]]:
-    folder, file = os.path.split(name)
-    # `python -m` adds the current folder, so modules beside the caller are found.
-    if name.endswith(".py"):
-        sys.path.insert(0, os.path.abspath(folder))
-        name = file[: -len(".py")]
-    module = importlib.import_module(name)
-    return [value for value in vars(module).values() if isinstance(value, TaskFunction)]
-
-
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+_ENDING = (signal.SIGTERM, signal.SIGINT)
 
 if __name__ == "__main__":
     sys.exit(main())

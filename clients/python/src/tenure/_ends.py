@@ -1,18 +1,26 @@
-"""Waits for the ends of many tasks with one thread."""
+"""Waits for the ends of many tasks with few threads.
+
+A request waits for the first end among a fixed group of tasks. New tasks get a request of their own at once, so their
+results do not wait for those of others. If that leaves many small groups, the smallest ones are merged.
+"""
 
 from __future__ import annotations
 
 import threading
 import time
+from collections import deque
 from collections.abc import Iterable
-from concurrent.futures import Future
-from itertools import islice
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
 from typing import Any
 
 from ._fields import result_of
 from ._fork import PerProcess
-from ._http import Transport, escape
+from ._http import Hangup, HungUp, Transport, escape
 from .errors import TaskFailed, Unavailable
+
+#: Futures by the ids of their tasks.
+Group = dict[str, list["Future[Any]"]]
 
 
 class Ends:
@@ -28,94 +36,146 @@ class Ends:
 
 
 class _Watcher:
-    """The futures of one process. Its thread lives only while there are any."""
+    """The futures of one process. Its threads live only while there are any."""
 
     def __init__(self, http: Transport) -> None:
         self.http = http
         self._changed = threading.Condition()
-        self._awaited: dict[str, list[Future[Any]]] = {}
-        self._is_running = False
+        #: The groups without a request, the most urgent one first.
+        self._due: deque[Group] = deque()
+        #: The size of the group of each request, the oldest one first.
+        self._asked: dict[Hangup, int] = {}
+        self._threads = 0
+        self._idle = 0
+        #: The time since which no node has answered.
+        self._failing: float | None = None
 
     def add(self, tasks: Iterable[tuple[str, Future[Any]]]) -> None:
+        group: Group = {}
+        for id, future in tasks:
+            group.setdefault(id, []).append(future)
         with self._changed:
-            for id, future in tasks:
-                self._awaited.setdefault(id, []).append(future)
-            if self._awaited and not self._is_running:
-                self._is_running = True
-                threading.Thread(target=self._run, name="tenure-ends", daemon=True).start()
-            self._changed.notify_all()
+            self._due.appendleft(group)
+            self._staff()
+            self._thin_out()
+
+    def _staff(self) -> None:
+        """Find a thread for the first group that is due."""
+        if self._idle:
+            self._changed.notify()
+        elif self._threads < THREADS_MAX:
+            threading.Thread(target=self._run, name="tenure-ends", daemon=True).start()
+            self._threads += 1
+
+    def _thin_out(self) -> None:
+        """End some requests if there are too many. Their groups become due, and are merged."""
+        small = sorted((one for one, size in self._asked.items() if size < GROUP_MAX // 4), key=self._asked.__getitem__)
+        ended = small[: SMALL_MAX // 2] if len(small) >= SMALL_MAX else []
+        if not ended and self._threads == THREADS_MAX and not self._idle:
+            ended = list(self._asked)[:1]
+        for request in ended:
+            del self._asked[request]
+            request.hang_up()
 
     def _run(self) -> None:
-        failing: float | None = None
+        group: Group = {}
         while True:
             with self._changed:
-                if not self._changed.wait_for(lambda: self._awaited, LINGER):
-                    self._is_running = False
+                if group:
+                    self._due.append(group)
+                self._idle += 1
+                self._changed.wait_for(lambda: self._due, LINGER)
+                self._idle -= 1
+                if not self._due:
+                    self._threads -= 1
+                    self._failing = self._failing if self._threads else None
                     return
-                first = {id: self._awaited.pop(id) for id in tuple(islice(self._awaited, WATCHED_MAX))}
-                awaited = {id: futures for id, futures in first.items() if not all(one.cancelled() for one in futures)}
-                # The others are watched in the next turn.
-                self._awaited.update(awaited)
-                ids = list(awaited)
-            if not ids:
-                continue
-            begin = time.monotonic()
-            try:
-                self._look(ids, TURN)
-                failing = None
-            except Unavailable as error:
-                failing = begin if failing is None else failing
-                if time.monotonic() - failing < PATIENCE:
-                    time.sleep(0.2)  # A node that restarts comes back, and the tasks go on without it.
-                    continue
-                failing = None
-                for id in ids:
-                    self._end(id, error)
+                group, request = self._take(), Hangup()
+                self._asked[request] = len(group)
+                # Beyond the limit of threads, the groups take turns.
+                wait = TURN if self._due and self._threads == THREADS_MAX else WAIT
+            self._watch(group, wait, request)
 
-    def _look(self, ids: list[str], wait: float) -> None:
-        """End the futures of those tasks that have ended."""
+    def _take(self) -> Group:
+        """Return the first groups that are due as one."""
+        group = self._due.popleft()
+        while self._due and len(group) + len(self._due[0]) <= GROUP_MAX:
+            for id, futures in self._due.popleft().items():
+                group.setdefault(id, []).extend(futures)
+        if self._due:
+            with suppress(RuntimeError):  # The program ends.
+                self._staff()
+        return {id: futures for id, futures in group.items() if not all(future.done() for future in futures)}
+
+    def _watch(self, group: Group, wait: float, request: Hangup) -> None:
+        """Wait until tasks of a group have ended. End their futures, and remove them from the group."""
+        begin, ends = time.monotonic(), {}
+        try:
+            ends = self._look(list(group), wait, request) if group else {}
+            self._failing = None
+        except HungUp:
+            time.sleep(MERGE_PAUSE)
+        except Unavailable as error:
+            failing = self._failing = self._failing or begin
+            if time.monotonic() - failing < PATIENCE:
+                time.sleep(0.2)  # A node that restarts comes back, and the tasks go on without it.
+            else:
+                ends = dict.fromkeys(group, error)
+        with self._changed:
+            self._asked.pop(request, None)
+        for id, end in ends.items():
+            for future in group.pop(id, ()):
+                _settle(future, end)
+        if ends and group:
+            time.sleep(len(group) * PAUSE_PER_TASK)
+
+    def _look(self, ids: list[str], wait: float, request: Hangup) -> dict[str, Any]:
+        """Return the last view, or an error, of each of these tasks that has ended."""
         try:
             path = f"/v1/tasks?ended={','.join(map(escape, ids))}&wait={int(wait * 1000)}ms"
-            page = self.http.send("GET", path, wait=wait, timeout=30.0).json()
-            missing, ended = page["missing"], {view["id"]: view for view in page["tasks"]}
-        except Unavailable:
+            page = self.http.send("GET", path, wait=wait, timeout=30.0, hangup=request).json()
+            gone = {id: TaskFailed(f"{id}: its record has expired", task=id, state="lost") for id in page["missing"]}
+            return {**gone, **{view["id"]: view for view in page["tasks"]}}
+        except (Unavailable, HungUp):
             raise
         except Exception as error:
             if len(ids) == 1:
-                return self._end(ids[0], error)
+                return {ids[0]: error}
             # The error may concern a single task.
-            for id in ids:
-                self._look([id], 0.0)
-            return None
-        for id in missing:
-            self._end(id, TaskFailed(f"{id}: its record has expired", task=id, state="lost"))
-        for id, view in ended.items():
-            try:
-                self._end(id, None, result_of(view))
-            except Exception as error:
-                self._end(id, error)
-        return None
-
-    def _end(self, id: str, error: Exception | None, result: Any = None) -> None:
-        with self._changed:
-            futures = self._awaited.pop(id, [])
-        for future in futures:
-            if not future.running() and not future.set_running_or_notify_cancel():
-                continue
-            if error is None:
-                future.set_result(result)
-            else:
-                future.set_exception(error)
+            return {id: end for one in ids for id, end in self._look([one], 0.0, request).items()}
 
 
-#: Number of tasks whose ends are awaited together. The request names them in its path.
-WATCHED_MAX = 500
+def _settle(future: Future[Any], end: Any) -> None:
+    with suppress(InvalidStateError):  # It was cancelled.
+        try:
+            if isinstance(end, Exception):
+                raise end
+            result = result_of(end)
+        except Exception as error:
+            future.set_exception(error.with_traceback(None))
+        else:
+            future.set_result(result)
 
-#: Time in seconds that one request for the ends of tasks waits. New tasks are not seen before it ends.
+
+#: Number of tasks in one request. It names them in its path.
+GROUP_MAX = 500
+
+#: Number of requests at the same time. A node waits for at most 65,536 tasks of all its clients.
+THREADS_MAX = 32
+
+#: Number of small groups at which some are merged, and the time in seconds in which their threads give them back.
+SMALL_MAX = 8
+MERGE_PAUSE = 0.002
+
+#: Time in seconds for which a request waits: usually, and if other groups wait for a thread.
+WAIT = 4.0
 TURN = 0.25
+
+#: Pause in seconds after an answer, for each task that is left. The next request costs the node work for each.
+PAUSE_PER_TASK = 0.00005
 
 #: Time in seconds after which the futures fail if no node answers.
 PATIENCE = 60.0
 
-#: Time in seconds for which the thread waits for new tasks.
+#: Time in seconds for which a thread waits for new tasks.
 LINGER = 1.0

@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from .errors import TaskFailed
+from ._values import from_json
+from .errors import Invalid, TaskFailed
 
 
 def decoded(document: Mapping[str, Any], field: str) -> bytes:
@@ -34,9 +35,16 @@ def result_of(view: Mapping[str, Any]) -> Any:
     if not output:
         return None
     try:
-        return json.loads(output)
+        data = json.loads(output)
     except ValueError:
-        pass
+        return _text_or_bytes(output)
+    try:
+        return from_json(data, output)
+    except ValueError as error:
+        raise Invalid(f"the result of {view['id']} cannot be read: {error}", code="invalid") from error
+
+
+def _text_or_bytes(output: bytes) -> str | bytes:
     try:
         return output.decode()
     except ValueError:

@@ -9,28 +9,29 @@ import http.client
 import ipaddress
 import json
 import random
-import selectors
+import select
 import socket
 import ssl
 import threading
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Any
+from functools import lru_cache
+from typing import Any, ClassVar, NamedTuple
 from urllib.parse import quote
 
+from ._exchange import exchange
 from ._find import Place
 from ._fork import PerProcess
 from ._tokens import Hidden, masked
 from .errors import TenureError, Unavailable, of_problem
 
 
-@dataclass(frozen=True)
-class Reply:
+class Reply(NamedTuple):
     """An answer with a status below 400."""
 
     status: int
+    #: The names are in lower case.
     headers: Mapping[str, str]
     body: bytes
     #: The address of the node that answered.
@@ -54,6 +55,33 @@ class _Unreached(Exception):
         super().__init__(why)
         self.sent = sent
         self.hint = hint
+
+
+class HungUp(Exception):
+    """Another thread has ended the request."""
+
+
+class Hangup:
+    """Lets another thread end a request that waits."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._socket: socket.socket | None = None
+        self._has_hung_up = False
+
+    def hang_up(self) -> None:
+        """Let the request raise :class:`HungUp`."""
+        with self._lock, suppress(OSError):
+            self._has_hung_up = True
+            if self._socket is not None:
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # That of TLS is not safe between threads.
+
+    def use(self, used: socket.socket | None) -> None:
+        """Note the socket on which the request waits, or that it has none."""
+        with self._lock:
+            self._socket = used
+            if self._has_hung_up:
+                raise HungUp
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -89,13 +117,22 @@ class _Connections:
 class Transport:
     """Sends requests to the nodes of a cluster. Threads can share it, and each process has its own connections."""
 
-    def __init__(self, place: Place, timeout: float = 10.0) -> None:
-        self.place = place
+    #: The cluster of ``tenure.testing``, while there is one.
+    test_place: ClassVar[Place | None] = None
+
+    def __init__(self, place: Place, timeout: float = 10.0, *, is_default: bool = False) -> None:
+        self._place = place
+        #: True if the application has named no cluster.
+        self._is_default = is_default
         self.timeout = timeout
         #: The place of the node that is asked first: usually the one that answered last.
         self._first = 0
         self._connections = PerProcess(lambda: _Connections(place))
         self._is_closed = False
+
+    @property
+    def place(self) -> Place:
+        return (Transport.test_place if self._is_default else None) or self._place
 
     def close(self) -> None:
         """Close the connections that nobody uses, and later the others."""
@@ -110,7 +147,7 @@ class Transport:
         self,
         method: str,
         path: str,
-        body: bytes | Mapping[str, Any] | None = None,
+        body: bytes | dict[str, Any] | None = None,
         *,
         headers: Mapping[str, str] | None = None,
         repeatable: bool | None = None,
@@ -119,6 +156,7 @@ class Transport:
         timeout: float | None = None,
         first: int | None = None,
         once: bool = False,
+        hangup: Hangup | None = None,
     ) -> Reply:
         """Send a request to one node after the other until one answers.
 
@@ -141,7 +179,7 @@ class Transport:
                 # A repeatable request does not stay with one node for long, because that node may be frozen.
                 span = min(left, 4.0 + wait) if repeatable else left
                 try:
-                    reply = self._ask(nodes[place], method, path, body, headers or {}, span, wait)
+                    reply = self._ask(nodes[place], method, path, body, headers or {}, span, wait, hangup or Hangup())
                 except _Unreached as why:
                     reached = reached or why.sent
                     failure = failure if failure and failure.code != "unreachable" else _silence(nodes, why)
@@ -173,13 +211,14 @@ class Transport:
         node: str,
         method: str,
         path: str,
-        body: bytes | Mapping[str, Any] | None,
+        body: bytes | dict[str, Any] | None,
         headers: Mapping[str, str],
         span: float,
         wait: float,
+        hangup: Hangup,
     ) -> Reply:
-        sent = {"X-Timeout-Ms": str(max(1, int((span - wait) * 750))), **headers}
-        if isinstance(body, Mapping):
+        sent = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int((span - wait) * 750))), **headers}
+        if isinstance(body, dict):
             body = json.dumps(body).encode()
             sent["Content-Type"] = "application/json"
         connection, is_private = self._connection(node, span)
@@ -194,10 +233,12 @@ class Transport:
             raise _Unreached(str(error) or type(error).__name__, sent=False, hint=_remedy(error)) from None
         try:
             connection.sock.settimeout(span)
-            connection.request(method, path, body=body, headers=sent)
-            response = connection.getresponse()
-            reply = Reply(response.status, dict(response.headers.items()), response.read(), node)
-        except (OSError, http.client.HTTPException) as error:
+            try:
+                hangup.use(connection.sock)
+                response = exchange(connection.sock, method, path, sent, body or b"")
+            finally:
+                hangup.use(None)
+        except OSError as error:
             connection.close()
             raise _Unreached(str(error) or type(error).__name__, sent=True) from None
         except BaseException:
@@ -205,12 +246,12 @@ class Transport:
             raise
         own = self._connections.get()
         with own.lock:
-            keeps = not response.will_close and not self._is_closed
+            keeps = response.is_reusable and not self._is_closed
             if keeps:
                 own.idle.setdefault(node, []).append(connection)
         if not keeps:
             connection.close()
-        return reply
+        return Reply(response.status, response.headers, response.body, node)
 
     def _connection(self, node: str, span: float) -> tuple[http.client.HTTPConnection, bool]:
         """Return a connection, and true if no other machine can read what is sent through it."""
@@ -242,11 +283,21 @@ def _is_closed(connection: http.client.HTTPConnection) -> bool:
     """Return true if the node has closed an idle connection, or has sent what nobody asked for."""
     if connection.sock is None:
         return True
-    with selectors.DefaultSelector() as selector:
-        selector.register(connection.sock, selectors.EVENT_READ)
-        return bool(selector.select(0))
+    if not hasattr(select, "poll"):
+        return bool(select.select([connection.sock], [], [], 0)[0])
+    events = select.poll()
+    events.register(connection.sock, select.POLLIN)
+    return bool(events.poll(0))
 
 
+@lru_cache(maxsize=1024)
+def _host(node: str) -> str:
+    """Return the value of the header ``Host``."""
+    host = "localhost" if node.startswith("unix:") else node.rpartition("://")[2]
+    return host if host.isascii() else host.encode("idna").decode()
+
+
+@lru_cache(maxsize=1024)
 def _is_local(node: str) -> bool:
     host = node.rpartition("://")[2].rpartition(":")[0].strip("[]")
     if host == "localhost":

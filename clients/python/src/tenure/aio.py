@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, tzinfo
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._fork import PerProcess
 from .client import Client
-from .schedules import Missed, Overlap, Schedule
+from .schedules import Missed, Overlap, Schedule, ScheduleOptions
 from .submitted import RunOptions, SubmitOptions, Task
-from .tasks import TaskFunction
+from .tasks import Call
 
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec, Self, Unpack
+    from typing_extensions import ParamSpec, Self, TypeVarTuple, Unpack
 
     P = ParamSpec("P")
+    Ts = TypeVarTuple("Ts")
 T = TypeVar("T")
 
 
@@ -46,7 +47,39 @@ class AsyncClient:
             await self._call(self._client.close)
         self._pool.get().shutdown(wait=False)
 
-    async def submit(self, kind: str | TaskFunction[Any, Any], *args: Any, **options: Unpack[SubmitOptions]) -> Task:
+    @overload
+    async def submit(self, kind: str, *args: Any, **options: Unpack[SubmitOptions]) -> Task[Any]: ...
+
+    @overload
+    async def submit(self, kind: Call[T], **options: Unpack[SubmitOptions]) -> Task[T]: ...
+
+    @overload
+    async def submit(
+        self,
+        kind: Callable[[Unpack[Ts]], Coroutine[Any, Any, T]],
+        /,
+        *args: Unpack[Ts],
+        **options: Unpack[SubmitOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    async def submit(
+        self, kind: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Task[T]: ...
+
+    @overload
+    async def submit(
+        self,
+        kind: Callable[[Unpack[Ts]], T],
+        /,
+        *args: Unpack[Ts],
+        **options: Unpack[SubmitOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    async def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
+
+    async def submit(self, kind: Any, *args: Any, **options: Any) -> Task[Any]:  # type: ignore[misc]
         """Submit a task, as :meth:`tenure.Client.submit` does."""
         return await self._call(self._client.submit, kind, *args, **options)
 
@@ -55,13 +88,23 @@ class AsyncClient:
         return await self._call(self._task(task).status)
 
     async def cancel(self, task: Task | str, reason: str = "") -> None:
-        """Cancel a task. A task that has ended keeps its result."""
+        """Cancel a task. A task that has ended keeps its result, and this raises an error."""
         await self._call(self._task(task).cancel, reason)
 
+    @overload
     async def schedule(
+        self, name: str, kind: str | Call[Any], *args: Any, **options: Unpack[ScheduleOptions]
+    ) -> Schedule: ...
+
+    @overload
+    async def schedule(
+        self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
+    ) -> Schedule: ...
+
+    async def schedule(  # type: ignore[misc]
         self,
         name: str,
-        kind: str | TaskFunction[Any, Any],
+        kind: Any,
         *args: Any,
         cron: str | None = None,
         tz: str | tzinfo | None = None,

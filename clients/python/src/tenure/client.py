@@ -2,32 +2,34 @@
 
 from __future__ import annotations
 
-import threading
 import time
 import uuid
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta, tzinfo
-from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._ends import Ends
 from ._fields import decoded
 from ._find import find
-from ._fork import process
-from ._http import Transport, escape, may_pass
+from ._http import Transport, escape
 from ._tokens import Hidden
-from .errors import Held, Lost, TenureError, Unavailable
+from .errors import Held, Unavailable
 from .kv import Kv
-from .schedules import Schedule, Schedules, describe_schedule
-from .submitted import RunOptions, Task, describe, planned, running
-from .tasks import TaskFunction
+from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
+from .sessions import Guard, Session
+from .submitted import RunOptions, SubmitOptions, Task, call_of, describe, planned, running
+from .tasks import Call
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing_extensions import ParamSpec, Self, TypeVarTuple, Unpack
 
     from .schedules import Missed, Overlap
     from .submitted import When
+
+    P = ParamSpec("P")
+    Ts = TypeVarTuple("Ts")
+A = TypeVar("A")
+T = TypeVar("T")
 
 
 class Client:
@@ -47,7 +49,9 @@ class Client:
         timeout: float = 10.0,
     ) -> None:
         token = token and Hidden(token)
-        self._http = Transport(find(nodes, token=token, ca=ca, context=context), timeout)
+        self._http = Transport(
+            find(nodes, token=token, ca=ca, context=context), timeout, is_default=not (nodes or context)
+        )
         self._ends = Ends(self._http)
         self._sessions: set[Session] = set()
         self.kv = Kv(self._http)
@@ -72,9 +76,39 @@ class Client:
 
     # ---- tasks ----
 
+    @overload
+    def submit(self, kind: str, *args: Any, **options: Unpack[SubmitOptions]) -> Task[Any]: ...
+
+    @overload
+    def submit(self, kind: Call[T], **options: Unpack[SubmitOptions]) -> Task[T]: ...
+
+    @overload
     def submit(
         self,
-        kind: str | TaskFunction[Any, Any],
+        kind: Callable[[Unpack[Ts]], Coroutine[Any, Any, T]],
+        /,
+        *args: Unpack[Ts],
+        **options: Unpack[SubmitOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    def submit(self, kind: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
+
+    @overload
+    def submit(
+        self,
+        kind: Callable[[Unpack[Ts]], T],
+        /,
+        *args: Unpack[Ts],
+        **options: Unpack[SubmitOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
+
+    def submit(  # type: ignore[misc]
+        self,
+        kind: Any,
         *args: Any,
         key: str | None = None,
         retries: int | None = None,
@@ -90,8 +124,11 @@ class Client:
         deadline: When | None = None,
         after: Task | str | Iterable[Task | str] = (),
         after_any: Task | str | Iterable[Task | str] = (),
-    ) -> Task:
-        """Submit a task and return a handle for it.
+        **kwargs: Any,
+    ) -> Task[Any]:
+        """Submit a function, a :class:`tenure.Call` or a kind of task, and return a handle for it.
+
+        Named arguments that are no options are those of the function.
 
         A second submission with the same ``key`` returns the first task. The record stays for the time ``keep`` after
         the end of the task, by default for an hour. ``needs`` names labels that the node must have. Tasks of equal
@@ -112,16 +149,26 @@ class Client:
             "limits": limits,
             "one_per": one_per,
         }
-        new = describe(kind, args, {}, key=key)
+        new = describe(call_of(kind, args, kwargs), self.nodes, key=key)
         new.update(running({**options, "at_most_once": at_most_once}))
         new.update(planned(start, deadline, after, after_any))
         reply = self._http.send("POST", "/v1/tasks", new, repeatable=True)
         return Task(self._ends, reply.json()["id"])
 
+    @overload
     def schedule(
+        self, name: str, kind: str | Call[Any], *args: Any, **options: Unpack[ScheduleOptions]
+    ) -> Schedule: ...
+
+    @overload
+    def schedule(
+        self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
+    ) -> Schedule: ...
+
+    def schedule(  # type: ignore[misc]
         self,
         name: str,
-        kind: str | TaskFunction[Any, Any],
+        kind: Any,
         *args: Any,
         cron: str | None = None,
         tz: str | tzinfo | None = None,
@@ -136,7 +183,8 @@ class Client:
         ``overlap`` is the effect of a date while the task of an earlier one has not ended. ``missed`` is the effect of
         dates at which there was no master. The other arguments are those of :meth:`submit`.
         """
-        task = describe(kind, args, {})
+        kwargs = {name: value for name, value in options.items() if name not in RunOptions.__annotations__}
+        task = describe(call_of(kind, args, kwargs), self.nodes)
         del task["once_key"]  # The cluster gives each date a key of its own.
         new = describe_schedule({**task, **running(options)}, cron, tz, every)
         return self.schedules._set(name, {**new, "overlap": overlap, "missed": missed})
@@ -149,15 +197,28 @@ class Client:
         """Wait for a task and return its result."""
         return self.task(id).result(timeout)
 
-    def map(self, kind: str | TaskFunction[Any, Any], inputs: Iterable[Any]) -> Iterator[Any]:
+    @overload
+    def map(self, kind: str, inputs: Iterable[Any]) -> Iterator[Any]: ...
+
+    @overload
+    def map(self, kind: Callable[[A], Coroutine[Any, Any, T]], inputs: Iterable[A]) -> Iterator[T]: ...
+
+    @overload
+    def map(self, kind: Callable[[A], T], inputs: Iterable[A]) -> Iterator[T]: ...
+
+    def map(self, kind: Any, inputs: Iterable[Any]) -> Iterator[Any]:
         """Run a task for every input, and yield the results in the order of the inputs.
 
-        At most 1000 tasks are open at the same time, so there may be any number of inputs.
+        At most 1000 tasks are open at the same time, so there may be any number of inputs. If the iterator is closed
+        early, they are cancelled.
         """
         from .executor import Executor
 
-        with Executor(client=self) as executor:
-            yield from executor.map(kind, inputs, buffersize=1000)  # type: ignore[arg-type]
+        executor = Executor(client=self)
+        try:
+            yield from executor.map(kind, inputs, buffersize=1000)
+        finally:
+            executor._abandon()
 
     # ---- sessions and rights ----
 
@@ -211,99 +272,6 @@ class Client:
     def members(self) -> Any:
         """Return the nodes, as the node that answers sees them."""
         return self._http.send("GET", "/v1/members").json()["members"]
-
-
-class Session:
-    """A session, which a thread renews. When it ends, so do its keys and rights.
-
-    It belongs to the process that has opened it. A child of that process can neither end it nor rely on it.
-    """
-
-    def __init__(self, http: Transport, ttl: float, label: str, on_end: Callable[[Session], object]) -> None:
-        self._http = http
-        self._on_end = on_end
-        self._process = process()
-        asked = time.monotonic()
-        # A session that nobody knows, because the answer was lost, expires.
-        opened = http.send("POST", "/v1/sessions", {"ttl_ms": int(ttl * 1000), "label": label}, repeatable=True).json()
-        #: The id of the session, such as ``s42``.
-        self.id: str = opened["session"]
-        self._until = asked + opened["valid_for_ms"] / 1000
-        # The cluster may have shortened the time to live.
-        self._interval = min(ttl, opened["valid_for_ms"] / 1000) / 4
-        self._closed = threading.Event()
-        threading.Thread(target=self._renew, name=f"tenure-{self.id}", daemon=True).start()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    @property
-    def valid_for(self) -> float:
-        """The time in seconds for which the session certainly lasts. Zero if it may have ended."""
-        return max(0.0, self._until - time.monotonic()) if self._is_open() else 0.0
-
-    def _is_open(self) -> bool:
-        # A child would not learn that its parent has ended the session.
-        return self._process == process() and not self._closed.is_set()
-
-    def close(self) -> None:
-        """End the session."""
-        if self._is_open():
-            self._closed.set()
-            self._on_end(self)
-            # If this fails, the session expires by itself.
-            with suppress(TenureError):
-                self._http.send("DELETE", f"/v1/sessions/{self.id}", repeatable=True)
-
-    def _renew(self) -> None:
-        while not self._closed.wait(self._interval) and time.monotonic() < self._until:
-            asked = time.monotonic()
-            try:
-                path, left = f"/v1/sessions/{self.id}", self._until - asked
-                renewed = self._http.send("PUT", path, repeatable=True, timeout=left).json()
-                self._until = asked + renewed["valid_for_ms"] / 1000
-            except TenureError as error:
-                if not may_pass(error):
-                    self._until = 0.0
-            except Exception:  # An answer that is not understood says nothing about the session.
-                continue
-        self._on_end(self)
-
-
-class Guard:
-    """A lock or a leadership. Leaving its ``with`` block releases it."""
-
-    def __init__(self, http: Transport, session: Session, path: str, claim: Mapping[str, Any]) -> None:
-        self._http = http
-        self._path = f"{path}/claims/{claim['claim']}"
-        self.session = session
-        #: A number that is greater than that of every earlier holder. A storage system can refuse lower ones.
-        self.fence: int = claim["fence"]
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.release()
-
-    @property
-    def valid_for(self) -> float:
-        """The time in seconds for which the right certainly lasts. Zero if it may be lost."""
-        return self.session.valid_for
-
-    def check(self) -> None:
-        """Raise :class:`Lost` if the right may be lost."""
-        if self.valid_for == 0.0:
-            raise Lost("the right or its session may have ended", code="lost")
-
-    def release(self) -> None:
-        """Release the right."""
-        self.session.close()
 
 
 class Counter:

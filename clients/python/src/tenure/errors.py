@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from ._text import printable
 from ._tokens import masked
 
 
@@ -24,6 +25,15 @@ class TenureError(Exception):
         self.hint = hint
         #: True if the request may have been executed in spite of the error.
         self.maybe_applied = maybe_applied
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # The constructors take other arguments than `args`.
+        cause = {"__cause__": self.__cause__} if isinstance(self.__cause__, RemoteTraceback) else {}
+        return _restored, (type(self), self.args), {**vars(self), **cause}
+
+
+def _restored(cls: type[TenureError], args: tuple[Any, ...]) -> TenureError:
+    return cls.__new__(cls, *args)
 
 
 class Unavailable(TenureError):
@@ -50,8 +60,15 @@ class Lost(TenureError):
     """The right, the session or the attempt has ended."""
 
 
+class RemoteTraceback(Exception):
+    """The traceback of a function that has failed in a worker."""
+
+    def __str__(self) -> str:
+        return f'\n"""\n{self.args[0]}"""'
+
+
 class TaskFailed(TenureError):
-    """The task has ended without a result."""
+    """The task has ended without a result. If a Python function has raised an error, the cause has its traceback."""
 
     def __init__(self, message: str, *, task: str, state: str, output: bytes = b"") -> None:
         super().__init__(message, code="task-failed")
@@ -61,6 +78,8 @@ class TaskFailed(TenureError):
         self.state = state
         #: What the task had written before it failed.
         self.output = output
+        if b"Traceback (most recent call last):" in output:
+            self.__cause__ = RemoteTraceback(printable(output.decode("utf-8", "replace"), keep="\n\t"))
 
 
 _CLASSES: Mapping[str, type[TenureError]] = {

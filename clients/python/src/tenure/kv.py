@@ -14,7 +14,7 @@ from .errors import NotFound
 if TYPE_CHECKING:
     from datetime import timedelta
 
-    from .client import Session
+    from .sessions import Session
 
 
 @dataclass(frozen=True)
@@ -126,7 +126,7 @@ class Kv:
 
 
 def _revision(reply: Reply) -> int:
-    return int({name.lower(): value for name, value in reply.headers.items()}.get("x-revision", 0))
+    return int(reply.headers.get("x-revision", 0))
 
 
 __all__ = ["Change", "Kv", "Value"]

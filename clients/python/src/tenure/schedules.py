@@ -11,13 +11,23 @@ from ._ends import Ends
 from ._fields import millis
 from ._http import escape
 from .errors import NotFound
-from .submitted import Task
+from .submitted import RunOptions, Task
 
 #: The effect of a date while the task of an earlier one has not ended.
 Overlap = Literal["skip", "queue", "parallel"]
 
 #: The number of tasks that follow if dates were missed.
 Missed = Literal["once", "skip", "all"]
+
+
+class ScheduleOptions(RunOptions, total=False):
+    """The named arguments of :meth:`tenure.Client.schedule`."""
+
+    cron: str | None
+    tz: str | tzinfo | None
+    every: float | timedelta | None
+    overlap: Overlap
+    missed: Missed
 
 
 @dataclass(frozen=True)
@@ -95,7 +105,7 @@ class Schedules:
             return False
         return True
 
-    def _set(self, name: str, new: Mapping[str, Any]) -> Schedule:
+    def _set(self, name: str, new: dict[str, Any]) -> Schedule:
         # A second request sets the same schedule again.
         return _schedule(self._http.send("PUT", _path(name), new, repeatable=True).json())
 

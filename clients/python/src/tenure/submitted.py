@@ -8,20 +8,29 @@ import uuid
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, Generic, TypedDict
 
+from . import _arguments
 from ._ends import PATIENCE, Ends
 from ._fields import millis, moment, result_of
 from ._http import escape
+from .attempts import lend_slot
 from .errors import Unavailable
-from .tasks import TaskFunction, lend_slot
+from .tasks import Call, TaskFunction
 
 if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
     #: A date, or a time from now.
     When = datetime | timedelta
+    R_co = TypeVar("R_co", covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    R_co = TypeVar("R_co", covariant=True)
 
 
-class Task:
+class Task(Generic[R_co]):
     """A submitted task. ``await task`` returns its result, too."""
 
     def __init__(self, ends: Ends, id: str) -> None:
@@ -33,7 +42,7 @@ class Task:
     def __repr__(self) -> str:
         return f"Task({self.id})"
 
-    def __await__(self) -> Generator[Any, None, Any]:
+    def __await__(self) -> Generator[Any, None, R_co]:
         # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
         future: Future[Any] = Future()
         future.add_done_callback(lend_slot())
@@ -45,10 +54,10 @@ class Task:
         return self._http.send("GET", f"/v1/tasks/{escape(self.id)}").json()
 
     def cancel(self, reason: str = "") -> None:
-        """Cancel the task. A task that has ended keeps its result."""
+        """Cancel the task. A task that has ended keeps its result, and this raises an error."""
         self._http.send("POST", f"/v1/tasks/{escape(self.id)}/cancel", {"reason": reason}, repeatable=True)
 
-    def result(self, timeout: float | None = None) -> Any:
+    def result(self, timeout: float | None = None) -> R_co:
         """Wait until the task has ended, and return its result.
 
         Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds. A task that
@@ -56,7 +65,8 @@ class Task:
         """
         take_back = lend_slot()
         try:
-            return self._result(timeout)
+            result: R_co = self._result(timeout)
+            return result
         finally:
             take_back()
 
@@ -84,20 +94,32 @@ class Task:
                 raise TimeoutError(f"task {self.id} is still {view['state']}")
 
 
-def describe(
-    kind: str | TaskFunction[Any, Any], args: Sequence[Any], kwargs: dict[str, Any], *, key: str | None = None
-) -> dict[str, Any]:
-    """Return the description of a new task. It always has a key, so that it can be sent again."""
+def call_of(
+    kind: str | TaskFunction[Any, Any] | Call[Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> Call[Any]:
+    """Return the call for the arguments of a method whose other named arguments are options."""
+    if isinstance(kind, Call):
+        if args or kwargs:
+            raise TypeError(f"a call has its arguments already, so it takes no others: {[*args, *kwargs]!r}")
+        return kind
+    if isinstance(kind, str) and kwargs:
+        raise TypeError(f"`{next(iter(kwargs))}` is not an option; use tenure.Call to give `{kind}` named arguments")
+    return Call(kind, args, kwargs)
+
+
+def describe(call: Call[Any], nodes: tuple[str, ...] = (), *, key: str | None = None) -> dict[str, Any]:
+    """Return the description of a new task for these nodes. It always has a key, so that it can be sent again."""
+    kind = call.kind
     if isinstance(kind, TaskFunction):
-        new: dict[str, Any] = {"kind": kind.kind, "payload": kind.encode(args, kwargs)}
+        kind._claim_kind(nodes)
+        new: dict[str, Any] = {"kind": kind.kind, "payload_text": kind._parameters.encode(call.args, call.kwargs)}
         if kind.retries is not None:
             new["retries"] = kind.retries
         if kind.timeout is not None:
             new["timeout_ms"] = millis(kind.timeout)
     elif isinstance(kind, str):
-        if kwargs:
-            raise TypeError(f"the task `{kind}` takes no named arguments")
-        new = {"kind": kind, "payload": args[0] if len(args) == 1 else list(args) or None}
+        # The worker may be in any language, and a single list may stand for its arguments.
+        new = {"kind": kind, "payload_text": _arguments.encode(call.args, call.kwargs).rstrip()}
     else:
         raise TypeError(f"{kind!r} is not a task; mark the function with @tenure.task, so that workers can run it")
     # A token may allow only names with a certain beginning, which the kind has.

@@ -1,19 +1,20 @@
-"""Functions that run as tasks, and the attempt that such a function runs in."""
+"""Functions that run as tasks."""
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import json
-import threading
-from collections.abc import Callable, Coroutine, Mapping, Sequence
-from contextvars import ContextVar
+import os
+import warnings
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import update_wrapper
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from ._fork import PerProcess
-from .errors import TenureError
+from ._arguments import Parameters
+from ._values import module_name
+from .attempts import Attempt, Fatal, Stopped, current
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
@@ -23,14 +24,12 @@ else:
     P = TypeVar("P")
 R = TypeVar("R")
 T = TypeVar("T")
+R_co = TypeVar("R_co", covariant=True)
+Hook = TypeVar("Hook", bound=Callable[[], object])
 
 
 class TaskFunction(Generic[P, R]):
-    """A function that workers can run. Calling it runs it here.
-
-    Arguments and result must have a JSON form. One argument is the input of the task as it is, several are a list, as
-    in Rust.
-    """
+    """A function that workers can run. Calling it runs it here."""
 
     def __init__(
         self,
@@ -40,40 +39,69 @@ class TaskFunction(Generic[P, R]):
         retries: int | None = None,
         timeout: float | timedelta | None = None,
     ) -> None:
+        update_wrapper(self, function)
         #: The kind of task: the name of the function, unless another one is given.
         self.kind = name or function.__name__
         self.retries = retries
         self.timeout = timeout
         self.function = function
-        self._signature = inspect.signature(function)
-        fixed = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-        if any(parameter.kind not in fixed for parameter in self._signature.parameters.values()):
-            raise TypeError(f"the task `{self.kind}` must have a fixed number of arguments")
-        update_wrapper(self, function)
+        self._parameters = Parameters(function)
+        self._origin = _Origin.of(function)
+        #: True if the application has chosen the name, or if a worker of this process runs the function.
+        self._owns_kind = name is not None
+        if name is None:
+            _DEFINED.setdefault(self.kind, {})[self._origin.module] = self._origin
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
 
+    def __reduce__(self) -> str:
+        # Like a function, it is pickled by its name.
+        return self._origin.name
+
+    # The result of an `async` function is that of its coroutine.
+    @overload
+    def with_args(self: TaskFunction[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Call[T]: ...
+
+    @overload
+    def with_args(self, /, *args: P.args, **kwargs: P.kwargs) -> Call[R]: ...
+
+    def with_args(self, /, *args: Any, **kwargs: Any) -> Call[Any]:
+        """Return a call to submit. Its arguments may have the names of options, such as ``timeout``."""
+        return Call(self, args, kwargs)
+
     def encode(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        """Return the input of a task for these arguments."""
-        bound = self._signature.bind(*args, **kwargs)
-        bound.apply_defaults()
-        values = list(bound.args)
-        if not values:
-            return None
-        return values[0] if len(values) == 1 else values
+        """Return the input of a task for these arguments, as JSON data."""
+        return json.loads(self._parameters.encode(args, kwargs))
 
     def decode(self, payload: bytes) -> list[Any]:
-        """Return the arguments for the input of a task."""
-        value = json.loads(payload or b"null")
-        count = len(self._signature.parameters)
-        if count == 0:
-            return []
-        if count == 1:
-            return [value]
-        if not isinstance(value, list) or len(value) != count:
-            raise Fatal(f"`{self.kind}` needs a list of {count} arguments")
-        return value
+        """Return the positional arguments for the input of a task."""
+        return self._arguments(payload)[0]
+
+    def _claim_kind(self, nodes: tuple[str, ...]) -> None:
+        """Refuse a task for this cluster if its workers cannot tell this function from another one."""
+        if self._owns_kind:
+            return
+        first = _SUBMITTED.setdefault((nodes, self.kind), self._origin)
+        if first.is_namesake(self._origin):
+            raise _same_kind(self.kind, first, self._origin)
+        for other in filter(self._origin.is_namesake, tuple(_DEFINED.get(self.kind, {}).values())):
+            warnings.warn(str(_same_kind(self.kind, self._origin, other)), RuntimeWarning, stacklevel=4)
+
+    def _arguments(self, payload: bytes) -> tuple[list[Any], dict[str, Any]]:
+        try:
+            return self._parameters.decode(payload)
+        except (ValueError, RecursionError) as error:
+            raise Fatal(f"the input does not fit `{self.kind}`: {error}") from error
+
+
+@dataclass(frozen=True)
+class Call(Generic[R_co]):
+    """A function, or the kind of a task, with its arguments."""
+
+    kind: TaskFunction[Any, Any] | str
+    args: Sequence[Any] = ()
+    kwargs: Mapping[str, Any] = field(default_factory=dict)
 
 
 @overload
@@ -105,167 +133,70 @@ def task(
     return mark if function is None else mark(function)
 
 
-class Fatal(TenureError):
-    """Raised by a task: another attempt would fail, too."""
+def on_process_start(hook: Hook) -> Hook:
+    """Mark a function, also an ``async`` one, that each process of a worker calls before its first task.
 
-    def __init__(self, message: str) -> None:
-        super().__init__(message, code="invalid")
-
-
-class Stopped(TenureError):
-    """The attempt has lost its right to run."""
-
-    def __init__(self) -> None:
-        super().__init__("the attempt was stopped", code="lost")
+    It can open connections and load models. If it fails, the process takes no tasks.
+    """
+    START_HOOKS.append(hook)
+    return hook
 
 
-class SavesCheckpoints(Protocol):
-    def __call__(self, data: bytes) -> None: ...
+def by_kind(functions: Iterable[TaskFunction[Any, Any]]) -> dict[str, TaskFunction[Any, Any]]:
+    """Return the functions of a worker by kind. Raises :class:`ValueError` for none, or for two of one kind."""
+    found: dict[str, TaskFunction[Any, Any]] = {}
+    for function in functions:
+        first = found.setdefault(function.kind, function)
+        if first.function is not function.function and not first._origin.is_same(function._origin):
+            raise _same_kind(function.kind, first._origin, function._origin)
+    if not found:
+        raise ValueError("a worker needs at least one function that is marked with @tenure.task")
+    for function in found.values():
+        function._owns_kind = True
+    return found
 
 
-class Attempt:
-    """The attempt that a function runs in: see :func:`current`."""
+@dataclass(frozen=True)
+class _Origin:
+    """The place at which a function is defined."""
 
-    def __init__(
-        self,
-        *,
-        task: str,
-        attempt: str,
-        fence: int,
-        once_key: str,
-        checkpoint: bytes | None = None,
-        save: SavesCheckpoints | None = None,
-        previous: Mapping[str, Any] | None = None,
-        undo: Callable[[str | TaskFunction[Any, Any], Sequence[Any]], None] | None = None,
-        write: Callable[[int, bytes], None] | None = None,
-    ) -> None:
-        #: The id of the task, such as ``t42``.
-        self.task = task
-        #: The id of the attempt, such as ``t42#1``.
-        self.attempt = attempt
-        #: A number that is larger than that of every earlier attempt. A storage system can refuse lower ones.
-        self.fence = fence
-        #: A key that is the same in all attempts of the task, for systems that refuse a second write.
-        self.once_key = once_key
-        #: The ``number``, ``end``, ``node`` and ``message`` of the last attempt that may have begun, if there is one.
-        self.previous = previous
-        #: Set when the attempt has lost its right to run. A long function should look at it.
-        self.stopped = threading.Event()
-        #: Changes that are written together with the result, exactly once.
-        self.effects: list[dict[str, Any]] = []
-        #: Called when the attempt has lost its right to run.
-        self.on_stop: Callable[[], object] | None = None
-        #: The last reported progress: a fraction from 0 to 1, and a text.
-        self.reported: tuple[float | None, str] | None = None
-        #: The number of its waits for other tasks. While there are any, its slot is lent.
-        self._waits = 0
-        self._counting = PerProcess(threading.Lock)
-        self._on_wait: Callable[[], object] | None = None
-        self._checkpoint = checkpoint
-        self._save = save
-        self._undo = undo
-        self._write = write
-        self._writing = PerProcess(threading.Lock)
-        self._written = 0
+    module: str
+    name: str
+    file: str
+    line: int
 
-    def stop(self) -> None:
-        """Note that the attempt has lost its right to run. An ``async`` function is cancelled."""
-        self.stopped.set()
-        if self.on_stop is not None:
-            self.on_stop()
+    @staticmethod
+    def of(function: Callable[..., Any]) -> _Origin:
+        inner = inspect.unwrap(function)
+        module = module_name(getattr(inner, "__module__", None) or "")
+        code = inner.__code__ if inspect.isfunction(inner) else None
+        file, line = (os.path.realpath(code.co_filename), code.co_firstlineno) if code else (module, 0)
+        return _Origin(module, getattr(inner, "__qualname__", repr(inner)), file, line)
 
-    def _count_wait(self, change: int) -> None:
-        with self._counting.get():
-            self._waits += change
-        if self._on_wait is not None:
-            self._on_wait()
+    def is_namesake(self, other: _Origin) -> bool:
+        """Return true if the other function is in another module, and so is no version of this one."""
+        return self.module != other.module and self.file != other.file
 
-    def resume(self, default: T) -> T:
-        """Return the last checkpoint of an earlier attempt, or ``default``."""
-        return default if self._checkpoint is None else json.loads(self._checkpoint)
-
-    def checkpoint(self, state: Any) -> None:
-        """Store a state from which the next attempt can continue.
-
-        If the attempt must stop, this raises :class:`Stopped`. The state still counts, unless another attempt may have
-        begun.
-        """
-        try:
-            if self._save is not None:
-                self._save(json.dumps(state).encode())
-        except TenureError:
-            if not self.stopped.is_set():
-                raise
-        if self.stopped.is_set():
-            raise Stopped
-
-    async def checkpoint_async(self, state: Any) -> None:
-        """Do the same in an ``async`` function, without blocking the others."""
-        await asyncio.to_thread(self.checkpoint, state)
-
-    def undo(self, kind: str | TaskFunction[Any, Any], *args: Any) -> None:
-        """Record a task that runs if this attempt ends without a result. Call this before the side effect."""
-        if self.stopped.is_set():
-            raise Stopped
-        if self._undo is not None:
-            self._undo(kind, args)
-
-    def log(self, text: str) -> None:
-        """Add a line to the output that ``tenure task logs`` shows."""
-        line = f"{text}\n".encode("utf-8", "replace")
-        with self._writing.get():
-            offset, self._written = self._written, self._written + len(line)
-            if self._write is not None:
-                self._write(offset, line)
-
-    def progress(self, fraction: float | None, text: str = "") -> None:
-        """Report the part of the work that is done, from 0 to 1. It is shown with the task within seconds."""
-        self.reported = (fraction, text)
-
-    def put(self, key: str, value: str) -> None:
-        """Set a key when the result is recorded."""
-        self.effects.append({"put": key, "value": value})
-
-    def delete(self, key: str) -> None:
-        """Remove a key when the result is recorded."""
-        self.effects.append({"delete": key})
-
-    def add(self, counter: str, by: int = 1) -> None:
-        """Add to a counter when the result is recorded."""
-        self.effects.append({"add": counter, "by": by})
+    def is_same(self, other: _Origin) -> bool:
+        """Return true for one function of a file that was imported under two names."""
+        is_same_place = (self.file, self.line) == (other.file, other.line)
+        return is_same_place and self.line > 0 and self.module != other.module
 
 
-_CURRENT: ContextVar[Attempt] = ContextVar("tenure_attempt")
+def _same_kind(kind: str, first: _Origin, second: _Origin) -> ValueError:
+    return ValueError(
+        f"{first.module}.{first.name} and {second.module}.{second.name} are both tasks of the kind `{kind}`; "
+        f'give one of them another name, as in @tenure.task(name="{second.module}.{kind}")'
+    )
 
 
-def current() -> Attempt:
-    """Return the attempt that runs the calling function. Outside of a worker, this is an attempt that nobody sees."""
-    attempt = _CURRENT.get(None)
-    if attempt is None:
-        attempt = Attempt(task="t0", attempt="t0#1", fence=0, once_key="t0")
-        _CURRENT.set(attempt)
-    return attempt
+#: The functions that each process of a worker calls first.
+START_HOOKS: list[Callable[[], object]] = []
 
+#: The origins of the functions whose kinds are their own names, by kind and module.
+_DEFINED: dict[str, dict[str, _Origin]] = {}
 
-def lend_slot() -> Callable[..., None]:
-    """Lend the slot of the calling attempt, if there is one, until the returned function is called."""
-    attempt = _CURRENT.get(None)
-    if attempt is None:
-        return lambda *_: None
-    attempt._count_wait(1)
-    return lambda *_: attempt._count_wait(-1)
+#: The origin of the first such function that was submitted, by cluster and kind.
+_SUBMITTED: dict[tuple[tuple[str, ...], str], _Origin] = {}
 
-
-def run_sync(function: TaskFunction[Any, Any], attempt: Attempt, args: Sequence[Any]) -> Any:
-    """Run a function within an attempt."""
-    token = _CURRENT.set(attempt)
-    try:
-        return function.function(*args)
-    finally:
-        _CURRENT.reset(token)
-
-
-async def run_async(function: TaskFunction[Any, Coroutine[Any, Any, R]], attempt: Attempt, args: Sequence[Any]) -> R:
-    """Run an ``async`` function within an attempt."""
-    _CURRENT.set(attempt)
-    return await function.function(*args)
+__all__ = ["Attempt", "Call", "Fatal", "Stopped", "TaskFunction", "current", "on_process_start", "task"]

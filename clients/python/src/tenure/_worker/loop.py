@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from ._fork import ending_children, process
+from .._fork import ending_children, process
 
 
 class LoopThread:

@@ -8,8 +8,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._http import Transport
-from .errors import NotFound, TenureError, Unavailable
+from .._clock import now
+from .._http import Transport
+from ..errors import NotFound, TenureError, Unavailable
 
 
 class Link:
@@ -20,6 +21,8 @@ class Link:
         self._description = description
         # Workers spread over the nodes. A registration that nobody knows, because the answer was lost, expires.
         first = random.SystemRandom().randrange(len(http.place.nodes))
+        #: A time before the registration.
+        self.registered_at = now()
         try:
             reply = http.send("POST", "/v1/workers", description, repeatable=True, first=first)
         except TenureError as error:
@@ -48,15 +51,15 @@ class Link:
 
     def insist(self, verb: str, body: dict[str, Any], timeout: float | None = None) -> Any:
         """Send a request that must arrive. It follows a move, and is repeated a few times if a proxy refuses it."""
-        end = time.monotonic() + (self._http.timeout if timeout is None else timeout)
+        end = now() + (self._http.timeout if timeout is None else timeout)
         pauses = list(PROXY_PAUSES)
         while True:
-            left = max(0.1, end - time.monotonic())
+            left = max(0.1, end - now())
             try:
                 return self.ask(verb, body, timeout=min(left, max(1.0, self.ttl / 2)) if self.can_move else left)
             except TenureError as error:
                 is_moving = self.can_move and isinstance(error, (NotFound, Unavailable))
-                if is_moving and time.monotonic() < end:
+                if is_moving and now() < end:
                     time.sleep(0.1)
                 elif error.code == "internal" and pauses:
                     time.sleep(pauses.pop(0))
@@ -72,7 +75,7 @@ class Link:
         others = [node for node in self._http.place.nodes if node != self.node]
         random.SystemRandom().shuffle(others)
         for node in [*others, self.node]:
-            asked = time.monotonic()
+            asked = now()
             if asked >= end:
                 break
             body = {**self._description, "resume": {"worker": self._worker, **begin()}}

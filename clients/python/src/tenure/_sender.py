@@ -1,0 +1,272 @@
+"""The futures of an executor, and the thread that submits their tasks."""
+
+from __future__ import annotations
+
+import atexit
+import sys
+import threading
+from collections import deque
+from collections.abc import Iterable, Sequence
+from concurrent.futures._base import CANCELLED, PENDING, RUNNING
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from ._ends import GROUP_MAX, PATIENCE
+from ._fork import OwnFuture, process
+from .attempts import lend_slot
+from .client import Client
+from .errors import NotFound, TaskFailed, TenureError, Unavailable
+
+T = TypeVar("T")
+
+
+class TaskFuture(OwnFuture[T]):
+    """The future of a task. Only the cluster knows if it has begun, so ``cancel`` and ``running`` ask it."""
+
+    def __init__(self, sender: Sender) -> None:
+        super().__init__()
+        self._sender = sender
+        #: The id of the task, as soon as it is recorded.
+        self._id: str | None = None
+        #: True from the moment at which its submission may have reached a node.
+        self._is_sent = False
+        #: True if it should be cancelled unless it has begun.
+        self._is_unwanted = False
+
+    def cancel(self) -> bool:
+        if not self.done() and not super().running():
+            self._sender.withdraw([self], wait=True)
+        return self.cancelled()
+
+    def running(self) -> bool:
+        if self._id is not None and not self.done() and not super().running() and self._sender.has_begun(self._id):
+            with self._condition:
+                self._state = RUNNING if self._state == PENDING else self._state
+        return super().running()
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        if self._is_unwanted and isinstance(exception, TaskFailed) and exception.state == "cancelled":
+            self._drop()
+        if not self.cancelled():
+            super().set_exception(exception)
+
+    def _invoke_callbacks(self) -> None:
+        try:
+            super()._invoke_callbacks()  # type: ignore[misc]
+        finally:
+            self._sender.forget(self)  # A shutdown waits for the callbacks, too.
+
+    def _drop(self) -> None:
+        """Note that the task will never run. This also wakes ``wait`` and ``as_completed``."""
+        super().cancel()
+        with self._condition:
+            if self._state == CANCELLED:
+                self.set_running_or_notify_cancel()
+
+
+class Sender:
+    """The tasks that one process has given to an executor."""
+
+    def __init__(self, client: Client, *, own_client: bool, is_forked: bool) -> None:
+        self._client = client
+        self._own_client = own_client
+        self._is_forked = is_forked
+        self._process = process()
+        self._changed = threading.Condition()
+        self._new: deque[tuple[TaskFuture[Any], dict[str, Any]]] = deque()
+        #: The futures that have not ended, the oldest first.
+        self._open: dict[TaskFuture[Any], None] = {}
+        #: Those of them that are being submitted.
+        self._batch: dict[TaskFuture[Any], dict[str, Any]] = {}
+        self._is_closed = False
+        self._thread = threading.Thread(target=self._send, name="tenure-send", daemon=True)
+
+    def start(self) -> None:
+        """Start the thread, unless that was done."""
+        with self._changed:
+            if self._thread.ident is not None:
+                return
+            # The thread ends with the program, which may forget the shutdown.
+            atexit.register(self._flush)
+            if self._is_forked and "multiprocessing.util" in sys.modules:
+                # A process of that module ends without the functions of `atexit`.
+                sys.modules["multiprocessing.util"].Finalize(self, self._flush, exitpriority=0)
+            self._thread.start()
+
+    def add(self, new: dict[str, Any]) -> TaskFuture[Any]:
+        """Return the future of a new task."""
+        future: TaskFuture[Any] = TaskFuture(self)
+        with self._changed:
+            if self._is_closed:
+                raise RuntimeError(CLOSED)
+            self.start()
+            # There are many ways to wait for a future, so a task lends its slot as long as it has open ones.
+            future.add_done_callback(lend_slot())
+            self._new.append((future, new))
+            self._open[future] = None
+            self._changed.notify_all()
+        return future
+
+    def withdraw(self, futures: Iterable[TaskFuture[Any]], *, wait: bool = False) -> None:
+        """Cancel those of these futures whose tasks have not begun.
+
+        For a task that is being submitted, this happens afterwards, and ``wait`` waits for it.
+        """
+        with self._changed:
+            unwanted = [future for future in futures if future in self._open]
+            for future in unwanted:
+                future._is_unwanted = True
+            unsent = [future for future in unwanted if not future._is_sent]
+            recorded = [future for future in unwanted if future._id is not None]
+        for future in unsent:
+            future._drop()
+        self._withdraw(recorded)
+        if wait and threading.current_thread() is not self._thread:
+            with self._changed:
+                self._changed.wait_for(lambda: self._batch.keys().isdisjoint(unwanted), self._client._http.timeout)
+
+    def forget(self, future: TaskFuture[Any]) -> None:
+        """Note the end of a future."""
+        if self._process != process():
+            return  # A thread of the parent may have held the lock at the fork.
+        with self._changed:
+            self._open.pop(future, None)
+            if not self._open and self._is_closed:
+                self._changed.notify_all()
+
+    def has_begun(self, id: str) -> bool:
+        """Return true if the task is known to have had an attempt."""
+        try:
+            return bool(self._client.task(id).status()["attempts"])
+        except TenureError:
+            return False
+
+    def close(self, *, cancel_futures: bool) -> None:
+        """Take no more tasks."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+            unwanted = list(self._open) if cancel_futures else []
+        self.withdraw(unwanted)
+
+    def stop_tasks(self) -> None:
+        """Cancel the tasks of all futures, also those that run."""
+        with self._changed:
+            ids = [future._id for future in self._open if future._id is not None]
+        for id in ids:
+            with suppress(TenureError):  # It has just ended.
+                self._client.task(id).cancel(REASON)
+
+    def join(self) -> None:
+        """Wait until all futures have ended, after :meth:`close`."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._open)
+
+    def _withdraw(self, futures: Sequence[TaskFuture[Any]]) -> None:
+        for first in range(0, len(futures), GROUP_MAX):
+            by_id = {future._id: future for future in futures[first : first + GROUP_MAX] if future._id is not None}
+            try:
+                withdrawn = self._ask_to_withdraw(list(by_id))
+            except TenureError:
+                return  # The tasks may run, so their futures stay open.
+            for id in withdrawn:
+                by_id[id]._drop()
+
+    def _ask_to_withdraw(self, ids: list[str]) -> list[str]:
+        body = {"tasks": ids, "reason": REASON}
+        with suppress(NotFound):
+            return list(self._client._http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
+        # A node of release 0.3.0 lacks that route. A task that begins between these two requests is stopped.
+        waiting = [id for id in ids if not self._client.task(id).status()["attempts"]]
+        for id in waiting:
+            self._client.task(id).cancel(REASON)
+        return waiting
+
+    def _flush(self) -> None:
+        """Submit what is left when the program ends. It cannot wait for results, because that may need new threads."""
+        if self._process != process():
+            return  # A child inherits the functions of `atexit`.
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+            self._changed.wait_for(lambda: not self._new and not self._batch, PATIENCE)
+
+    def _send(self) -> None:
+        """Submit new tasks in batches. After the shutdown, wait until all have ended."""
+        while True:
+            with self._changed:
+                self._batch = {}
+                self._changed.notify_all()
+                self._changed.wait_for(lambda: self._new or self._is_closed)
+                if not self._new:
+                    break
+                self._batch = self._take()
+            self._submit(self._batch)
+        self.join()
+        atexit.unregister(self._flush)
+        if self._own_client:
+            self._client.close()
+
+    def _take(self) -> dict[TaskFuture[Any], dict[str, Any]]:
+        batch: dict[TaskFuture[Any], dict[str, Any]] = {}
+        size = 0
+        while self._new and len(batch) < GROUP_MAX:
+            future, new = self._new[0]
+            size += len(new["payload_text"])
+            if batch and size > BATCH_BYTES:
+                break
+            self._new.popleft()
+            if not future._is_unwanted:
+                future._is_sent, batch[future] = True, new
+        return batch
+
+    def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
+        http = self._client._http
+        while batch:
+            try:
+                reply = http.send(
+                    "POST", "/v1/tasks:batch", {"tasks": [*batch.values()]}, repeatable=True, timeout=PATIENCE
+                )
+                return self._watch({recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)})
+            except Unavailable as error:
+                if error.code != "busy":
+                    return _fail(batch, error)
+                # The cluster is full until some of its tasks have ended.
+                unwanted = {future for future in batch if future._is_unwanted}
+                batch = {future: new for future, new in batch.items() if future not in unwanted}
+                for future in unwanted:
+                    future._drop()
+            except Exception as error:
+                if len(batch) == 1:
+                    return _fail(batch, error)
+                # The error may concern a single task.
+                for future, new in batch.items():
+                    self._submit({future: new})
+                break
+        return None
+
+    def _watch(self, futures: dict[str, TaskFuture[Any]]) -> None:
+        with self._changed:
+            for id, future in futures.items():
+                future._id = id
+            unwanted = [future for future in futures.values() if future._is_unwanted]
+        try:
+            self._client._ends.add(futures.items())
+        except RuntimeError as error:  # The program ends, so it can start no thread. The tasks are submitted.
+            _fail(futures.values(), error)
+        self._withdraw(unwanted)
+
+
+def _fail(futures: Iterable[TaskFuture[Any]], error: Exception) -> None:
+    for future in futures:
+        if not future.done():
+            future.set_exception(error)
+
+
+CLOSED = "cannot schedule new futures after shutdown"
+
+#: The reason that a cancelled task shows.
+REASON = "its future was cancelled"
+
+#: Size of the inputs in one request above which no further task is added.
+BATCH_BYTES = 512 * 1024

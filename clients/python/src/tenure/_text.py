@@ -1,0 +1,18 @@
+"""Text that others have written, as it may be shown or sent."""
+
+from __future__ import annotations
+
+import re
+
+
+def printable(text: str, keep: str = "") -> str:
+    """Return a text whose control characters cannot command a terminal. Those in ``keep`` stay."""
+    return _CONTROL.sub(lambda sign: sign[0] if sign[0] in keep else sign[0].encode("unicode_escape").decode(), text)
+
+
+def sendable(text: str) -> str:
+    """Return a text that has a form in UTF-8. The name of a file may have parts that no node accepts."""
+    return text.encode("utf-8", "replace").decode()
+
+
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")

@@ -1,0 +1,251 @@
+"""The JSON form of arguments, results and checkpoints.
+
+A value that has a JSON form of its own stays plain. Any other one becomes ``{"$tenure": TYPE, "value": …}``. Inside
+such a value, tuples, enums and the keys of dictionaries keep their types, too.
+
+A text from the network never imports a module and never calls a function that it names. It can only name a registered
+type, or a dataclass, enum or named tuple of a module that is imported already.
+"""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import json
+import sys
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import cached_property
+from pathlib import Path
+from types import ModuleType
+from typing import Any, NamedTuple, TypeVar
+from uuid import UUID
+from weakref import WeakValueDictionary
+from zoneinfo import ZoneInfo
+
+T = TypeVar("T")
+
+#: The key that marks a value without a JSON form of its own.
+TAG = "$tenure"
+
+
+class _Type(NamedTuple):
+    name: str
+    encode: Callable[[Any], Any]
+    decode: Callable[[Any], Any]
+
+
+def register_type(
+    cls: type[T], encode: Callable[[T], Any], decode: Callable[[Any], T], *, name: str | None = None
+) -> None:
+    """Let values of exactly this class be arguments, results and checkpoints. Callers and workers must both call this.
+
+    ``encode`` returns any value that can be sent, and ``decode`` gets that value. ``name`` is stored with the tasks. By
+    default it has the module and the name of the class.
+    """
+    new = _Type(name or _name_of(cls), encode, decode)
+    others = [other for other, known in _BY_CLASS.items() if known.name == new.name]
+    if new.name in _RESERVED or any(_name_of(other) != _name_of(cls) for other in others):
+        raise ValueError(f"another type has the name `{new.name}`")
+    _BY_CLASS[cls] = _BY_NAME[new.name] = new
+
+
+def dumps(value: Any) -> str:
+    """Return the JSON text of a value. Raises :class:`TypeError` if it has none."""
+    return json.dumps(to_json(value))
+
+
+def to_json(value: Any) -> Any:
+    """Return a value as plain JSON data. Raises :class:`TypeError` if it has no such form."""
+    try:
+        return _to_json(value, is_exact=False)
+    except RecursionError:
+        raise TypeError("the value contains itself, or is nested too deeply") from None
+
+
+def from_json(data: Any, text: bytes) -> Any:
+    """Return the value of JSON data that was parsed from this text. Raises :class:`ValueError` if it is invalid."""
+    if TAG.encode() not in text:
+        return data
+    try:
+        return _from_json(data)
+    except ValueError:
+        raise
+    except Exception as error:
+        raise ValueError(f"{type(error).__name__}: {error}") from error
+
+
+def module_name(name: str) -> str:
+    """Return the name under which other processes import a module of this one."""
+    if name != "__main__":
+        return name
+    main = sys.modules[name]
+    return str(main.__spec__.name if main.__spec__ else Path(getattr(main, "__file__", name)).stem)
+
+
+def _to_json(value: Any, is_exact: bool) -> Any:
+    cls = type(value)
+    if cls in _SCALARS:
+        return value
+    if cls in _BY_CLASS:
+        return _tagged(_BY_CLASS[cls].name, _BY_CLASS[cls].encode(value))
+    if isinstance(value, Enum) and (is_exact or not isinstance(value, _SCALARS)):
+        return _tagged("enum", [_sent_name(cls), value.value])
+    if isinstance(value, _SCALARS):
+        return value
+    if isinstance(value, tuple) and is_exact:
+        is_named = hasattr(cls, "_fields")
+        return _tagged("namedtuple", [_sent_name(cls), list(value)]) if is_named else _tagged("tuple", list(value))
+    if isinstance(value, (list, tuple)):
+        return [_to_json(item, is_exact) for item in value]
+    if isinstance(value, dict):
+        if TAG in value or not all(type(key) is str or (not is_exact and isinstance(key, _SCALARS)) for key in value):
+            return _tagged("dict", [list(item) for item in value.items()])
+        return {key: _to_json(item, is_exact) for key, item in value.items()}
+    if dataclasses.is_dataclass(cls):
+        return _tagged("dataclass", [_sent_name(cls), _attributes(value)])
+    raise TypeError(f"a value of the type `{_name_of(cls)}` is not JSON serializable; see tenure.register_type")
+
+
+def _tagged(name: str, value: Any) -> dict[str, Any]:
+    return {TAG: name, "value": _to_json(value, is_exact=True)}
+
+
+def _from_json(data: Any) -> Any:
+    if isinstance(data, list):
+        return [_from_json(item) for item in data]
+    if not isinstance(data, dict):
+        return data
+    if data.keys() != {TAG, "value"}:
+        return {key: _from_json(item) for key, item in data.items()}
+    name = data[TAG]
+    decode = _BY_NAME[name].decode if name in _BY_NAME else _RESERVED.get(name)
+    if decode is None:
+        raise ValueError(f"the type `{name}` is not registered in this process; see tenure.register_type")
+    return decode(_from_json(data["value"]))
+
+
+def _name_of(cls: type) -> str:
+    return f"{module_name(cls.__module__)}:{cls.__qualname__}"
+
+
+def _sent_name(cls: type) -> str:
+    name = _name_of(cls)
+    _SENT[name] = cls
+    return name
+
+
+def _module(name: str) -> ModuleType | None:
+    """Return an imported module. A script knows its own name without the package, so either side may lack that."""
+    main = module_name("__main__")
+    if name == main or name in sys.modules:
+        return sys.modules["__main__" if name == main else name]
+    imported = {**sys.modules, main: sys.modules["__main__"]}
+    alike = [other for other in imported if other.rpartition(".")[2] == name or other == name.rpartition(".")[2]]
+    return imported[alike[0]] if len(alike) == 1 else None
+
+
+def _class(name: str, is_wanted: Callable[[type], bool]) -> Any:
+    """Return the class with this name."""
+    module, _, path = name.partition(":")
+    found: Any = _module(module)
+    for part in path.split("."):
+        found = getattr(found, "__dict__", {}).get(part)  # `getattr` could import a module.
+    found = _SENT.get(name) if found is None else found
+    if not isinstance(found, type) or not is_wanted(found):
+        raise ValueError(f"this process has not imported the class `{path}` from the module `{module}`")
+    return found
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass, and the attributes that its ``__post_init__`` has added."""
+    own = getattr(value, "__dict__", {}).items()
+    added = {name: item for name, item in own if not isinstance(getattr(type(value), name, None), cached_property)}
+    added.pop("__orig_class__", None)
+    return {**added, **{field.name: getattr(value, field.name) for field in dataclasses.fields(value)}}
+
+
+def _dataclass(parts: tuple[str, dict[str, Any]]) -> Any:
+    """Return a dataclass as it was sent, without calling its constructor again. Newer fields get their defaults."""
+    name, attributes = parts
+    cls = _class(name, dataclasses.is_dataclass)
+    for field in dataclasses.fields(cls):
+        if field.name in attributes:
+            continue
+        if field.default is not dataclasses.MISSING:
+            attributes[field.name] = field.default
+        elif field.default_factory is not dataclasses.MISSING:
+            attributes[field.name] = field.default_factory()
+        else:
+            raise ValueError(f"the field `{field.name}` of `{name}` is missing")
+    value = object.__new__(cls)
+    for attribute, item in attributes.items():
+        if attribute.startswith("__"):
+            raise ValueError(f"`{attribute}` is not a field of `{name}`")
+        object.__setattr__(value, attribute, item)
+    return value
+
+
+def _enum(parts: tuple[str, Any]) -> Any:
+    return _class(parts[0], lambda cls: issubclass(cls, Enum))(parts[1])
+
+
+def _named_tuple(parts: tuple[str, list[Any]]) -> Any:
+    return _class(parts[0], lambda cls: issubclass(cls, tuple) and hasattr(cls, "_fields"))(*parts[1])
+
+
+def _moment_text(moment: datetime | time) -> str:
+    """Return a date or a time of day, with the name of its zone in brackets (RFC 9557)."""
+    zone = moment.tzinfo.key if isinstance(moment.tzinfo, ZoneInfo) else None
+    return moment.isoformat() + (f"[{zone}]" if zone else "")
+
+
+def _datetime(text: str) -> datetime:
+    text, _, zone = text.rstrip("]").partition("[")
+    sent = datetime.fromisoformat(text)
+    if not zone:
+        return sent
+    # An hour that the clocks repeat has two offsets.
+    first = sent.replace(tzinfo=ZoneInfo(zone))
+    return first if first.utcoffset() == sent.utcoffset() else first.replace(fold=1)
+
+
+def _time(text: str) -> time:
+    text, _, zone = text.rstrip("]").partition("[")
+    return time.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)) if zone else time.fromisoformat(text)
+
+
+def _base64(data: bytes | bytearray) -> str:
+    return base64.b64encode(data).decode()
+
+
+_SCALARS = (str, int, float, bool, type(None))
+
+_BY_CLASS: dict[type, _Type] = {
+    datetime: _Type("datetime", _moment_text, _datetime),
+    date: _Type("date", date.isoformat, date.fromisoformat),
+    time: _Type("time", _moment_text, _time),
+    timedelta: _Type("timedelta", lambda span: [span.days, span.seconds, span.microseconds], lambda it: timedelta(*it)),
+    Decimal: _Type("decimal", str, Decimal),
+    UUID: _Type("uuid", str, UUID),
+    bytes: _Type("bytes", _base64, base64.b64decode),
+    bytearray: _Type("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
+    set: _Type("set", list, set),
+    frozenset: _Type("frozenset", list, frozenset),
+}
+_BY_NAME = {known.name: known for known in _BY_CLASS.values()}
+
+#: The names that stand for no single class. ``call`` is that of the arguments of a task.
+_RESERVED: dict[str, Callable[[Any], Any] | None] = {
+    "tuple": tuple,
+    "namedtuple": _named_tuple,
+    "dict": dict,
+    "dataclass": _dataclass,
+    "enum": _enum,
+    "call": None,
+}
+
+#: The classes that this process has sent. Those that a function defines are in no module.
+_SENT: WeakValueDictionary[str, type] = WeakValueDictionary()

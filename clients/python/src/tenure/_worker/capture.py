@@ -1,0 +1,105 @@
+"""Sends what a function prints or logs to the supervisor, with the fence of its attempt.
+
+Output of C code and of other programs goes to the pipes of the process, which the supervisor reads, too.
+"""
+
+from __future__ import annotations
+
+import io
+import logging
+import os
+import sys
+from collections.abc import Iterator
+from typing import Any, TextIO
+
+from .._fork import process
+from ..attempts import CURRENT
+from .messages import READ_MAX, Channel, Output
+
+
+def redirect(channel: Channel) -> None:
+    """Replace ``sys.stdout`` and ``sys.stderr``. This must happen before modules keep them."""
+    for name, descriptor in (("stdout", 1), ("stderr", 2)):
+        stream = _text(_Stream(channel, descriptor))
+        setattr(sys, name, stream)
+        # This keeps the stream open if a module wraps its buffer anew.
+        setattr(sys, f"__{name}__", stream)
+
+
+def add_logging() -> None:
+    """Let the records of ``logging`` reach the output of their attempts, once."""
+    root = logging.getLogger()
+    if not root.handlers:
+        root.setLevel(min(root.level, logging.INFO))
+    loggers = [logger for logger in root.manager.loggerDict.values() if isinstance(logger, logging.Logger)]
+    for last in (root, *(logger for logger in loggers if not logger.propagate)):
+        last.addHandler(_AttemptHandler())
+
+
+class _AttemptHandler(logging.Handler):
+    """Takes the records that no other handler prints."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.setFormatter(logging.Formatter("%(levelname)s %(name)s: %(message)s"))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        others = [handler for handler in _handlers_of(record) if not isinstance(handler, _AttemptHandler)]
+        if any(_prints(handler) and record.levelno >= handler.level for handler in others):
+            return
+        try:
+            line = self.format(record)
+        except (TypeError, ValueError):  # The arguments do not fit the message.
+            self.handleError(record)
+            return
+        if not others:
+            sys.stderr.write(f"{line}\n")
+        elif attempt := CURRENT.get(None):
+            attempt.log(line)
+
+
+def _handlers_of(record: logging.LogRecord) -> Iterator[logging.Handler]:
+    logger: logging.Logger | None = logging.getLogger(record.name)
+    while logger is not None:
+        yield from logger.handlers
+        logger = logger.parent if logger.propagate else None
+
+
+def _prints(handler: logging.Handler) -> bool:
+    return isinstance(getattr(getattr(handler, "stream", None), "buffer", None), _Stream)
+
+
+class _Stream(io.RawIOBase):
+    """Standard output or standard error."""
+
+    def __init__(self, channel: Channel, descriptor: int) -> None:
+        self._channel = channel
+        self._descriptor = descriptor
+        self._process = process()
+        self.name = "<stdout>" if descriptor == 1 else "<stderr>"
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return self._descriptor
+
+    def write(self, data: Any) -> int:
+        whole, attempt = bytes(data), CURRENT.get(None)
+        for first in range(0, len(whole), READ_MAX):
+            part = whole[first : first + READ_MAX]
+            if process() == self._process:
+                self._channel.send(Output(attempt.fence if attempt else 0, part, self._descriptor))
+            else:
+                write_all(self._descriptor, part)
+        return len(whole)
+
+
+def write_all(descriptor: int, data: bytes) -> None:
+    """Write all of these bytes."""
+    while data:
+        data = data[os.write(descriptor, data) :]
+
+
+def _text(stream: Any) -> TextIO:
+    return io.TextIOWrapper(stream, encoding="utf-8", errors="backslashreplace", write_through=True)

@@ -1,0 +1,187 @@
+"""The children of a supervisor: processes, or threads of its own process."""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Protocol
+
+from .._lifeline import Tied
+from ..tasks import TaskFunction
+from .messages import READ_MAX, Channel, Exit, Message, Output, Setup, frames
+from .runner import Runner
+
+
+class Listener(Protocol):
+    def hear(self, child: Child, messages: list[Message]) -> None:
+        """Handle messages of a child."""
+
+    def bury(self, child: Child, end: str) -> None:
+        """Handle the end of a child, after its last message."""
+
+
+class Child:
+    """The connection to a child. A message never blocks its sender, although the child may not read for long."""
+
+    def __init__(self, end: socket.socket, listener: Listener) -> None:
+        self._channel = Channel(end)
+        self._listener = listener
+        self._sending = threading.Lock()
+        #: The bytes for which the socket had no room. A thread writes them as long as this is not ``None``.
+        self._backlog: bytearray | None = None
+
+    def start(self) -> None:
+        """Begin to exchange messages."""
+        threading.Thread(target=self._serve, name="tenure-child", daemon=True).start()
+
+    def send(self, *messages: Message) -> None:
+        data = frames(*messages)
+        with self._sending:
+            if self._backlog is not None:
+                self._backlog += data
+                return
+            try:
+                rest = data[self._channel.socket.send(data, socket.MSG_DONTWAIT) :]
+            except BlockingIOError:
+                rest = data
+            except OSError:  # The child has ended.
+                return
+            if rest:
+                self._backlog = bytearray(rest)
+                threading.Thread(target=self._write_backlog, name="tenure-backlog", daemon=True).start()
+
+    def kill(self) -> None:
+        """End the child, or at least the connection to it."""
+        self.send(Exit())
+        self._stop_reading()
+
+    def _read(self) -> str:
+        """Pass messages on until the child has ended, and return how it has."""
+        while (messages := self._channel.receive()) is not None:
+            self._listener.hear(self, messages)
+        return "has ended"
+
+    def _serve(self) -> None:
+        end = "is lost"
+        try:
+            end = self._read()
+        finally:
+            with suppress(OSError):
+                self._channel.socket.shutdown(socket.SHUT_RDWR)
+            with self._sending, self._channel.sending:
+                self._channel.socket.close()
+            self._listener.bury(self, end)
+
+    def _write_backlog(self) -> None:
+        while True:
+            with self._sending:
+                data, self._backlog = self._backlog, bytearray() if self._backlog else None
+            if not data:
+                return
+            with self._channel.sending, suppress(OSError):
+                self._channel.socket.sendall(data)
+
+    def _stop_reading(self) -> None:
+        """End the messages after those that have arrived. A process that the child has forked may keep the socket."""
+        with suppress(OSError):
+            self._channel.socket.shutdown(socket.SHUT_RD)
+
+
+class ChildThread(Child):
+    """Runs functions in this process."""
+
+    def __init__(self, functions: Mapping[str, TaskFunction[Any, Any]], listener: Listener) -> None:
+        ours, theirs = socket.socketpair()
+        super().__init__(ours, listener)
+
+        def run() -> None:
+            with theirs:
+                Runner(Channel(theirs), functions).run()
+                with suppress(OSError):
+                    theirs.shutdown(socket.SHUT_RDWR)
+
+        threading.Thread(target=run, name="tenure-task", daemon=True).start()
+
+
+class ChildProcess(Child):
+    """Runs functions in a new interpreter. A fork would copy the threads' locks, and is not safe on macOS."""
+
+    def __init__(self, setup: Setup, listener: Listener) -> None:
+        ours, theirs = socket.socketpair()
+        flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
+        command = [sys.executable, *flags, "-c", _PROGRAM, str(Path(__file__).parents[2]), str(theirs.fileno())]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "bufsize": 0}
+        with theirs:
+            try:
+                self._tied = Tied(command, signal.SIGKILL, pass_fds=[theirs.fileno()], **pipes)
+            except OSError:
+                ours.close()
+                raise
+        super().__init__(ours, listener)
+        self.send(setup)
+
+    def kill(self) -> None:
+        self._tied.kill()
+
+    def _read(self) -> str:
+        process = self._tied.process
+        assert process.stdout is not None and process.stderr is not None
+        waiter = threading.Thread(target=self._wait, name="tenure-wait", daemon=True)
+        waiter.start()
+        pipes = {process.stdout.fileno(): 1, process.stderr.fileno(): 2}
+        events = select.poll()
+        for source in (self._channel.socket.fileno(), *pipes):
+            events.register(source, select.POLLIN)
+        try:
+            with process.stdout, process.stderr:
+                while self._read_once(events, pipes):
+                    pass
+                waiter.join(EXIT_TIME)  # The socket is closed before the interpreter has ended.
+        finally:
+            self.kill()
+            waiter.join()
+        return f"has exited with code {process.returncode}" if process.returncode >= 0 else _killed(-process.returncode)
+
+    def _read_once(self, events: select.poll, pipes: Mapping[int, int]) -> bool:
+        """Pass on what has arrived. Returns false at the end of the messages."""
+        has_messages = any(source not in pipes for source, _ in events.poll())
+        messages = self._channel.receive() if has_messages else []
+        # What a function has written to a pipe comes before its end.
+        written: list[Message] = []
+        for source, _ in events.poll(0):
+            if source in pipes and (data := os.read(source, READ_MAX)):
+                written.append(Output(0, data, pipes[source]))
+            elif source in pipes:
+                events.unregister(source)
+        self._listener.hear(self, written + (messages or []))
+        return messages is not None
+
+    def _wait(self) -> None:
+        self._tied.wait()
+        self._stop_reading()
+
+
+def _killed(number: int) -> str:
+    try:
+        name = signal.Signals(number).name
+    except ValueError:
+        name = str(number)
+    return f"was killed by signal {name}" + (", perhaps for lack of memory" if number == signal.SIGKILL else "")
+
+
+#: The files of the application must not hide modules of Python while this package is imported.
+_PROGRAM = (
+    "import sys; sys.path[:] = [sys.argv[1], *filter(None, sys.path)]; "
+    "from tenure._worker.child_main import main; main(int(sys.argv[2]))"
+)
+
+#: Time in seconds in which a process must end after it was told to, or has closed its socket.
+EXIT_TIME = 5.0

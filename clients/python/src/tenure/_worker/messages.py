@@ -1,0 +1,229 @@
+"""The messages between a supervisor and its child, and the socket that carries them."""
+
+from __future__ import annotations
+
+import marshal
+import signal
+import socket
+import struct
+import threading
+from typing import Any, NamedTuple, Union
+
+# ---- from the supervisor ----
+
+
+class Setup(NamedTuple):
+    """The first message to a process."""
+
+    #: Names of modules, or paths of their files.
+    modules: list[str]
+    #: The kinds to run. ``None`` means all that the modules have.
+    kinds: list[str] | None
+    path: list[str]
+    argv: list[str]
+    measures_memory: bool
+    #: True if the process is meant for one function at a time.
+    is_alone: bool = False
+
+
+class Start(NamedTuple):
+    """Run an attempt."""
+
+    fence: int
+    task: str
+    attempt: str
+    kind: str
+    once_key: str
+    payload: bytes
+    checkpoint: bytes | None
+    previous: dict[str, Any] | None
+
+
+class Lease(NamedTuple):
+    """No function may run after this time. Asks for the progress, too."""
+
+    until: float
+
+
+class Stop(NamedTuple):
+    """Ask a function to stop."""
+
+    fence: int
+
+
+class Interrupt(NamedTuple):
+    """Raise ``Stopped`` in a function."""
+
+    fence: int
+
+
+class Answer(NamedTuple):
+    """The end of a :class:`Request`."""
+
+    number: int
+    #: The problem document of its error, if it has failed.
+    problem: dict[str, Any] | None
+
+
+class Exit(NamedTuple):
+    """No more attempts follow."""
+
+
+# ---- from the child ----
+
+
+class Ready(NamedTuple):
+    """The child has called its hooks, and runs these kinds."""
+
+    kinds: list[str]
+    #: Its variables that begin with ``TENURE_``. A module may have set them.
+    settings: dict[str, str]
+
+
+class Broken(NamedTuple):
+    """The child cannot start."""
+
+    reason: str
+
+
+class Output(NamedTuple):
+    """Output of the attempt with this fence. Zero stands for an unknown one."""
+
+    fence: int
+    data: bytes
+    #: The file descriptor of the supervisor that shows it, too.
+    stream: int | None
+
+
+class Progress(NamedTuple):
+    fence: int
+    fraction: float | None
+    text: str
+
+
+class Waiting(NamedTuple):
+    """An attempt begins or ceases to wait for other tasks."""
+
+    fence: int
+    is_waiting: bool
+
+
+class Request(NamedTuple):
+    """A checkpoint or an undo task for the node."""
+
+    fence: int
+    number: int
+    verb: str
+    body: dict[str, Any]
+
+
+class Done(NamedTuple):
+    """A function has returned."""
+
+    fence: int
+    output: bytes
+    effects: list[Any]
+
+
+class Failed(NamedTuple):
+    """A function has no result."""
+
+    fence: int
+    message: str
+    retry: bool = True
+    trace: str = ""
+
+
+class Memory(NamedTuple):
+    """The resident memory of the process in bytes, when a function has ended."""
+
+    size: int
+
+
+Message = Union[
+    Setup,
+    Start,
+    Lease,
+    Stop,
+    Interrupt,
+    Answer,
+    Exit,
+    Ready,
+    Broken,
+    Output,
+    Progress,
+    Waiting,
+    Request,
+    Done,
+    Failed,
+    Memory,
+]
+_TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
+_NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}
+_LENGTH = struct.Struct("I")
+
+
+def frames(*messages: Message) -> bytes:
+    """Return the bytes of messages. Both sides are the same interpreter, and this format has only plain data."""
+    bodies = [marshal.dumps((_NUMBERS[type(message)], *message)) for message in messages]
+    return b"".join([_LENGTH.pack(len(body)) + body for body in bodies])
+
+
+class Channel:
+    """One end of a socket. Any thread may send, and one thread receives."""
+
+    def __init__(self, end: socket.socket) -> None:
+        end.setblocking(True)  # The application may have set a default time limit.
+        self.socket = end
+        #: Held while a message is written.
+        self.sending = threading.RLock()
+        self._received = bytearray()
+
+    def send(self, *messages: Message) -> None:
+        """Send messages. They are lost if the other side has ended, which :meth:`receive` reports."""
+        data = frames(*messages)
+        with self.sending:
+            try:
+                if len(data) > WHOLE_MAX and threading.current_thread() is threading.main_thread():
+                    self._send_without_signals(data)
+                else:
+                    self.socket.sendall(data)
+            except OSError as error:
+                if error.errno is None:
+                    raise  # A signal handler of the application has raised it.
+
+    def _send_without_signals(self, data: bytes) -> None:
+        """Send bytes. A signal would cut the write, and its handler could send another message, or raise an error."""
+        blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        try:
+            signal.pthread_sigmask(signal.SIG_BLOCK, range(1, 32))
+            self.socket.sendall(data)
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
+
+    def receive(self) -> list[Message] | None:
+        """Wait for bytes, and return the messages that they complete. Returns ``None`` if the other side has ended."""
+        try:
+            data = self.socket.recv(READ_MAX)
+        except OSError:
+            return None
+        if not data:
+            return None
+        self._received += data
+        messages, at = [], 0
+        while at + _LENGTH.size <= len(self._received):
+            end = at + _LENGTH.size + _LENGTH.unpack_from(self._received, at)[0]
+            if end > len(self._received):
+                break
+            number, *fields = marshal.loads(self._received[at + _LENGTH.size : end])
+            messages.append(_TYPES[number](*fields))
+            at = end
+        del self._received[:at]
+        return messages
+
+
+#: Number of bytes that are read at once. It is the capacity of a pipe.
+READ_MAX = 64 * 1024
+
+#: Number of bytes that a socket takes whole or not at all.
+WHOLE_MAX = 2048

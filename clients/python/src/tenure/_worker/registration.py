@@ -1,0 +1,271 @@
+"""The work of a supervisor under one registration: its polls, its lease and its moves.
+
+If its node dies, the worker goes on at another one with its attempts. If it reaches none before its lease ends, it ends
+its attempts, because they run again elsewhere.
+
+A function runs once for a fence, even if a node of an older release sends the attempt again.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from contextlib import suppress
+from typing import Any
+
+from .._clock import now
+from .._fields import decoded
+from .._http import Hangup, HungUp, Transport, may_pass
+from ..errors import NotFound, TenureError
+from .link import Link
+from .messages import Start
+from .pool import Pool, Run
+from .reports import Notes, Reports
+
+
+class Registration:
+    """Gets attempts for a pool."""
+
+    def __init__(self, http: Transport, description: dict[str, Any], pool: Pool, notes: Notes) -> None:
+        self.link = Link(http, description)
+        self._ttl = self.link.ttl
+        self._pool = pool
+        self._changed = pool.changed
+        self._notes = notes
+        self._reports = Reports(self.link, notes, self._has_no_lease, self._forget)
+        #: The attempts whose reports are not answered.
+        self._held: dict[int, Run] = {}
+        self._last_fence = 0
+        #: The fences of the last attempts that have ended.
+        self._ended: deque[int] = deque(maxlen=ENDED_MAX)
+        #: The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
+        self._answers = 0
+        #: The last error of a poll that was noted.
+        self._refusal = ""
+        self._polls = Hangup()
+        self._is_draining = False
+        self._is_lost = threading.Event()
+        #: The time in which functions must end when the lease runs out, and the time at which they are asked to.
+        self._margin = min(1.5, self._ttl / 6)
+        self._stop_at = 0.0
+        self._renew(self.link.registered_at)
+
+    def serve(self, is_stopping: threading.Event) -> None:
+        """Run attempts until the worker stops, or until it should register anew."""
+        threading.Thread(target=self._keep, name="tenure-heartbeat", daemon=True).start()
+        try:
+            while not is_stopping.is_set() and not self._is_lost.is_set():
+                with self._changed:
+                    body, moves = self._next_poll(), self.link.moves
+                    if body is None:
+                        self._changed.wait(0.2)
+                        continue
+                if not self._fetch(body, moves):
+                    break
+            if not self._is_lost.is_set():
+                self._leave()
+        finally:
+            self._lose()
+            self._reports.close()
+
+    def abort(self) -> None:
+        """Stop all attempts without a word to the node."""
+        self._lose()
+        self._polls.hang_up()
+
+    def _next_poll(self) -> dict[str, Any] | None:
+        """Return the body of the next poll, if there is room for attempts."""
+        room = self._pool.room()
+        if room <= 0 or not self.link.is_settled.is_set():
+            return None
+        waiting = [run.start.fence for run in self._pool.runs() if run.is_waiting]
+        lent = waiting[:LENT_MAX] if self.link.can_move else []
+        room -= len(waiting) - len(lent)
+        return {"max": room, "held": list(self._held), **({"waiting": lent} if lent else {})} if room > 0 else None
+
+    def _fetch(self, body: dict[str, Any], moves: int) -> bool:
+        """Start new attempts. Returns false if the worker should end its registration."""
+        # Short, so that a worker that stops does not wait for long.
+        wait = min(1.0, self._ttl / 2)
+        try:
+            key = {"Idempotency-Key": str(self._answers)}
+            body = {**body, "wait_ms": int(wait * 1000)}
+            options = {"headers": key, "wait": wait, "timeout": self._ttl / 2, "once": True, "hangup": self._polls}
+            polled = self.link.ask("poll", body, **options)
+        except HungUp:
+            return False
+        except NotFound:
+            return self.link.can_move and not self._is_lost.wait(0.2)
+        except TenureError as error:
+            if not may_pass(error):
+                raise
+            if error.code != "unreachable" and error.message != self._refusal:
+                self._refusal = error.message
+                self._notes.event(f"asks for tasks again: {error}")
+            return not self._is_lost.wait(0.2)
+        with self._changed:
+            if self.link.moves != moves or self._has_no_lease():
+                return True  # The next node does not know that the worker has these attempts.
+            self._answers += 1
+            new = [given for given in polled["tasks"] if given["fence"] not in self._held]
+            again = [given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended]
+            runs = [self._hold(given) for given in new if given not in again]
+        for run in runs:
+            self._start(run)
+        # No report gets through. The node takes these attempts back when this registration ends.
+        for given in again:
+            self._notes.event(f"{given['attempt']}: the node has sent it again, but it does not run twice")
+        if polled.get("is_leaving"):
+            return self.link.can_move and not self._is_lost.wait(0.2)
+        return not again
+
+    def _hold(self, given: dict[str, Any]) -> Run:
+        start = Start(
+            fence=given["fence"],
+            task=given["id"],
+            attempt=given["attempt"],
+            kind=given["kind"],
+            once_key=given["once_key"],
+            payload=decoded(given, "payload"),
+            checkpoint=decoded(given, "checkpoint") if given.get("checkpoint") is not None else None,
+            previous=given.get("previous"),
+        )
+        run = self._held[start.fence] = Run(start, self._reports)
+        self._last_fence = max(self._last_fence, start.fence)
+        return run
+
+    def _start(self, run: Run) -> None:
+        self._notes.routine(f"{run.start.attempt} {run.start.kind}: begins")
+        with self._changed:
+            is_placed = not self._has_no_lease() and self._pool.place(run)
+        if not is_placed:
+            self._reports.hand_back(run, "the worker cannot start it")
+
+    def _forget(self, runs: list[Run]) -> None:
+        with self._changed:
+            for run in runs:
+                self._ended.append(run.start.fence)
+                self._held.pop(run.start.fence, None)
+            if self._is_draining:
+                self._changed.notify_all()
+
+    def _leave(self) -> None:
+        """End the registration when all attempts have ended."""
+        self._drain()
+        with self._changed:
+            self._changed.wait_for(lambda: not self._held or self._is_lost.is_set())
+        if not self._is_lost.is_set():
+            self._lose()
+            with suppress(TenureError):  # The node notices it later.
+                self.link.close()
+
+    def _drain(self) -> None:
+        self._is_draining = True
+        with suppress(TenureError):  # Attempts that the node gives to this worker are handed back at its end.
+            self.link.ask("drain", {}, timeout=self._ttl / 4)
+
+    # ---- the lease ----
+
+    def _has_no_lease(self) -> bool:
+        return self._is_lost.is_set() or now() >= self._stop_at
+
+    def _renew(self, asked: float) -> None:
+        """Begin a lease, because a request of this time was answered. Clocks may differ by a tenth."""
+        with self._changed:
+            if not self._is_lost.is_set():
+                self._stop_at = asked + 0.9 * self._ttl - self._margin
+                self._pool.renew(self._stop_at + self._margin)
+
+    def _keep(self) -> None:
+        """Renew the lease until it ends or the worker has left."""
+        why = "is lost"
+        try:
+            self._beat()
+        except Exception as error:
+            why = f"gets no more heartbeats because of {error!r}"
+        finally:
+            # However this thread ends, nothing may run without it.
+            if self._lose():
+                self._notes.event(f"the lease has ended: the node at {self.link.node} {why}; its tasks run again")
+
+    def _beat(self) -> None:
+        """Send heartbeats, stop the attempts that must stop, and move if the node fails."""
+        wait = min(1.0, self._ttl / 10)
+        while not self._has_no_lease():
+            asked = now()
+            with self._changed:
+                # The node lets others begin soon after a heartbeat has left an attempt out.
+                runs = {run.start.fence: run for run in self._pool.runs() if run.owner is self._reports}
+            progress = [run.progress._asdict() for run in runs.values() if run.progress]
+            body = {"held": list(runs), "wait_ms": int(wait * 1000), "progress": progress}
+            try:
+                left = max(0.01, self._stop_at - asked - wait)
+                patience = min(left, self._ttl / 5) if self.link.can_move else left
+                orders = self.link.ask("heartbeat", body, wait=wait, timeout=patience, once=True)
+            except Exception as error:
+                if not may_pass(error) and not (isinstance(error, NotFound) and self.link.can_move):
+                    return
+                if not self._move(self._stop_at):
+                    return
+                continue
+            if self._has_no_lease():
+                return  # Functions may have been ended meanwhile.
+            self._renew(asked)
+            if orders["stop"]:
+                self._stop([runs[fence] for fence in orders["stop"] if fence in runs])
+            # The present node still renews the lease, so the search must not use it up.
+            must_move = orders.get("is_leaving") or not self.link.is_settled.is_set()
+            if must_move and not self._move(min(self._stop_at, now() + self._ttl / 4)):
+                return
+
+    def _stop(self, runs: list[Run]) -> None:
+        with self._changed:
+            self._pool.stop(runs, min(GRACE, self._ttl / 2))
+        # The node answers at once as long as a heartbeat names such an attempt.
+        self._is_lost.wait(min(0.1, self._ttl / 20))
+
+    def _move(self, until: float) -> bool:
+        """Try until this time to go on at any node. Returns false if the registration has ended."""
+        try:
+            asked = self.link.move(self._begin_move, until) if self.link.can_move else None
+        except TenureError:
+            return False
+        if asked is None:
+            self._is_lost.wait(max(0.0, min(0.2, self._ttl / 10, until - now())))
+            return True
+        if self._has_no_lease():
+            return False
+        self._renew(asked)
+        self._notes.event(f"goes on at the node at {self.link.node}")
+        if self._is_draining:
+            self._drain()
+        with self._changed:
+            self._changed.notify_all()
+        return True
+
+    def _begin_move(self) -> dict[str, Any]:
+        with self._changed:
+            self.link.moves += 1
+            self.link.is_settled.clear()
+            held = [{"fence": fence, "ran_ms": int((now() - run.since) * 1000)} for fence, run in self._held.items()]
+            return {"moves": self.link.moves, "held": held, "last_fence": self._last_fence}
+
+    def _lose(self) -> bool:
+        """End the lease, and stop all attempts. Returns false if it had ended before."""
+        with self._changed:
+            had_lease = not self._is_lost.is_set()
+            self._is_lost.set()
+            self.link.can_move = False
+            self._pool.stop(list(self._held.values()), min(self._margin, self._stop_at + self._margin - now()))
+            self._changed.notify_all()
+        return had_lease
+
+
+#: Time in seconds from the order to stop a function to the end of its process.
+GRACE = 3.0
+
+#: Number of attempts that may wait for other tasks without a slot. Each has a thread.
+LENT_MAX = 4096
+
+#: Number of ended attempts that are remembered. A worker has no more slots.
+ENDED_MAX = 4096

@@ -1,0 +1,230 @@
+"""Sends the output and the outcomes of attempts to the node.
+
+If a report does not get through, a short failure with the reason takes its place.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from queue import Empty, SimpleQueue
+from typing import Any
+
+from .._clock import now
+from .._fields import encoded
+from .._text import sendable
+from ..errors import Lost, TenureError, Unavailable
+from .link import Link
+from .messages import Answer, Done, Failed, Request
+from .pool import Run
+
+
+@dataclass(frozen=True)
+class Notes:
+    """The receivers of lines about a worker."""
+
+    #: Gets the lines about the worker, and about attempts without a result.
+    event: Callable[[str], None]
+    #: Gets a line for the beginning and for the result of each attempt.
+    routine: Callable[[str], None]
+
+
+@dataclass
+class _Log:
+    """The output of an attempt that is not sent yet."""
+
+    data: bytearray = field(default_factory=bytearray)
+    #: The number of bytes before it.
+    offset: int = 0
+    is_due: bool = False
+    #: Held during a request, so that the parts arrive in order.
+    sending: threading.Lock = field(default_factory=threading.Lock)
+
+
+class Reports:
+    """The reports of one registration."""
+
+    def __init__(
+        self, link: Link, notes: Notes, is_lost: Callable[[], bool], on_end: Callable[[list[Run]], None]
+    ) -> None:
+        self._link = link
+        self._notes = notes
+        self._is_lost = is_lost
+        self._on_end = on_end
+        self._threads = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="tenure-report")
+        self._lock = threading.Lock()
+        self._logs: dict[Run, _Log] = {}
+        #: Plain results. Those that come during a request travel together in the next one.
+        self._results: SimpleQueue[tuple[Run, Done] | None] = SimpleQueue()
+        for _ in range(BATCHES_MAX):
+            threading.Thread(target=self._send_results, name="tenure-results", daemon=True).start()
+
+    def close(self) -> None:
+        """Send nothing more."""
+        self._results.put(None)
+        self._threads.shutdown(wait=False)
+
+    def write(self, run: Run, data: bytes) -> None:
+        with self._lock:
+            log = self._logs.setdefault(run, _Log())
+            log.data += data
+            # The node notes the gap.
+            dropped = max(0, len(log.data) - UNSENT_MAX)
+            del log.data[:dropped]
+            log.offset += dropped
+            was_due, log.is_due = log.is_due, True
+        if not was_due:
+            self._later(self._flush, run, log, LOG_PAUSE)
+
+    def request(self, request: Request, answer: Callable[[Answer], None]) -> None:
+        def send() -> None:
+            problem = None
+            try:
+                self._link.insist(request.verb, {"fence": request.fence, **request.body})
+            except TenureError as error:
+                problem = {**vars(error), "detail": error.message}
+            finally:
+                answer(Answer(request.number, problem))
+
+        if not self._later(send):
+            answer(Answer(request.number, {"code": "lost", "detail": "the worker has lost its lease"}))
+
+    def end(self, run: Run, outcome: Done | Failed) -> None:
+        name = f"{run.start.attempt} {run.start.kind}"
+        if isinstance(outcome, Failed):
+            self.write(run, (outcome.trace or f"{outcome.message}\n").encode())
+            self._later(self._report, run, "fail", _failure(run, outcome))
+            self._notes.event(f"{name}: {'stopped' if run.is_stopped else 'failed'}: {outcome.message}")
+            for line in outcome.trace.splitlines():
+                self._notes.event(f"  {line}")
+            return
+        is_plain = not outcome.effects and len(outcome.output) <= PLAIN_MAX and run not in self._logs
+        if is_plain and self._link.can_move and not run.is_stopped:
+            self._results.put((run, outcome))
+        else:
+            self._later(self._report, run, "complete", _result(run, outcome))
+        self._notes.routine(f"{name}: done after {now() - run.since:.3f} s")
+
+    def hand_back(self, run: Run, why: str) -> None:
+        self.write(run, f"{why}\n".encode())
+        self._later(self._report, run, "release", {"fence": run.start.fence, "message": why})
+        self._notes.event(f"{run.start.attempt} {run.start.kind}: handed back: {why}")
+
+    def _later(self, function: Callable[..., None], *args: Any) -> bool:
+        try:
+            self._threads.submit(function, *args)
+        except RuntimeError:  # The registration or the program has ended.
+            return False
+        return True
+
+    def _flush(self, run: Run, log: _Log, pause: float) -> None:
+        time.sleep(pause)
+        with log.sending:
+            with self._lock:
+                data, offset = bytes(log.data), log.offset
+                log.data, log.offset, log.is_due = bytearray(), offset + len(data), False
+            for first in range(0, len(data), PART_MAX):
+                body = {
+                    "fence": run.start.fence,
+                    "offset": offset + first,
+                    **encoded(data[first:][:PART_MAX], "output"),
+                }
+                try:
+                    self._link.ask("log", body, timeout=self._link.ttl / 2)
+                except TenureError:
+                    return  # Lost output is no reason to fail.
+
+    def _send_results(self) -> None:
+        while (first := self._results.get()) is not None:
+            batch = [first]
+            while len(batch) < BATCH_MAX and (result := _next(self._results)) is not None:
+                batch.append(result)
+            recorded: set[int] = set()
+            if not self._is_lost():
+                body = {"results": [_result(run, done) for run, done in batch]}
+                with suppress(TenureError):
+                    recorded.update(self._link.ask("results", body, timeout=self._link.ttl / 4, once=True)["recorded"])
+            self._on_end([run for run, done in batch if done.fence in recorded])
+            # A single report follows a move, and gets the reason for a refusal.
+            for run, done in batch:
+                if done.fence not in recorded:
+                    self._later(self._report, run, "complete", _result(run, done))
+        self._results.put(None)
+
+    def _report(self, run: Run, verb: str, report: dict[str, Any]) -> None:
+        try:
+            with self._lock:
+                log = self._logs.pop(run, None)
+            # The node knows of a stop that it has ordered. After any other stop, it would accept a partial result.
+            if not self._is_lost():
+                if log is not None:
+                    self._flush(run, log, 0.0)
+                self._deliver(run, verb, report)
+        except Lost as error:
+            if verb == "complete":
+                self._notes.event(str(error))
+        except Exception as error:
+            self._notes.event(f"{run.start.attempt}: its result was not recorded: {error}")
+        finally:
+            self._on_end([run])
+
+    def _deliver(self, run: Run, verb: str, report: dict[str, Any]) -> None:
+        """Send a report. If it does not get through, the attempt fails with the reason."""
+        try:
+            self._link.insist(verb, report, timeout=2 * self._link.ttl)
+        except Lost:
+            raise
+        except TenureError as error:
+            if verb == "complete":
+                message, retry = f"the result was refused: {error}", isinstance(error, Unavailable)
+            else:
+                message, retry = report["message"], report.get("retry", True)
+            failure = Failed(run.start.fence, sendable(message[:SHORT_MESSAGE_MAX]), retry)
+            self._link.insist("fail", _failure(run, failure), timeout=2 * self._link.ttl)
+            # A node of release 0.3.0 takes nothing back.
+            if verb != "release":
+                raise
+
+
+def _result(run: Run, done: Done) -> dict[str, Any]:
+    effects = {"effects": done.effects} if done.effects else {}
+    return {"attempt": run.start.attempt, "fence": done.fence, **encoded(done.output, "output"), **effects}
+
+
+def _failure(run: Run, failed: Failed) -> dict[str, Any]:
+    why = {"message": failed.message, "retry": failed.retry, "output": failed.trace}
+    return {"attempt": run.start.attempt, "fence": failed.fence, **why}
+
+
+def _next(results: SimpleQueue[tuple[Run, Done] | None]) -> tuple[Run, Done] | None:
+    """Return the next result, if there is one. The sign of the end stays in the queue."""
+    try:
+        result = results.get_nowait()
+    except Empty:
+        return None
+    if result is None:
+        results.put(None)
+    return result
+
+
+#: Number of single requests at the same time.
+THREADS_MAX = 128
+
+#: Number of batches at the same time, of results in one, and the size in bytes above which a result travels alone.
+BATCHES_MAX = 2
+BATCH_MAX = 256
+PLAIN_MAX = 2048
+
+#: Size in bytes of the output that may wait for the node, and of the part in one request.
+UNSENT_MAX = 4 * 1024 * 1024
+PART_MAX = 128 * 1024
+
+#: Time in seconds for which output is collected.
+LOG_PAUSE = 0.02
+
+#: Length of the reason in a failure that replaces a report.
+SHORT_MESSAGE_MAX = 256

@@ -1,0 +1,122 @@
+"""The life of a supervisor: it starts its children, and registers again whenever it has lost its lease."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from .._http import Transport, may_pass
+from ..errors import TenureError
+from .children import ChildProcess
+from .messages import Setup
+from .pool import Plan, Pool
+from .registration import Registration
+from .reports import Notes
+
+
+class Supervisor:
+    """Runs tasks in the children of a plan. ``connect`` finds the cluster, given the settings of a child."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        connect: Callable[[Mapping[str, str]], Transport],
+        notes: Notes,
+        *,
+        ttl: float,
+        name: str | None,
+        labels: Mapping[str, str],
+    ) -> None:
+        if min(plan.children, plan.slots, plan.max_tasks or 1, plan.max_memory or 1) < 1:
+            raise ValueError("the numbers of processes and slots, and their limits, must be at least 1")
+        if plan.children * plan.slots > SLOTS_MAX:
+            raise ValueError(f"a worker has at most {SLOTS_MAX} slots in all of its processes")
+        self._plan = plan
+        self._connect = connect
+        self._notes = notes
+        self._ttl = ttl
+        self._name = name
+        self._labels = dict(labels)
+        self._is_stopping = threading.Event()
+        self._registration: Registration | None = None
+        #: Set when the cluster knows the worker.
+        self.is_registered = threading.Event()
+
+    def stop(self) -> None:
+        """Take no more tasks, and end after those that run."""
+        self._is_stopping.set()
+
+    def abort(self) -> None:
+        """Stop the tasks that run, and end."""
+        self.stop()
+        if self._registration is not None:
+            self._registration.abort()
+
+    def run(self) -> None:
+        pool = Pool(self._plan, self._notes.event)
+        try:
+            pool.open(self._is_stopping)
+            if pool.ready is None:
+                return
+            kinds, http, is_known = pool.ready.kinds, self._connect(pool.ready.settings), False
+            while not self._is_stopping.is_set():
+                try:
+                    registration = Registration(http, self._description(kinds, pool.slots), pool, self._notes)
+                except TenureError as error:
+                    if not is_known or not may_pass(error):
+                        raise
+                    self._notes.event(str(error))
+                    self._is_stopping.wait(0.5)
+                    continue
+                is_known, self._registration = True, registration
+                self.is_registered.set()
+                self._notes.event(f"runs {', '.join(kinds)} for the node at {registration.link.node}")
+                registration.serve(self._is_stopping)
+        finally:
+            pool.close()
+
+    def _description(self, kinds: list[str], slots: int) -> dict[str, Any]:
+        host, pid = socket.gethostname(), os.getpid()
+        return {
+            "kinds": kinds,
+            "slots": slots,
+            "ttl_ms": int(self._ttl * 1000),
+            "name": self._name or f"{host}:{pid}",
+            "host": host,
+            "pid": pid,
+            "can_move": True,
+            **({"labels": self._labels} if self._labels else {}),
+        }
+
+
+def process_plan(
+    modules: Sequence[str],
+    kinds: Sequence[str] | None,
+    *,
+    processes: int | None,
+    slots: int | None,
+    max_tasks: int | None,
+    max_memory: int | None,
+) -> Plan:
+    """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
+    path, argv = [os.path.abspath(folder) for folder in sys.path], [str(word) for word in sys.argv]
+    setup = Setup(list(modules), None if kinds is None else list(kinds), path, argv, max_memory is not None)
+    return Plan(
+        launch=lambda listener, is_alone: ChildProcess(setup._replace(is_alone=is_alone), listener),
+        has_processes=True,
+        children=1 if processes is None else processes,
+        slots=slots if slots is not None else SLOTS if processes is None else 1,
+        max_tasks=max_tasks,
+        max_memory=max_memory,
+    )
+
+
+#: Number of slots of a worker that was given neither slots nor processes.
+SLOTS = 4
+
+#: Number of slots that a node allows.
+SLOTS_MAX = 4096

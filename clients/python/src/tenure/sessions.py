@@ -1,0 +1,141 @@
+"""Sessions, and the locks and leaderships that they hold."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from types import TracebackType
+from typing import TYPE_CHECKING, Any
+
+from ._clock import now
+from ._fork import process
+from ._http import Transport, may_pass
+from .errors import Lost, NotFound, TenureError
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class Session:
+    """A session, which a thread renews. When it ends, so do its keys and rights.
+
+    It belongs to the process that has opened it. A child of that process can neither end it nor rely on it.
+    """
+
+    def __init__(self, http: Transport, ttl: float, label: str, on_end: Callable[[Session], object]) -> None:
+        self._http = http
+        self._on_end = on_end
+        self._process = process()
+        asked = now()
+        # A session that nobody knows, because the answer was lost, expires.
+        opened = http.send("POST", "/v1/sessions", {"ttl_ms": int(ttl * 1000), "label": label}, repeatable=True).json()
+        #: The id of the session, such as ``s42``.
+        self.id: str = opened["session"]
+        self._until = asked + opened["valid_for_ms"] / 1000
+        # The cluster may have shortened the time to live.
+        self._interval = min(ttl, opened["valid_for_ms"] / 1000) / 4
+        self._closed = threading.Event()
+        threading.Thread(target=self._renew, name=f"tenure-{self.id}", daemon=True).start()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def valid_for(self) -> float:
+        """The time in seconds for which the session certainly lasts. Zero if it may have ended."""
+        return max(0.0, self._until - now()) if self._is_open() else 0.0
+
+    def _is_open(self) -> bool:
+        # A child would not learn that its parent has ended the session.
+        return self._process == process() and not self._closed.is_set()
+
+    def close(self) -> None:
+        """End the session."""
+        if self._is_open():
+            self._closed.set()
+            self._on_end(self)
+            # If this fails, the session expires by itself.
+            with suppress(TenureError):
+                self._http.send("DELETE", f"/v1/sessions/{self.id}", repeatable=True)
+
+    def _renew(self) -> None:
+        while not self._closed.wait(self._interval) and now() < self._until:
+            asked = now()
+            try:
+                path, left = f"/v1/sessions/{self.id}", self._until - asked
+                renewed = self._http.send("PUT", path, repeatable=True, timeout=left).json()
+                self._until = asked + renewed["valid_for_ms"] / 1000
+            except TenureError as error:
+                if not may_pass(error):
+                    self._until = 0.0
+            except Exception:  # An answer that is not understood says nothing about the session.
+                continue
+        self._on_end(self)
+
+
+class Guard:
+    """A lock or a leadership.
+
+    Leaving its ``with`` block releases it, and raises :class:`Lost` if it may have been lost meanwhile. A leader that
+    has seen the loss, by :attr:`valid_for` or :meth:`check`, is not told again.
+    """
+
+    def __init__(self, http: Transport, session: Session, path: str, claim: Mapping[str, Any]) -> None:
+        self._http = http
+        self._path = f"{path}/claims/{claim['claim']}"
+        self.session = session
+        #: A number that is greater than that of every earlier holder. A storage system can refuse lower ones.
+        self.fence: int = claim["fence"]
+        self._is_leadership = path.startswith("/v1/elections/")
+        self._knows_of_loss = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        try:
+            is_told = error is not None or (self._is_leadership and self._knows_of_loss)
+            if not is_told and self.session._is_open() and not self._was_held():
+                raise Lost("the right may have been lost before the end of its block", code="lost", hint=_HINT)
+        finally:
+            self.release()
+
+    def _was_held(self) -> bool:
+        """Return true if the right has lasted until now."""
+        is_valid = self.session.valid_for > 0.0
+        # An operator may have ended the session. And a session may outlast the time that is certain here.
+        try:
+            claim = self._http.send("GET", self._path, timeout=CHECK_TIMEOUT).json()
+        except (Lost, NotFound):
+            return False
+        except TenureError:
+            return is_valid
+        return bool(claim.get("fence") == self.fence)
+
+    @property
+    def valid_for(self) -> float:
+        """The time in seconds for which the right certainly lasts. Zero if it may be lost."""
+        left = self.session.valid_for
+        self._knows_of_loss = left == 0.0
+        return left
+
+    def check(self) -> None:
+        """Raise :class:`Lost` if the right may be lost."""
+        if self.valid_for == 0.0:
+            raise Lost("the right or its session may have ended", code="lost")
+
+    def release(self) -> None:
+        """Release the right."""
+        self.session.close()
+
+
+_HINT = "another program may have held it meanwhile; for code that keeps the interpreter lock for long, raise `ttl`"
+
+#: Time in seconds for which the end of a block waits for the word of the cluster.
+CHECK_TIMEOUT = 2.0

@@ -1,0 +1,143 @@
+"""A real cluster and a worker for the tests of an application.
+
+With pytest, this line in ``conftest.py`` gives the fixture ``cluster``::
+
+    cluster = tenure.testing.fixture(jobs)
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sysconfig
+import tempfile
+import threading
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Union
+from unittest import mock
+
+from ._http import Transport
+from ._lifeline import Tied
+from ._worker.modules import functions_of
+from .client import Client
+from .errors import TenureError
+from .tasks import TaskFunction
+from .worker import Worker
+
+#: A function, a module with functions, or the name of one.
+Tasks = Union[TaskFunction[Any, Any], ModuleType, str]
+
+
+@contextmanager
+def cluster(*tasks: Tasks, nodes: int = 1, slots: int | None = None, processes: int | None = None) -> Iterator[Client]:
+    """Start an empty cluster and a worker for these tasks, and yield a client.
+
+    Within the block, each :class:`tenure.Client` that names no cluster uses this one, and so do new programs. The
+    functions run in threads of this process, so that they see its mocks, unless ``processes`` is given. The binary is
+    ``TENURE_BINARY``, or the ``tenure`` of this environment or of ``PATH``.
+    """
+    functions = [function for given in tasks for function in _functions(given)]
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-")))
+        # No test may reach the cluster that the environment names.
+        others = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
+        addresses = stack.enter_context(_nodes(nodes, folder, others))
+        stack.enter_context(_environment({"TENURE_NODES": ",".join(addresses), "TENURE_CONTEXT": str(folder)}))
+        client = stack.enter_context(Client(addresses))
+        stack.enter_context(mock.patch.object(Transport, "test_place", client._http.place))
+        if tasks:
+            stack.enter_context(_running(Worker(functions, slots=slots, processes=processes, client=client)))
+        yield client
+
+
+def fixture(*tasks: Tasks, scope: str = "function", **options: Any) -> Any:
+    """Return a fixture of pytest that yields the client of :func:`cluster`. It has the name that it is assigned to."""
+
+    def tenure_cluster() -> Iterator[Client]:
+        with cluster(*tasks, **options) as client:
+            yield client
+
+    return importlib.import_module("pytest").fixture(scope=scope)(tenure_cluster)
+
+
+def _functions(given: Tasks) -> list[TaskFunction[Any, Any]]:
+    if isinstance(given, TaskFunction):
+        return [given]
+    return functions_of(importlib.import_module(given) if isinstance(given, str) else given)
+
+
+def _binary() -> str:
+    found = os.environ.get("TENURE_BINARY") or shutil.which("tenure", path=sysconfig.get_path("scripts"))
+    binary = shutil.which(found or "tenure")
+    if binary is None:
+        hint = "install the wheel that has it, add it to PATH, or name it in TENURE_BINARY"
+        raise TenureError(f"the program `{found or 'tenure'}` was not found", code="config", hint=hint)
+    return binary
+
+
+@contextmanager
+def _nodes(count: int, folder: Path, environment: Mapping[str, str]) -> Iterator[list[str]]:
+    """Run ``tenure dev``, and yield the addresses of its nodes."""
+    command = [_binary(), "dev", "-n", str(count), "-o", "json"]
+    own = {**environment, "TENURE_CONTEXT": str(folder), "TMPDIR": str(folder)}
+    with open(folder / "log", "wb") as log:
+        dev = Tied(command, signal.SIGTERM, stdout=subprocess.PIPE, stderr=log, env=own)
+    assert dev.process.stdout is not None
+    limit = threading.Timer(TIMEOUT, dev.kill)
+    limit.start()
+    try:
+        text = b""
+        while not text.endswith(b"\n}\n") and (line := dev.process.stdout.readline()):
+            text += line
+        limit.cancel()
+        started = json.loads(text) if text.endswith(b"\n}\n") else {}
+        if "nodes" not in started:
+            said = text.decode(errors="replace") + (folder / "log").read_text(errors="replace")
+            raise TenureError(f"the cluster did not start: {said[-2000:]}", code="config")
+        yield [node["http"] for node in started["nodes"]]
+    finally:
+        limit.cancel()
+        dev.process.terminate()
+        try:
+            dev.process.communicate(timeout=TIMEOUT)
+        finally:
+            dev.kill()
+            dev.wait()
+
+
+@contextmanager
+def _environment(values: Mapping[str, str]) -> Iterator[None]:
+    with mock.patch.dict(os.environ, values):
+        for name in ("TENURE_TOKEN", "TENURE_CA"):
+            os.environ.pop(name, None)
+        yield
+
+
+@contextmanager
+def _running(worker: Worker) -> Iterator[None]:
+    """Run a worker from its registration until the end of the block, which stops its functions."""
+    supervisor = worker._supervisor
+    with ThreadPoolExecutor(1, thread_name_prefix="tenure-worker") as thread:
+        running = thread.submit(worker.run)
+        try:
+            while not supervisor.is_registered.wait(0.01):
+                if running.done():
+                    running.result()
+            yield
+        finally:
+            supervisor.abort()
+    running.result()
+
+
+#: Time in seconds in which the cluster must start, and end.
+TIMEOUT = 60.0
+
+__all__ = ["cluster", "fixture"]

@@ -1,0 +1,64 @@
+"""A base for tests with a real cluster, and with workers of the command line."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import tenure.testing
+
+TESTS = Path(__file__).resolve().parent
+
+
+class RealCluster(unittest.TestCase):
+    def setUp(self) -> None:
+        self.stack = ExitStack()
+        self.addCleanup(self.stack.close)
+        self.folder = Path(self.stack.enter_context(tempfile.TemporaryDirectory()))
+        self.client = self.stack.enter_context(tenure.testing.cluster())
+
+    def python(self, *words: str, **options: Any) -> subprocess.Popen[bytes]:
+        """Start Python in the folder of the test."""
+        with open(self.folder / "said", "ab") as said:
+            process = subprocess.Popen([sys.executable, *words], cwd=self.folder, stdout=said, stderr=said, **options)
+        self.stack.callback(process.wait)
+        self.stack.callback(process.kill)
+        return process
+
+    def worker(self, *flags: str) -> subprocess.Popen[bytes]:
+        return self.python("-m", "tenure", "worker", str(TESTS / "jobs.py"), *flags)
+
+    def said(self) -> str:
+        return (self.folder / "said").read_text()
+
+    def tenure(self, *words: str) -> str:
+        return subprocess.run([os.environ["TENURE_BINARY"], *words], capture_output=True, text=True, check=True).stdout
+
+    def until(self, condition: Callable[[], object]) -> None:
+        end = time.monotonic() + 60
+        while not condition():
+            assert time.monotonic() < end, "it never happened"
+            time.sleep(0.01)
+
+    def begun(self, name: str) -> int:
+        """Wait until a function has begun, and return the id of its process."""
+        self.until((self.folder / name).exists)
+        return int((self.folder / name).read_text())
+
+    def open_gate(self) -> None:
+        (self.folder / "open").touch()
+
+
+def is_alive(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False

@@ -1,0 +1,203 @@
+"""The JSON form of values and of the arguments of a call."""
+
+from __future__ import annotations
+
+import enum
+import functools
+import json
+import pickle
+import random
+import sys
+import unittest
+from dataclasses import InitVar, dataclass, field
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from fractions import Fraction
+from typing import Any, NamedTuple
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+from mock_cluster import MockCluster
+
+import tenure
+from tenure._arguments import Parameters
+from tenure._values import dumps, from_json
+
+
+class Color(enum.IntEnum):
+    RED = 1
+
+
+@dataclass(frozen=True)
+class Box:
+    content: Any
+    tags: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Price:
+    euros: InitVar[int]
+
+    def __post_init__(self, euros: int) -> None:
+        self.cents = 100 * euros
+
+
+class Point(NamedTuple):
+    x: int
+
+
+@tenure.task
+def nothing() -> None:
+    pass
+
+
+def loads(text: str) -> Any:
+    return from_json(json.loads(text), text.encode())
+
+
+SIMPLE = [
+    *(None, True, 0, 2**70, -1.5, "", "$tenure", "ä\ud800", b"\xff\0", Color.RED, Decimal("1.10"), UUID(int=7)),
+    *(date(2026, 1, 2), time(3, 4, 5, 6), timedelta(-1, 2, 3), datetime(2026, 1, 2, 3, 4, 5, 6)),
+    Point(5),
+    datetime(2026, 1, 2, tzinfo=timezone.utc),
+    datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")),
+]
+
+
+def drawn(dice: random.Random, depth: int) -> Any:
+    if depth == 0:
+        return dice.choice(SIMPLE)
+    items = [drawn(dice, dice.randrange(depth)) for _ in range(dice.randrange(4))]
+    keys = dice.sample(SIMPLE, len(items))
+    return dice.choice([items, tuple(items), dict(zip(keys, items)), set(keys[:1]), frozenset(keys[:1]), Box(items)])
+
+
+class Values(unittest.TestCase):
+    def test_any_value_in_a_dataclass_arrives_as_it_was_sent(self) -> None:
+        for seed in range(500):
+            value = Box(drawn(random.Random(seed), 4))
+            assert repr(loads(dumps(value))) == repr(value), seed
+
+    def test_plain_json_stays_plain(self) -> None:
+        value = {"a": [1, 2.5, None, (True, "x")], 7: Color.RED}
+        assert dumps(value) == json.dumps(value)
+
+    def test_a_dictionary_with_our_key_is_only_a_dictionary(self) -> None:
+        value = {"$tenure": "uuid", "value": "x"}
+        assert loads(dumps([value])) == [value]
+        assert loads('{"$tenure": "x"}') == {"$tenure": "x"}
+
+    def test_a_script_may_know_its_module_without_the_package(self) -> None:
+        assert loads(dumps(Box(1)).replace("test_values", "shop.test_values")) == Box(1)
+
+    def test_a_dataclass_keeps_what_its_constructor_made_and_gets_defaults_for_new_fields(self) -> None:
+        assert loads(dumps(Price(2))).cents == 200
+        assert loads(dumps(Box(1)).replace(', "tags": []', "")) == Box(1)
+
+    def test_an_application_registers_its_own_type(self) -> None:
+        with self.assertRaisesRegex(TypeError, "Fraction.*register_type"):
+            dumps(Fraction(1, 3))
+        tenure.register_type(Fraction, Fraction.as_integer_ratio, lambda parts: Fraction(*parts))
+        assert loads(dumps({"part": Fraction(1, 3)})) == {"part": Fraction(1, 3)}
+        with self.assertRaisesRegex(ValueError, "another type"):
+            tenure.register_type(complex, str, complex, name="uuid")
+
+    def test_a_text_imports_no_module_and_makes_no_other_object(self) -> None:
+        for name in ("this:Zen", "subprocess:Popen", "os:system"):
+            for form in ("dataclass", "enum"):
+                with self.assertRaisesRegex(ValueError, "has not imported"):
+                    loads(json.dumps({"$tenure": form, "value": [name, {}]}))
+        assert "this" not in sys.modules
+
+    def test_a_damaged_text_is_a_value_error(self) -> None:
+        for seed in range(2000):
+            dice = random.Random(seed)
+            text = dumps(Box(drawn(dice, 3)))
+            at = dice.randrange(len(text))
+            try:
+                loads(text[:at] + dice.choice(["", "1", "[]", '"', "null"]) + text[at + dice.randrange(6) :])
+            except ValueError:
+                continue
+
+    def test_errors_and_functions_can_be_pickled(self) -> None:
+        assert pickle.loads(pickle.dumps(nothing)) is nothing
+        failed = tenure.TaskFailed("no", task="t1", state="failed", output=b"Traceback (most recent call last):\x1b")
+        for error in (failed, tenure.Stopped(), tenure.Fatal("no"), tenure.Invalid("no", hint="yes")):
+            copy = pickle.loads(pickle.dumps(error))
+            assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
+        assert "last):\\x1b" in str(pickle.loads(pickle.dumps(failed)).__cause__)
+
+
+class Arguments(unittest.TestCase):
+    def arrives(self, at_caller: Any, at_worker: Any, *args: Any, **kwargs: Any) -> Any:
+        args, kwargs = Parameters(at_worker).decode(Parameters(at_caller).encode(args, kwargs).encode())
+        return at_worker(*args, **kwargs)
+
+    def test_every_call_that_fits_arrives_as_it_was_made(self) -> None:
+        nothing = object()
+        functions = [
+            lambda a=1: [a],
+            lambda a, b=None: [a, b],
+            lambda a=nothing, b=2: [a, b],
+            lambda *rest: rest,
+            lambda a, /, b=2, *rest, c=3, **more: [a, b, rest, c, more],
+        ]
+        for seed in range(2000):
+            dice = random.Random(seed)
+            values = [None, 1, [], [1], [1, 2], [[1, 2], 3], {"$tenure": "call", "args": []}, b"x"]
+            function, args = dice.choice(functions), dice.choices(values, k=dice.randrange(4))
+            kwargs = {name: dice.choice(values) for name in dice.sample("abcd", dice.randrange(2))}
+            try:
+                Parameters(function)._signature.bind(*args, **kwargs)
+            except TypeError:
+                continue
+            assert self.arrives(function, function, *args, **kwargs) == function(*args, **kwargs), seed
+
+    def test_a_task_from_before_a_new_parameter_runs_with_the_default(self) -> None:
+        assert self.arrives(lambda to: 0, lambda to, cc=None: (to, cc), ["ann", "bob"]) == (["ann", "bob"], None)
+        assert self.arrives(lambda a, b: 0, lambda a, b, c=80: (a, b, c), 1, 2) == (1, 2, 80)
+        assert self.arrives(lambda: 0, lambda a=5: a) == 5
+
+    def test_the_defaults_are_those_of_the_worker(self) -> None:
+        assert self.arrives(lambda rates={1: 2}: 0, lambda rates={1: 3}: rates) == {1: 3}  # noqa: B006
+        assert self.arrives(lambda a, b=(1,), c=2: 0, lambda a, b=(3,), c=4: (a, b, c), 0, c=5) == (0, (3,), 5)
+        assert self.arrives(lambda a, new=1: 0, lambda a: a, [1, 2]) == [1, 2]
+
+    def test_a_decorator_may_supply_an_argument(self) -> None:
+        def price(session: str, item: int, *, tax: int = 0) -> Any:
+            return session, item, tax
+
+        supplied = functools.wraps(price)(lambda *args, **kwargs: price("session", *args, **kwargs))
+        assert self.arrives(supplied, supplied, [1, 2]) == ("session", [1, 2], 0)
+        assert self.arrives(supplied, supplied, item=1, tax=2) == ("session", 1, 2)
+
+    def test_an_input_without_our_ending_is_spread_only_if_that_is_certain(self) -> None:
+        def read(function: Any, text: str) -> Any:
+            return Parameters(function).decode(text.encode())[0]
+
+        assert read(lambda a, b=1: 0, "[1, 2]") == [1, 2], "as in release 0.3.0"
+        assert read(lambda a, b, c=1: 0, "[1, 2]") == [1, 2]
+        assert read(lambda a, *, b=1: 0, "[1, 2]") == [[1, 2]]
+        assert read(lambda a, b=1: 0, "[1, 2, 3]") == [[1, 2, 3]]
+        with self.assertRaisesRegex(ValueError, "may be one argument or 2"):
+            read(lambda a, b=1, c=2: 0, "[1, 2]")
+
+
+class Names(unittest.TestCase):
+    def send_of(self, module: str, mark: str = "task") -> Any:
+        space = {"__name__": module, "task": tenure.task}
+        exec(compile(f"@{mark}\ndef send(): pass", f"{module}.py", "exec"), space)
+        return space["send"]
+
+    def test_two_functions_of_one_name_are_refused_by_callers_and_by_workers(self) -> None:
+        billing, newsletter = self.send_of("billing"), self.send_of("newsletter")
+        with MockCluster() as cluster, MockCluster() as other, self.assertWarnsRegex(RuntimeWarning, "newsletter.send"):
+            with tenure.Client(cluster.nodes) as client:
+                client.submit(billing)
+                with self.assertRaisesRegex(ValueError, "billing.send and newsletter.send"):
+                    client.submit(newsletter)
+            with tenure.Client(other.nodes) as client:
+                client.submit(newsletter)
+        with self.assertRaisesRegex(ValueError, "billing.send and newsletter.send"):
+            tenure.Worker([billing, newsletter])
+        tenure.Worker([billing, billing, self.send_of("newsletter", "task(name='newsletter.send')")])

@@ -1,0 +1,53 @@
+"""Calls that mypy must accept or refuse. It reports each ``ignore`` that hides no error. This file does not run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import Future
+
+from typing_extensions import assert_type
+
+import tenure
+
+
+@tenure.task
+def resize(image: str, height: int = 1, *, width: int = 100) -> bytes:
+    return b""
+
+
+@tenure.task(retries=1)
+async def fetch(page: int) -> str:
+    return ""
+
+
+def with_a_client(client: tenure.Client) -> None:
+    assert_type(client.submit(resize, "a.png").result(), bytes)
+    assert_type(client.submit(resize, "a.png", 2, priority=1).result(), bytes)
+    assert_type(client.submit(resize, "a.png", width=5).result(), bytes)
+    assert_type(client.submit(resize.with_args("a.png", width=5), priority=1).result(), bytes)
+    assert_type(client.submit(fetch, 1, key="a").result(), str)
+    assert_type(client.submit(fetch.with_args(1)).result(), str)
+    assert_type(client.map(fetch, [1]), Iterator[str])
+    client.submit("resize", 1, 2, after=[client.submit(fetch, 1), client.submit(resize, "a")])
+    client.submit(resize, 1)  # type: ignore
+    client.submit(resize)  # type: ignore
+    client.submit(resize, "a.png", width="5")  # type: ignore
+    client.submit(resize, "a.png", prority=1)  # type: ignore
+    client.schedule("nightly", resize, "a.png", cron="0 2 * * *")
+    client.schedule("nightly", resize, 1, cron="0 2 * * *")  # type: ignore
+    client.map(fetch, ["1"])  # type: ignore
+    resize.with_args(1)  # type: ignore
+
+
+def with_an_executor(executor: tenure.Executor) -> None:
+    assert_type(executor.submit(resize, "a.png", width=5), Future[bytes])
+    assert_type(executor.submit(fetch, 1), Future[str])
+    assert_type(executor.map(resize, ["a.png"], [2]), Iterator[bytes])
+    assert_type(executor.map(fetch, [1]), Iterator[str])
+    executor.submit(fetch, "1")  # type: ignore
+    executor.map(fetch, ["1"])  # type: ignore
+
+
+async def in_async_code(client: tenure.AsyncClient) -> None:
+    assert_type(await (await client.submit(fetch, 1, priority=1)), str)
+    await client.submit(fetch, "1")  # type: ignore
