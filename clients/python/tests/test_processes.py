@@ -28,6 +28,11 @@ class Children(RealCluster):
         for task in [self.client.submit("meet", 50) for _ in range(50)]:
             task.result(60)
 
+    def test_async_functions_run_together_in_a_process_without_slots(self) -> None:
+        self.worker("--processes", "1")
+        for task in [self.client.submit("meet", 101) for _ in range(110)]:
+            task.result(60)
+
     def test_a_function_runs_in_the_thread_of_the_hook_and_lends_its_only_slot(self) -> None:
         self.worker("--processes", "1")
         assert self.client.submit("query").result(60) == 7

@@ -45,7 +45,7 @@ def main(descriptor: int) -> None:
     except BaseException:
         channel.send(Broken(traceback.format_exc()))
     else:
-        _ProcessRunner(channel, functions, orders, setup.measures_memory).run()
+        _ProcessRunner(channel, functions, orders, setup).run()
 
 
 class _ProcessRunner(Runner):
@@ -56,12 +56,12 @@ class _ProcessRunner(Runner):
         channel: Channel,
         functions: Mapping[str, TaskFunction[Any, Any]],
         orders: list[Message],
-        measures_memory: bool,
+        setup: Setup,
     ) -> None:
-        super().__init__(channel, functions)
+        super().__init__(channel, functions, setup.async_max)
         #: The messages that have come with the setup.
         self._orders = orders
-        self._measures_memory = measures_memory
+        self._measures_memory = setup.measures_memory
         self._lease = float("inf")
         self._selector = selectors.DefaultSelector()
         self._selector.register(channel.socket, selectors.EVENT_READ)

@@ -22,6 +22,8 @@ class Setup(NamedTuple):
     path: list[str]
     argv: list[str]
     measures_memory: bool
+    #: The number of ``async`` functions that may wait without a slot.
+    async_max: int
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
 

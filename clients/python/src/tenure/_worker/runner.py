@@ -63,12 +63,15 @@ class Runner:
     function can use signals, and connections that are bound to the thread that has opened them.
     """
 
-    def __init__(self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]]) -> None:
+    def __init__(self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]], async_max: int = 0) -> None:
         self.channel = channel
         self.jobs: dict[int, Job] = {}
         self._functions = functions
         self._process = process()
         self._loop: LoopThread | None = None
+        #: The ``async`` functions that wait, each with true if it has lent its slot. The first ``async_max`` ones have.
+        self._awaiting: dict[Job, bool] = {}
+        self._async_max = async_max
         #: The queues of the threads without a job. The last one gets the next job.
         self._idle: list[SimpleQueue[Job | None]] = []
         self._first: SimpleQueue[Job | None] = SimpleQueue()
@@ -186,13 +189,30 @@ class Runner:
 
     def _start_async(self, job: Job) -> None:
         running = asyncio.ensure_future(self._call_async(job))
-        # A coroutine that is cancelled before its first step has no outcome.
-        running.add_done_callback(
-            lambda _: self._finish(_failed(job.attempt, Stopped()) if running.cancelled() else running.result())
-        )
+        running.add_done_callback(partial(self._finish_async, job))
+        if self._async_max:
+            # This comes after its first step, so a function that never waits keeps its slot.
+            running.get_loop().call_soon(self._note_wait, job, running)
         job.attempt.on_stop = partial(running.get_loop().call_soon_threadsafe, running.cancel)
         if job.attempt.stopped.is_set():
             running.cancel()
+
+    def _note_wait(self, job: Job, running: asyncio.Future[Done | Failed]) -> None:
+        if not running.done():
+            self._awaiting[job] = False
+            self._lend_awaiting()
+
+    def _lend_awaiting(self) -> None:
+        for job, has_lent in list(itertools.islice(self._awaiting.items(), self._async_max)):
+            if not has_lent:
+                self._awaiting[job] = True
+                job.attempt._count_wait(1)
+
+    def _finish_async(self, job: Job, running: asyncio.Future[Done | Failed]) -> None:
+        # A coroutine that is cancelled before its first step has no outcome.
+        self._finish(_failed(job.attempt, Stopped()) if running.cancelled() else running.result())
+        if self._awaiting.pop(job, False):
+            self._lend_awaiting()
 
     async def _call_async(self, job: Job) -> Done | Failed:
         try:

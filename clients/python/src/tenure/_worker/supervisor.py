@@ -104,7 +104,8 @@ def process_plan(
 ) -> Plan:
     """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
     path, argv = [os.path.abspath(folder) for folder in sys.path], [str(word) for word in sys.argv]
-    setup = Setup(list(modules), None if kinds is None else list(kinds), path, argv, max_memory is not None)
+    async_max = ASYNC_MAX if processes is not None and slots is None else 0
+    setup = Setup(list(modules), None if kinds is None else list(kinds), path, argv, max_memory is not None, async_max)
     return Plan(
         launch=lambda listener, is_alone: ChildProcess(setup._replace(is_alone=is_alone), listener),
         has_processes=True,
@@ -117,6 +118,9 @@ def process_plan(
 
 #: Number of slots of a worker that was given neither slots nor processes.
 SLOTS = 4
+
+#: Number of ``async`` functions that wait in a process, if the worker was given no slots.
+ASYNC_MAX = 100
 
 #: Number of slots that a node allows.
 SLOTS_MAX = 4096
