@@ -148,7 +148,7 @@ fn an_attempt_that_is_handed_back_uses_up_no_retry() {
     let task = cluster.submit(NewTask { retries: Some(0), ..job() });
     post(&cluster, &format!("{path}/release"), &json!({ "fence": poll()["fence"], "message": "no fault" }));
     let next = poll();
-    assert_eq!((&next["attempt"], &next["previous"]["end"]), (&json!(format!("{task}#2")), &json!("handed-back")));
+    assert_eq!((&next["attempt"], &next["previous"]["end"]), (&json!(format!("{task}#2")), &json!("not-held")));
 }
 
 #[test]

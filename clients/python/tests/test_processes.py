@@ -74,6 +74,20 @@ class Children(RealCluster):
         logs = self.tenure("task", "logs", crash.id)
         assert "about to crash" in logs and "in crash" in logs, logs
 
+    def test_a_task_that_another_worker_has_handed_back_twice_gets_its_own_process(self) -> None:
+        def post(path: str, **body: object):
+            return self.client._http.send("POST", path, body).json()
+
+        other = "/v1/workers/" + post("/v1/workers", kinds=["pid"], ttl_ms=300_000)["worker"]
+        task = self.client.submit("pid")
+        for is_last in (False, True):
+            fence = post(f"{other}/poll", wait_ms=60_000)["tasks"][0]["fence"]
+            if is_last:
+                post(f"{other}/drain")
+            post(f"{other}/release", fence=fence, message="a neighbour has crashed")
+        self.worker()
+        assert task.result(60) != self.client.submit("pid").result(60) == self.client.submit("pid").result(60)
+
     def test_checkpoints_and_progress_pass_through_the_supervisor(self) -> None:
         self.worker("--processes", "1")
         task = self.client.submit("count", 9)

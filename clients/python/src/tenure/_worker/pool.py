@@ -330,7 +330,7 @@ class Pool:
         if not self._plan.has_processes or start.previous is None:
             return False
         # It may have crashed another worker. A single attempt is also handed back when a worker is lost.
-        is_repeated = start.previous.get("end") == "handed-back" and start.previous.get("number", 0) > 1
+        is_repeated = start.previous.get("end") == "not-held" and start.previous.get("number", 0) > 1
         has_crashed = str(start.previous.get("message")).startswith(CRASH)
         return self._suspects.get(start.task, self._plan.slots > 1 and (is_repeated or has_crashed))
 
