@@ -119,7 +119,8 @@ def describe(call: Call[Any], nodes: tuple[str, ...] = (), *, key: str | None = 
             new["timeout_ms"] = millis(kind.timeout)
     elif isinstance(kind, str):
         # The worker may be in any language, and a single list may stand for its arguments.
-        new = {"kind": kind, "payload_text": _arguments.encode(call.args, call.kwargs).rstrip()}
+        text = _arguments.encode(call.args, call.kwargs)
+        new = {"kind": kind, "payload_text": text.rstrip() if call.args else text}
     else:
         raise TypeError(f"{kind!r} is not a task; mark the function with @tenure.task, so that workers can run it")
     # A token may allow only names with a certain beginning, which the kind has.

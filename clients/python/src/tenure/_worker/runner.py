@@ -17,6 +17,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
+from .._arguments import MARK
 from .._fields import encoded
 from .._fork import ending_children, process
 from .._text import sendable
@@ -254,7 +255,7 @@ class Runner:
 
     def _undo(self, fence: int, kind: Any, args: Sequence[Any]) -> None:
         new = describe(call_of(kind, args, {}))
-        payload = "" if new["payload_text"] == "null" else new["payload_text"]
+        payload = "" if new["payload_text"] in ("null", f"null{MARK}") else new["payload_text"]
         self._request(fence, "undo", {"kind": str(new["kind"]), "payload": payload})
 
     def _request(self, fence: int, verb: str, body: dict[str, Any]) -> None:
