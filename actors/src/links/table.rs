@@ -192,6 +192,11 @@ impl Table {
         for link in self.links() {
             self.close(&link, Closed::BySelf);
         }
+        // Another thread may have removed a link from the table, and not have reported its end yet.
+        let removed = self.all.read().expect("nobody panics under this lock").ended.clone();
+        for link in removed.iter().filter_map(Weak::upgrade) {
+            link.close(Closed::BySelf);
+        }
         let _ = self.common.events.send(Item::End);
     }
 
