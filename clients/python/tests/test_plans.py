@@ -11,7 +11,7 @@ from unittest import mock
 from test_cluster import Cluster, add, double
 
 import tenure
-from tenure._fields import millis
+from tenure._forms.fields import millis
 from tenure.submitted import SubmitOptions
 
 CET = timezone(timedelta(hours=1))

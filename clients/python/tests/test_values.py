@@ -20,8 +20,8 @@ from zoneinfo import ZoneInfo
 from mock_cluster import MockCluster
 
 import tenure
-from tenure._arguments import Parameters
-from tenure._values import dumps, from_json
+from tenure._forms.arguments import Parameters
+from tenure._forms.values import dumps, from_json
 
 
 class Color(enum.IntEnum):

@@ -1,6 +1,6 @@
 """Client and workers for Tenure, a cluster that runs tasks and provides locks and a key-value store."""
 
-from ._values import register_type
+from ._forms.values import register_type
 from .aio import AsyncClient
 from .attempts import Attempt, Fatal, Stopped, current
 from .client import Client, Counter

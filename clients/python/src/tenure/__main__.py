@@ -10,8 +10,8 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 
+from ._forms.text import printable
 from ._http import Transport
-from ._text import printable
 from ._worker.reports import Notes
 from ._worker.supervisor import Supervisor, process_plan
 from .client import Client

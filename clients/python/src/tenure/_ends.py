@@ -14,8 +14,8 @@ from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from typing import Any
 
-from ._fields import result_of
 from ._fork import PerProcess
+from ._forms.fields import result_of
 from ._http import Hangup, HungUp, Transport, escape
 from .errors import TaskFailed, Unavailable
 

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from ._fork import PerProcess
-from ._values import dumps, from_json
+from ._forms.values import dumps, from_json
 from .errors import TenureError
 
 if TYPE_CHECKING:

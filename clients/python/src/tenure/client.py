@@ -9,8 +9,8 @@ from datetime import timedelta, tzinfo
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._ends import Ends
-from ._fields import decoded
 from ._find import find
+from ._forms.fields import decoded
 from ._http import Transport, escape
 from ._tokens import Hidden
 from .errors import Held, Unavailable

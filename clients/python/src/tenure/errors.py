@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ._text import printable
+from ._forms.text import printable
 from ._tokens import masked
 
 

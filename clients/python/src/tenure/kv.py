@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ._fields import decoded, millis
+from ._forms.fields import decoded, millis
 from ._http import Reply, Transport, escape
 from .errors import NotFound
 

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone, tzinfo
 from typing import Any, Literal
 
 from ._ends import Ends
-from ._fields import millis
+from ._forms.fields import millis
 from ._http import escape
 from .errors import NotFound
 from .submitted import RunOptions, Task

@@ -10,9 +10,9 @@ from concurrent.futures import Future
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Generic, TypedDict
 
-from . import _arguments
 from ._ends import PATIENCE, Ends
-from ._fields import millis, moment, result_of
+from ._forms import arguments
+from ._forms.fields import millis, moment, result_of
 from ._http import escape
 from .attempts import lend_slot
 from .errors import Unavailable
@@ -119,7 +119,7 @@ def describe(call: Call[Any], nodes: tuple[str, ...] = (), *, key: str | None = 
             new["timeout_ms"] = millis(kind.timeout)
     elif isinstance(kind, str):
         # The worker may be in any language, and a single list may stand for its arguments.
-        text = _arguments.encode(call.args, call.kwargs)
+        text = arguments.encode(call.args, call.kwargs)
         new = {"kind": kind, "payload_text": text.rstrip() if call.args else text}
     else:
         raise TypeError(f"{kind!r} is not a task; mark the function with @tenure.task, so that workers can run it")

@@ -12,8 +12,8 @@ from datetime import timedelta
 from functools import update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from ._arguments import Parameters
-from ._values import module_name
+from ._forms.arguments import Parameters
+from ._forms.values import module_name
 from .attempts import Attempt, Fatal, Stopped, current
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._clock import now
-from .._fields import decoded
+from .._forms.fields import decoded
 from .._http import Hangup, HungUp, Transport, may_pass
 from ..errors import NotFound, TenureError
 from .link import Link

@@ -15,8 +15,8 @@ from queue import Empty, SimpleQueue
 from typing import Any
 
 from .._clock import now
-from .._fields import encoded
-from .._text import sendable
+from .._forms.fields import encoded
+from .._forms.text import sendable
 from ..errors import Lost, TenureError, Unavailable
 from .link import Link
 from .messages import Answer, Done, Failed, Request

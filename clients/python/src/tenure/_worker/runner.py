@@ -17,12 +17,12 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from .._arguments import MARK
-from .._fields import encoded
 from .._fork import ending_children, process
-from .._text import sendable
+from .._forms.arguments import MARK
+from .._forms.fields import encoded
+from .._forms.text import sendable
+from .._forms.values import dumps
 from .._tokens import masked
-from .._values import dumps
 from ..attempts import CURRENT, Attempt, Fatal, Stopped
 from ..errors import TenureError, of_problem
 from ..submitted import call_of, describe

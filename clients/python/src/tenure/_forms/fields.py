@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from ._values import from_json
-from .errors import Invalid, TaskFailed
+from ..errors import Invalid, TaskFailed
+from .values import from_json
 
 
 def decoded(document: Mapping[str, Any], field: str) -> bytes:

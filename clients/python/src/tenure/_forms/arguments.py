@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from ._values import TAG, from_json, to_json
+from .values import TAG, from_json, to_json
 
 MARK, GIVEN, DEFAULT = "  ", " ", "\t"
 
