@@ -318,7 +318,7 @@ class Workers(Cluster):
             return f"{attempt.previous['number']} {attempt.previous['message']}"
 
         self.work(cluster, pay)
-        assert client.submit(pay, "c7").result(20) == "1 ValueError: it died"
+        self.assertEqual(client.submit(pay, "c7").result(20), "1 ValueError: it died")
         task = cluster.tasks["t1"]
         undone = [(undo["kind"], undo["payload"]) for undo in task["undo"]]
         assert undone == [("math.add", "[1, 2]    "), ("refund", '"c7"')]

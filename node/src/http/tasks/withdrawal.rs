@@ -49,7 +49,7 @@ async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<Withd
         }
         Ok::<_, Diagnostic>(())
     };
-    let ranges: Vec<_> = waiting.chunk_by(|task, next| task.next() == *next).map(|range| cancel(range)).collect();
+    let ranges: Vec<_> = waiting.chunk_by(|task, next| task.next() == *next).map(cancel).collect();
     try_join_all(ranges).await?;
     let cancelled = never_begun(&state, &client, &ids, TaskStage::Cancelled).await?;
     let mut answer = WithdrawnTasks::default();

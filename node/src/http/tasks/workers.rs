@@ -147,7 +147,7 @@ async fn results(
         view.history.iter().any(is_done).then_some(fence.0)
     };
     let mut answer = RecordedResults::default();
-    answer.recorded = join_all(results.into_iter().map(|result| record(result))).await.into_iter().flatten().collect();
+    answer.recorded = join_all(results.into_iter().map(record)).await.into_iter().flatten().collect();
     workers.before_answer(&id).await;
     Ok(answer)
 }
