@@ -17,6 +17,7 @@ from unittest import mock
 from mock_cluster import MockCluster
 
 import tenure
+from tenure._worker.children import Child
 from tenure._worker.messages import Channel, Exit, Failed, Start, Stop
 from tenure._worker.runner import Runner
 
@@ -47,7 +48,7 @@ class Cluster(unittest.TestCase):
     def work(self, cluster: MockCluster, *functions: tenure.TaskFunction[Any, Any], **options: Any) -> tenure.Worker:
         client = tenure.Client(cluster.nodes)
         self.addCleanup(client.close)
-        worker = tenure.Worker(functions, client=client, **{"ttl": 1.0, **options})
+        worker = tenure.Worker(functions, client=client, **{"ttl": 4.0, **options})
         thread = threading.Thread(target=worker.run)
         thread.start()
         self.addCleanup(thread.join)
@@ -324,6 +325,22 @@ class Workers(Cluster):
         assert undone == [("math.add", "[1, 2]    "), ("refund", '"c7"')]
         assert "".join(log["output"] for log in task["log"]).startswith("pays\nfür 7\nTraceback")
         assert task["log"][-1]["offset"] == sum(len(log["output"].encode()) for log in task["log"][:-1])
+
+    def test_a_checkpoint_may_arrive_before_the_supervisor_has_noted_the_attempt(self) -> None:
+        cluster, client = self.start()
+        send = Child.send
+
+        def send_slowly(child: Child, *messages: Any) -> None:
+            send(child, *messages)
+            time.sleep(0.05)
+
+        @tenure.task(retries=0)
+        def save() -> None:
+            tenure.current().checkpoint(1)
+
+        with mock.patch.object(Child, "send", send_slowly):
+            self.work(cluster, save)
+            client.submit(save).result(20)
 
     def test_an_attempt_that_must_stop_is_told_and_its_result_is_refused(self) -> None:
         cluster, client = self.start()

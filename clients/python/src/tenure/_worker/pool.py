@@ -213,7 +213,9 @@ class Pool:
                 if run is not None:
                     run.owner.end(run, message)
             elif isinstance(message, Request):
-                if run := state.runs.get(message.fence):
+                with self.changed:
+                    run = state.runs.get(message.fence)
+                if run is not None:
                     run.owner.request(message, child.send)
                 else:
                     child.send(Answer(message.number, {"code": "lost", "detail": "the attempt has ended"}))
