@@ -61,7 +61,7 @@ def create_objects(path: str) -> tuple[dict[str, Any], dict[str, Any]]:
     if family == "workers":
         return create_attempt()
     if family in ("tasks", "schedules", "kinds"):
-        task = ask("POST", "/tasks", {"kind": "tenure.echo", "payload": 1})["id"]
+        task = submit({"kind": "tenure.echo", "payload": 1})["id"]
         if family == "schedules":
             ask("PUT", f"/schedules/{name}", {"every_ms": 3_600_000, "task": {"kind": "tenure.noop"}})
         return {"id": task, "name": name, "kind": name}, {"kind": "tenure.echo", "after": task, "tasks": task}
@@ -96,9 +96,15 @@ def create_attempt() -> tuple[dict[str, Any], dict[str, Any]]:
                 raise
     worker = ask("POST", "/workers", {"kinds": [KIND], "ttl_ms": 60_000})["worker"]
     workers.append(worker)
-    ask("POST", "/tasks", TASK)
+    submit(TASK)
     [task] = ask("POST", f"/workers/{worker}/poll", {"wait_ms": 30_000})["tasks"]
     return {"id": worker}, {"attempt": task["attempt"], "fence": task["fence"], "held": task["fence"]}
+
+
+def submit(task: dict[str, Any]) -> Any:
+    # The fuzzer takes names from earlier answers, so it may have paused or drained this kind.
+    ask("POST", f"/kinds/{task['kind']}/resume")
+    return ask("POST", "/tasks", task)
 
 
 def ask(method: str, path: str, body: Any = None) -> Any:
