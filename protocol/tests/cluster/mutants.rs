@@ -127,19 +127,21 @@ fn options(bug: Bug, seed: u64) -> Options {
 /// makes it miss the bug, the search goes on with all seeds, and prints the one to put here.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::MarginBehindTheEnd | Bug::NeverReconciles | Bug::WorksUntilTold | Bug::CountsFromAnswer => Some(11),
-        Bug::RaisesForOldRuns | Bug::StartsAfterDeadline => Some(17),
+        Bug::MarginBehindTheEnd | Bug::WorksUntilTold | Bug::CountsFromAnswer => Some(11),
+        Bug::GoodbyeNamesNothing => Some(14),
+        Bug::RaisesForOldRuns | Bug::PlacesTwice => Some(17),
         Bug::StartsTwice => Some(19),
+        Bug::StartsAfterDeadline => Some(23),
+        Bug::NeverReconciles => Some(25),
         Bug::HearsFormerNode => Some(26),
         Bug::AcceptsAlone | Bug::AcceptsBelowPromise => Some(41),
-        Bug::GoodbyeLosesAll | Bug::GoodbyeNamesNothing | Bug::UnknownIsNo => Some(58),
-        Bug::PurgesAssigned | Bug::ForgetsQuota => Some(58),
+        Bug::RefusalSpeaksForAll => Some(45),
+        Bug::UnknownIsNo | Bug::PurgesAssigned | Bug::ForgetsQuota => Some(58),
         Bug::OutlivesItsSession => Some(69),
-        Bug::ReadsBlindly => Some(70),
-        Bug::RefusalSpeaksForAll => Some(115),
+        Bug::ReadsBlindly | Bug::GoodbyeLosesAll => Some(70),
         Bug::FoundsOnMajority => Some(131),
         Bug::AwaitsOwnDisk => Some(137),
-        Bug::FullForAll => Some(140),
+        Bug::FullForAll => Some(182),
         Bug::AdmitsOldBuilds => Some(206),
         _ => None,
     }
