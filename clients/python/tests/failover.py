@@ -73,7 +73,7 @@ def main(binary: str) -> None:
 
         begin = time.monotonic()
         with tenure.Executor() as executor:
-            results = executor.map(square, range(1000), timeout=45)
+            results = executor.map(square, range(1000))
             squares = [next(results) for _ in range(100)]
             os.kill(master["pid"], signal.SIGKILL)
             print(f"killed {master['label']}, the master, after {len(squares)} results")

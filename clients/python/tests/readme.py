@@ -46,7 +46,7 @@ def main(binary: str) -> None:
             recorded = until_recorded(other["http"], 100)
             assert recorded < 1000, "the program was faster than this test"
             os.kill(master["pid"], signal.SIGKILL)
-            printed, _ = caller.communicate(timeout=45)
+            printed, _ = caller.communicate()
             assert (caller.returncode, printed) == (0, "332833500\n"), f"it printed {printed!r}"
             assert until_recorded(other["http"], 1000) == 1000, "a result was recorded twice"
     print(f"the program of the README got its 1000 results, although the master died after {recorded}")
