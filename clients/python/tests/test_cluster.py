@@ -73,6 +73,13 @@ class Executors(Cluster):
         assert all(task["results"] == 1 for task in cluster.tasks.values())
         assert list(client.map(double, [1, 2])) == [2, 4]
 
+    def test_a_future_is_cancelled_before_a_new_cluster_has_raised_its_version(self) -> None:
+        cluster, client = self.start()
+        cluster.fault = lambda method, path: (422, {"code": "invalid"}) if path.endswith(":withdraw") else None
+        future = tenure.Executor(client=client).submit(double, 1)
+        self.until(lambda: cluster.tasks)
+        assert future.cancel()
+
     def test_a_shutdown_waits_for_the_callbacks(self) -> None:
         cluster, client = self.start()
         executor, seen = tenure.Executor(client=client), []

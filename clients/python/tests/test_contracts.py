@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import subprocess
 import threading
 from concurrent.futures import CancelledError, wait
 from unittest import mock
@@ -52,6 +53,10 @@ class Futures(RealCluster):
             caller = self.python("-c", program + rest)
             self.until(lambda: self.client.status()["tasks"]["pending"] == 1)
             caller.send_signal(signal.SIGINT)
+            try:
+                caller.wait(20)
+            except subprocess.TimeoutExpired:  # CPython misses a signal that comes just before it waits for a lock.
+                caller.send_signal(signal.SIGINT)
             assert caller.wait(60) != 0
             self.until(lambda: self.client.status()["tasks"]["pending"] == 0)
 

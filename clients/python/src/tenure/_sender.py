@@ -15,7 +15,7 @@ from ._ends import GROUP_MAX, PATIENCE
 from ._fork import OwnFuture, process
 from .attempts import lend_slot
 from .client import Client
-from .errors import NotFound, TaskFailed, TenureError, Unavailable
+from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable
 
 T = TypeVar("T")
 
@@ -174,9 +174,9 @@ class Sender:
 
     def _ask_to_withdraw(self, ids: list[str]) -> list[str]:
         body = {"tasks": ids, "reason": REASON}
-        with suppress(NotFound):
+        with suppress(NotFound, Invalid):
             return list(self._client._http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
-        # A node of release 0.3.0 lacks that route. A task that begins between these two requests is stopped.
+        # The node or the version of the cluster is too old. A task that begins between these requests is stopped.
         waiting = [id for id in ids if not self._client.task(id).status()["attempts"]]
         for id in waiting:
             self._client.task(id).cancel(REASON)

@@ -16,6 +16,7 @@ import subprocess
 import sysconfig
 import tempfile
 import threading
+import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -52,6 +53,7 @@ def cluster(*tasks: Tasks, nodes: int = 1, slots: int | None = None, processes: 
         addresses = stack.enter_context(_nodes(nodes, folder, others))
         stack.enter_context(_environment({"TENURE_NODES": ",".join(addresses), "TENURE_CONTEXT": str(folder)}))
         client = stack.enter_context(Client(addresses))
+        _wait_for_version(client)
         stack.enter_context(mock.patch.object(Transport, "test_place", client._http.place))
         if tasks:
             stack.enter_context(_running(Worker(functions, slots=slots, processes=processes, client=client)))
@@ -113,6 +115,15 @@ def _nodes(count: int, folder: Path, environment: Mapping[str, str]) -> Iterator
             dev.wait()
 
 
+def _wait_for_version(client: Client) -> None:
+    """Wait until the cluster has all features. A new one begins with the first version, and then raises it."""
+    end = time.monotonic() + TIMEOUT
+    while (client.status().get("version") or 0) < VERSION:
+        if time.monotonic() > end:
+            raise TenureError(f"the cluster has not reached version {VERSION}", code="config", hint="upgrade `tenure`")
+        time.sleep(0.01)
+
+
 @contextmanager
 def _environment(values: Mapping[str, str]) -> Iterator[None]:
     with mock.patch.dict(os.environ, values):
@@ -136,6 +147,9 @@ def _running(worker: Worker) -> Iterator[None]:
             supervisor.abort()
     running.result()
 
+
+#: The cluster version that this package is made for.
+VERSION = 4
 
 #: Time in seconds in which the cluster must start, and end.
 TIMEOUT = 60.0
