@@ -131,7 +131,7 @@ class Reports:
                 body = {
                     "fence": run.start.fence,
                     "offset": offset + first,
-                    **encoded(data[first:][:PART_MAX], "output"),
+                    **encoded(data[first : first + PART_MAX], "output"),
                 }
                 try:
                     self._link.ask("log", body, timeout=self._link.ttl / 2)
