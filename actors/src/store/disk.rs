@@ -29,8 +29,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::mem;
 use std::os::unix::fs::FileExt as _;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use bytes::Bytes;
 use protocol::durable::{Durable, GENESIS, HardState, Persist};
@@ -477,15 +478,23 @@ fn mend_journal(folder: &Folder, node: NodeId) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Creates the journal, then the redb file. The redb file has another name until it is complete, because a crash could
+/// Creates the journal and the redb file. The redb file has another name until both are complete, because a crash could
 /// otherwise leave a file that looks damaged. A journal without a redb file does not count.
 fn create(folder: &Folder, path: &Path, fresh: NodeId) -> Result<Engine, StoreError> {
-    folder.sync_ancestors()?;
     let (journal, draft) = (folder.file(JOURNAL), folder.file(DRAFT));
-    Journal::create(&JournalFile(create_file(&journal)?), &journal, fresh)?;
-    folder.sync()?;
-    let engine = Engine::new(database(create_file(&draft)?, &draft), "create", &draft)?;
-    found(&engine, &draft, fresh)?;
+    let create_journal = || {
+        Journal::create(&JournalFile(create_file(&journal)?), &journal, fresh)?;
+        folder.sync()?;
+        folder.sync_ancestors()
+    };
+    // Each half waits for the disk five times or more, so they run at the same time.
+    let engine = thread::scope(|scope| {
+        let other = thread::Builder::new().spawn_scoped(scope, create_journal);
+        let other = other.map_err(|cause| StoreError::io("start a thread to create", &journal, cause))?;
+        let engine = Engine::new(database(create_file(&draft)?, &draft), "create", &draft)?;
+        found(&engine, &draft, fresh)?;
+        other.join().unwrap_or_else(|panic| resume_unwind(panic)).map(|()| engine)
+    })?;
     fs::rename(&draft, path).map_err(|cause| StoreError::io("create", path, cause))?;
     folder.sync()?;
     Ok(engine)

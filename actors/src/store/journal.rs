@@ -180,10 +180,11 @@ impl Key {
     fn body(self, image: &[u8], at: usize) -> Option<&[u8]> {
         let (header, rest) = image.get(at..)?.split_first_chunk::<HEADER>()?;
         let word = |n: usize| u32::from_le_bytes([header[n], header[n + 1], header[n + 2], header[n + 3]]);
-        let tag = self.tag(at);
-        if word(0) != tag || header[ROUND_AT..] != self.round.to_le_bytes() {
+        // The round comes first, because the tag is a checksum and a start tries every place of the file.
+        if header[ROUND_AT..] != self.round.to_le_bytes() {
             return None;
         }
+        let tag = Some(self.tag(at)).filter(|tag| *tag == word(0))?;
         let body = rest.get(..word(4) as usize)?;
         (word(8) == checksum(tag, body) || is_on(Bug::IgnoresChecksum)).then_some(body)
     }
