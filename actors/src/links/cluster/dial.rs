@@ -10,6 +10,8 @@
 //! * The pauses between attempts grow from 20 ms to half a second, with jitter, and start again when a link was lost. A
 //!   pause ends early when a node at this address has made a link to this one. So a new cluster starts as soon as each
 //!   address has answered.
+//! * Where no process listens yet, a pause is at most an eighth of the time that this has lasted. So a node that is
+//!   starting is found soon after it listens.
 //! * While there is no answer, a new connection is tried every quarter of a second. The kernel repeats the first packet
 //!   of a connection only after 1, 3 and 7 seconds, which is too slow after a network failure.
 //! * Each refusal is reported once per address and reason.
@@ -33,6 +35,8 @@ use crate::links::{LinkEvent, Refusal, Role};
 enum Outcome {
     /// There is a link to the node at this address, or will be in a moment, or it is this node itself.
     Settled(NodeId),
+    /// No process listens at this address. Try again.
+    Closed,
     /// There is no link. Try again.
     Failed,
     /// A node of another cluster uses this address, or a worker that gets no link. Another node will rarely replace it.
@@ -55,6 +59,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     let mut attempt = 0;
     let mut dialled = Instant::now();
     let mut is_foreign = false;
+    let mut closed_since: Option<Instant> = None;
     loop {
         changes.mark_unchanged();
         match need(&shared, addr, dialler) {
@@ -73,6 +78,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                     attempt = attempt.min(1);
                 }
                 let pause = if is_foreign { FOREIGN_PAUSE } else { pause(attempt) };
+                let pause = closed_since.map_or(pause, |since| pause.min(CLOSED_PAUSE + since.elapsed() / 8));
                 wait(&shared, addr, handicap + pause, &mut changes).await;
                 // The other node may have dialled meanwhile.
                 if matches!(need(&shared, addr, dialler), Need::Dial(_)) {
@@ -80,6 +86,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                     attempt += 1;
                     dialled = Instant::now();
                     is_foreign = matches!(outcome, Outcome::Foreign);
+                    closed_since = matches!(outcome, Outcome::Closed).then(|| closed_since.unwrap_or(dialled));
                     if let Outcome::Settled(node) = outcome {
                         shared.identified(addr, node);
                     }
@@ -118,7 +125,7 @@ pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, cha
 }
 
 async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> Outcome {
-    let Some(stream) = connect(addr).await else { return Outcome::Failed };
+    let Some(stream) = connect(addr).await else { return Outcome::Closed };
     let ours = shared.hello();
     let (mut stream, answer) = match talk(shared, stream, &ours).await {
         Ok(talked) => talked,
@@ -264,6 +271,9 @@ const CALM: Duration = Duration::from_secs(2);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// The first pause at an address where no process listens. Such an attempt costs only two packets.
+const CLOSED_PAUSE: Duration = Duration::from_millis(2);
 
 /// Pause after a node of another cluster has answered. If a node of ours replaces it, that node dials this one.
 const FOREIGN_PAUSE: Duration = Duration::from_secs(5);
