@@ -8,25 +8,39 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use protocol::SessionId;
 use protocol::client::{CALLS_MAX, CallError, Client as Machine, Input, Loss, Validity, Work};
 use protocol::effects::Event;
 use protocol::state::{Answer, ClientEnd, OpenSession, Operation};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use ractor::ActorCell;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::clock::Clock;
 use crate::links::Credit;
 use crate::machine_driver::MachineDriver;
+use crate::mailbox::{Mailbox, Recipient};
 
 /// Makes calls to the cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientHandle {
-    actor: ActorRef<Message>,
+    pub(crate) mailbox: Mailbox<Message>,
+    calls: Arc<Calls>,
+}
+
+/// The numbers and the limit of the calls of a process.
+struct Calls {
     /// One permit for each call that may be pending.
-    places: Arc<Semaphore>,
+    places: Semaphore,
+    last_number: AtomicU64,
+}
+
+impl Calls {
+    fn next_number(&self) -> u64 {
+        self.last_number.fetch_add(1, Ordering::Relaxed) + 1
+    }
 }
 
 /// A session that the client keeps alive. The holder must end it with [`ClientHandle::end`].
@@ -41,8 +55,11 @@ pub struct KeptSession {
 }
 
 impl ClientHandle {
-    pub(crate) fn new(actor: ActorRef<Message>) -> Self {
-        Self { actor, places: Arc::new(Semaphore::new(CALLS_MAX)) }
+    /// Starts the actor under this supervisor.
+    pub(crate) async fn spawn(driver: MachineDriver<Machine>, supervisor: ActorCell) -> Self {
+        let calls = Arc::new(Calls { places: Semaphore::new(CALLS_MAX), last_number: AtomicU64::new(0) });
+        let client = Client { driver, waiting: HashMap::new(), sessions: Sessions::default(), calls: calls.clone() };
+        Self { mailbox: Mailbox::spawn(client, supervisor).await, calls }
     }
 
     /// Makes one call and waits for its result, at most `timeout`.
@@ -75,18 +92,18 @@ impl ClientHandle {
 
     /// Ends a session in the background. For the application it has ended at once.
     pub fn end(&self, session: SessionId) {
-        let _ = self.actor.cast(Message::End(session));
+        self.mailbox.send(Message::End(session));
     }
 
     /// Returns the number of pending calls.
     #[must_use]
     pub fn calls(&self) -> usize {
-        CALLS_MAX - self.places.available_permits()
+        CALLS_MAX - self.calls.places.available_permits()
     }
 
     /// Ends all sessions, so that their locks and other rights are free at once and not only when the sessions expire.
     pub fn close(&self) {
-        let _ = self.actor.cast(Message::Close);
+        self.mailbox.send(Message::Close);
     }
 
     async fn ask<T>(
@@ -96,11 +113,12 @@ impl ClientHandle {
         reply: Reply,
         result: oneshot::Receiver<Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        let _place = self.places.try_acquire().map_err(|_| CallError::Busy)?;
-        let never = || CallError::Deadline { maybe_applied: false, waited: Duration::ZERO, leader: None, last: None };
-        let (number, named) = oneshot::channel();
-        self.actor.cast(Message::Call { work, timeout, reply, number }).map_err(|_| never())?;
-        let mut forget = Forget { actor: &self.actor, call: Some(named) };
+        let _place = self.calls.places.try_acquire().map_err(|_| CallError::Busy)?;
+        let call = self.calls.next_number();
+        if !self.mailbox.send(Message::Call { call, work, timeout, reply }) {
+            return Err(CallError::Deadline { maybe_applied: false, waited: Duration::ZERO, leader: None, last: None });
+        }
+        let mut forget = Forget { mailbox: &self.mailbox, call: Some(call) };
         let result = result.await;
         forget.call = None;
         result.unwrap_or_else(|_| {
@@ -111,14 +129,14 @@ impl ClientHandle {
 
 /// Tells the actor that the caller has stopped waiting, if the future of a call is dropped before its end.
 struct Forget<'a> {
-    actor: &'a ActorRef<Message>,
-    call: Option<oneshot::Receiver<u64>>,
+    mailbox: &'a Mailbox<Message>,
+    call: Option<u64>,
 }
 
 impl Drop for Forget<'_> {
     fn drop(&mut self) {
-        if let Some(Ok(call)) = self.call.as_mut().map(oneshot::Receiver::try_recv) {
-            let _ = self.actor.cast(Message::Step(Input::Forget { call }, Credit::default()));
+        if let Some(call) = self.call {
+            self.mailbox.send(Message::Step(Input::Forget { call }, Credit::default()));
         }
     }
 }
@@ -129,14 +147,14 @@ pub(crate) enum Message {
     Step(Input, Credit),
     /// A call of the application.
     Call {
+        /// Its number, with which it can be forgotten.
+        call: u64,
         /// The operation or query.
         work: Work,
         /// The time after which the call fails.
         timeout: Duration,
         /// Receives the result.
         reply: Reply,
-        /// Receives the number of the call, with which the call can be forgotten.
-        number: oneshot::Sender<u64>,
     },
     /// Ends a session that the application does not need any more.
     End(SessionId),
@@ -152,16 +170,12 @@ pub(crate) enum Reply {
     Session(oneshot::Sender<Result<Result<KeptSession, Answer>, CallError>>),
 }
 
-impl ractor::Message for Message {}
-
-/// The actor. Its data is in [`State`].
-pub(crate) struct Client;
-
-pub(crate) struct State {
+/// The actor.
+struct Client {
     driver: MachineDriver<Machine>,
     waiting: HashMap<u64, Reply>,
     sessions: Sessions,
-    last_call: u64,
+    calls: Arc<Calls>,
 }
 
 /// The sessions that the client keeps alive.
@@ -172,47 +186,31 @@ struct Sessions {
     orphans: Vec<SessionId>,
 }
 
-impl Actor for Client {
-    type Msg = Message;
-    type State = State;
-    type Arguments = MachineDriver<Machine>;
+impl Recipient for Client {
+    type Message = Message;
 
-    async fn pre_start(
-        &self,
-        _: ActorRef<Message>,
-        driver: MachineDriver<Machine>,
-    ) -> Result<State, ActorProcessingErr> {
-        Ok(State { driver, waiting: HashMap::new(), sessions: Sessions::default(), last_call: 0 })
-    }
-
-    async fn handle(
-        &self,
-        _: ActorRef<Message>,
-        message: Message,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
+    fn handle(&mut self, message: Message) {
         match message {
-            Message::Step(input, _credit) => state.step(input),
-            Message::Call { work, timeout, reply, number } => {
-                state.last_call += 1;
-                let call = state.last_call;
-                state.waiting.insert(call, reply);
-                // If the future was dropped before this, the call is not forgotten and ends by its timeout.
-                let _ = number.send(call);
-                state.step(Input::Call { call, work, timeout });
+            Message::Step(input, _credit) => self.step(input),
+            Message::Call { call, work, timeout, reply } => {
+                self.waiting.insert(call, reply);
+                self.step(Input::Call { call, work, timeout });
             }
-            Message::End(session) => state.end(session),
+            Message::End(session) => self.end(session),
             Message::Close => {
-                let kept: Vec<SessionId> = state.sessions.validity.keys().copied().collect();
-                kept.into_iter().for_each(|session| state.end(session));
-                state.step(Input::Close);
+                let kept: Vec<SessionId> = self.sessions.validity.keys().copied().collect();
+                kept.into_iter().for_each(|session| self.end(session));
+                self.step(Input::Close);
             }
         }
-        Ok(())
+    }
+
+    fn end_batch(&mut self) {
+        self.driver.end_batch();
     }
 }
 
-impl State {
+impl Client {
     fn step(&mut self, input: Input) {
         if let Input::Forget { call } = input {
             match self.waiting.get(&call) {
@@ -245,9 +243,8 @@ impl State {
     fn end(&mut self, session: SessionId) {
         // No caller waits for the answer. If the request is lost, the session expires, because it is not renewed any
         // more.
-        self.last_call += 1;
         let work = Work::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
-        self.step(Input::Call { call: self.last_call, work, timeout: END_TIMEOUT });
+        self.step(Input::Call { call: self.calls.next_number(), work, timeout: END_TIMEOUT });
     }
 }
 

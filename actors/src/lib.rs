@@ -17,6 +17,7 @@ mod inbound;
 mod join_names;
 pub mod links;
 mod machine_driver;
+mod mailbox;
 mod master;
 mod node_runtime;
 mod outbound;
@@ -34,6 +35,8 @@ pub use clock::{Clock, now, unix_ms};
 pub use connector::MemberUpdate;
 pub use fatal::{Fatal, panic_message};
 pub use join_names::JoinAddresses;
+#[doc(hidden)]
+pub use mailbox::gather_calls_of_this_thread;
 pub use node_runtime::{
     MembershipFeed, NodeRuntime, Notes, Probe, Settings, StartError, Storage, Traces, Transport, WorkerFeed,
 };

@@ -9,6 +9,8 @@
 //! * `now` is read when an input is handled, not when it was queued. A full mailbox therefore makes a leader's lease
 //!   shorter and a follower's promise longer, and both are safe.
 //! * A message is sent only when the batch that it names is durable.
+//! * Messages to other nodes leave together, at the latest when the actor [ends its batch](MachineDriver::end_batch) of
+//!   inputs.
 
 use std::io;
 
@@ -76,8 +78,14 @@ impl<M: Machine> MachineDriver<M> {
     /// Sends the messages that waited until all batches up to `seq` are durable.
     pub(crate) fn open_gate(&mut self, seq: u64) {
         for outgoing in self.gate.open(seq) {
-            self.outbound.send(outgoing.to, outgoing.body);
+            self.outbound.gather(outgoing.to, outgoing.body);
         }
+    }
+
+    /// Sends the messages that the steps have gathered, and sets the timer. Must follow the last step of each batch.
+    pub(crate) fn end_batch(&mut self) {
+        self.outbound.links().flush();
+        self.timer.set(self.machine.next_deadline(), self.outbound.clock());
     }
 
     fn carry_out(&mut self, publish: impl FnMut(Event)) {
@@ -89,14 +97,13 @@ impl<M: Machine> MachineDriver<M> {
         }
         for outgoing in self.effects.send.drain(..) {
             if let Some(outgoing) = self.gate.pass(outgoing) {
-                self.outbound.send(outgoing.to, outgoing.body);
+                self.outbound.gather(outgoing.to, outgoing.body);
             }
         }
         for local in self.effects.local.drain(..) {
             self.outbound.deliver(local);
         }
         self.effects.publish.drain(..).for_each(publish);
-        self.timer.set(self.machine.next_deadline(), self.outbound.clock());
     }
 }
 

@@ -15,10 +15,10 @@ use protocol::effects::Local;
 use protocol::image::Work;
 use protocol::message::Body;
 use protocol::{Incarnation, NodeId, client, master, replica, route, wire, worker};
-use ractor::ActorRef;
 
 use crate::clock::Clock;
 use crate::links::{Credit, Links, SendError};
+use crate::mailbox::Mailbox;
 use crate::store::StoreHandle;
 use crate::{client as client_actor, master as master_actor, replica as replica_actor, worker as worker_actor};
 
@@ -39,10 +39,10 @@ struct Inner {
 
 /// The actors of this process. An outside client has only `client`.
 pub(crate) struct Routes {
-    pub(crate) replica: Option<ActorRef<replica_actor::Message>>,
-    pub(crate) master: Option<ActorRef<master_actor::Message>>,
-    pub(crate) worker: Option<ActorRef<worker_actor::Message>>,
-    pub(crate) client: ActorRef<client_actor::Message>,
+    pub(crate) replica: Option<Mailbox<replica_actor::Message>>,
+    pub(crate) master: Option<Mailbox<master_actor::Message>>,
+    pub(crate) worker: Option<Mailbox<worker_actor::Message>>,
+    pub(crate) client: Mailbox<client_actor::Message>,
 }
 
 impl Outbound {
@@ -86,7 +86,14 @@ impl Outbound {
         }
     }
 
+    /// Sends a message at once.
     pub(crate) fn send(&self, to: NodeId, body: Body) {
+        self.gather(to, body);
+        self.links().flush();
+    }
+
+    /// Sends a message together with others, at the latest when the links are flushed.
+    pub(crate) fn gather(&self, to: NodeId, body: Body) {
         let Inner { node, incarnation, .. } = *self.inner;
         if to == node {
             self.deliver(route::receive(node, incarnation, node, body));
@@ -104,7 +111,7 @@ impl Outbound {
                 return;
             }
         };
-        match self.inner.links.send(to, class, bytes) {
+        match self.inner.links.gather(to, class, bytes) {
             Ok(()) | Err(SendError::NoLink) => {}
             Err(SendError::Busy) => {
                 metrics::counter!("tenure_link_busy_total").increment(1);
@@ -142,8 +149,8 @@ impl Outbound {
 }
 
 /// Puts a message into a mailbox, if there is one. If the mailbox is closed, the node is stopping.
-fn cast<M: ractor::Message>(actor: Option<&ActorRef<M>>, message: M) {
-    if let Some(actor) = actor {
-        let _ = actor.cast(message);
+fn cast<M: Send + 'static>(mailbox: Option<&Mailbox<M>>, message: M) {
+    if let Some(mailbox) = mailbox {
+        mailbox.send(message);
     }
 }

@@ -123,15 +123,12 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
     let outbound = Outbound::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
     let (supervisor, _) = Supervisor::spawn(None, Supervisor, Fatal::default()).await.expect("it cannot fail to begin");
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
-    let arguments = MachineDriver::new(machine, outbound.clone())?;
-    let (client, _) = Actor::spawn_linked(None, crate::client::Client, arguments, supervisor.get_cell())
-        .await
-        .expect("an unnamed actor whose beginning cannot fail");
+    let client = ClientHandle::spawn(MachineDriver::new(machine, outbound.clone())?, supervisor.get_cell()).await;
     let refusal = watch::Sender::new(None);
-    outbound.connect(Routes { replica: None, master: None, worker: None, client: client.clone() });
+    outbound.connect(Routes { replica: None, master: None, worker: None, client: client.mailbox.clone() });
     tokio::spawn(inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone())));
     links.set_targets(settings.nodes.into_iter().map(|addr| Target { addr, node: None }).collect());
-    Ok(Inside { parts: Parts { outbound, client: ClientHandle::new(client), refusal }, links, supervisor })
+    Ok(Inside { parts: Parts { outbound, client, refusal }, links, supervisor })
 }
 
 async fn end(inside: Inside) {

@@ -9,7 +9,6 @@ use protocol::effects::{Authority, Event, Part, Role};
 use protocol::replica::{Input, Replica, Stats, Status};
 use protocol::state::WorkerList;
 use protocol::{ClusterId, Epoch, NodeId};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use security::audit;
 use tokio::sync::{oneshot, watch};
 
@@ -17,6 +16,7 @@ use crate::clock;
 use crate::fatal::Fatal;
 use crate::links::{Credit, Links};
 use crate::machine_driver::MachineDriver;
+use crate::mailbox::Recipient;
 use crate::tree_feed::TreeFeed;
 use crate::violations::Violations;
 
@@ -31,17 +31,6 @@ pub(crate) enum Message {
     Stats(oneshot::Sender<Option<Stats>>),
     /// Sends the news of the tree to this feed from now on.
     FollowTree(TreeFeed),
-}
-
-impl ractor::Message for Message {}
-
-/// The actor. Its data is in [`State`].
-pub(crate) struct ReplicaActor;
-
-/// The arguments with which the actor starts.
-pub(crate) struct Arguments {
-    pub(crate) driver: MachineDriver<Replica>,
-    pub(crate) views: Views,
 }
 
 /// The values and handles through which the actor shows what happened.
@@ -82,7 +71,8 @@ impl Mastership {
     }
 }
 
-pub(crate) struct State {
+/// The actor.
+pub(crate) struct ReplicaActor {
     driver: MachineDriver<Replica>,
     views: Views,
     /// The voters that were seen last.
@@ -90,41 +80,36 @@ pub(crate) struct State {
     tree_feed: Option<TreeFeed>,
 }
 
-impl Actor for ReplicaActor {
-    type Msg = Message;
-    type State = State;
-    type Arguments = Arguments;
+impl Recipient for ReplicaActor {
+    type Message = Message;
 
-    async fn pre_start(&self, _: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
-        // With the value zero, the first election shows as an increase.
-        metrics::counter!("tenure_elections_won_total").increment(0);
-        Ok(State { driver: arguments.driver, views: arguments.views, voters: BTreeSet::new(), tree_feed: None })
-    }
-
-    async fn handle(
-        &self,
-        _: ActorRef<Message>,
-        message: Message,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
+    fn handle(&mut self, message: Message) {
         match message {
-            Message::Step(input, _credit) => state.step(input),
+            Message::Step(input, _credit) => self.step(input),
             // The caller may have stopped waiting.
-            Message::Status(reply) => {
-                drop(reply.send(state.driver.machine.status(state.driver.outbound.clock().now())))
-            }
-            Message::Stats(reply) => drop(reply.send(state.driver.machine.stats())),
+            Message::Status(reply) => drop(reply.send(self.driver.machine.status(self.driver.outbound.clock().now()))),
+            Message::Stats(reply) => drop(reply.send(self.driver.machine.stats())),
             Message::FollowTree(feed) => {
-                state.driver.machine.follow_tree(false);
-                state.tree_feed = Some(feed);
-                state.step(Input::Tick);
+                self.driver.machine.follow_tree(false);
+                self.tree_feed = Some(feed);
+                self.step(Input::Tick);
             }
         }
-        Ok(())
+    }
+
+    fn end_batch(&mut self) {
+        self.driver.end_batch();
+        self.views.show_workers(self.driver.machine.workers());
     }
 }
 
-impl State {
+impl ReplicaActor {
+    pub(crate) fn new(driver: MachineDriver<Replica>, views: Views) -> Self {
+        // With the value zero, the first election shows as an increase.
+        metrics::counter!("tenure_elections_won_total").increment(0);
+        Self { driver, views, voters: BTreeSet::new(), tree_feed: None }
+    }
+
     fn step(&mut self, input: Input) {
         if let Input::Persisted { seq } = input {
             self.driver.open_gate(seq);
@@ -132,7 +117,6 @@ impl State {
         let views = &self.views;
         let tell = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
         self.driver.step_and_look(input, tell, |event| views.show(event));
-        views.show_workers(self.driver.machine.workers());
         self.note_voters();
     }
 

@@ -7,11 +7,11 @@ use protocol::effects::{Event, Local};
 use protocol::state::Outcome;
 use protocol::worker::{AbortCause, Address, Input, News, Run, Workers as Machine};
 use protocol::{Fence, SessionId};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 
 use crate::links::Credit;
 use crate::machine_driver::MachineDriver;
+use crate::mailbox::Recipient;
 use crate::outbound::Outbound;
 
 /// Runs attempts. All methods must return at once and do the work elsewhere, because they run on the thread that sends
@@ -67,17 +67,13 @@ impl Drop for Done {
 /// An input for the state machine, and the credit that its sender gets back when it has been handled.
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
-impl ractor::Message for Message {}
-
-/// The actor. Its data is in [`State`].
-pub(crate) struct Worker;
-
-pub(crate) struct State {
-    driver: MachineDriver<Machine>,
-    executor: Arc<dyn Executor>,
+/// The actor.
+pub(crate) struct Worker {
+    pub(crate) driver: MachineDriver<Machine>,
+    pub(crate) executor: Arc<dyn Executor>,
     /// Becomes true when a drained worker holds no attempts and has sent its leave message.
-    is_idle: watch::Sender<bool>,
-    duty: watch::Sender<Duty>,
+    pub(crate) is_idle: watch::Sender<bool>,
+    pub(crate) duty: watch::Sender<Duty>,
 }
 
 /// The current session and load of the worker.
@@ -89,32 +85,12 @@ pub(crate) struct Duty {
     pub(crate) running: usize,
 }
 
-/// The arguments with which the actor starts.
-pub(crate) struct Arguments {
-    pub(crate) driver: MachineDriver<Machine>,
-    pub(crate) executor: Arc<dyn Executor>,
-    pub(crate) is_idle: watch::Sender<bool>,
-    pub(crate) duty: watch::Sender<Duty>,
-}
+impl Recipient for Worker {
+    type Message = Message;
 
-impl Actor for Worker {
-    type Msg = Message;
-    type State = State;
-    type Arguments = Arguments;
-
-    async fn pre_start(&self, _: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
-        let Arguments { driver, executor, is_idle, duty } = arguments;
-        Ok(State { driver, executor, is_idle, duty })
-    }
-
-    async fn handle(
-        &self,
-        _: ActorRef<Message>,
-        Message(input, _credit): Message,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        let (executor, outbound) = (&state.executor, state.driver.outbound.clone());
-        state.driver.step(input, |event| match event {
+    fn handle(&mut self, Message(input, _credit): Message) {
+        let (executor, outbound) = (&self.executor, self.driver.outbound.clone());
+        self.driver.step(input, |event| match event {
             Event::Start(run) => {
                 tracing::debug!(attempt = %run.grant.attempt, fence = %run.grant.fence, kind = run.grant.kind, "starts");
                 let done = Done { fence: run.grant.fence, outbound: Some(outbound.clone()) };
@@ -129,12 +105,19 @@ impl Actor for Worker {
                 tracing::info!(%attempt, %fence, ?why, "attempt stopped");
                 executor.abort(fence, why);
             }
-            Event::Drained => drop(state.is_idle.send_replace(true)),
+            Event::Drained => {
+                // The node may stop as soon as it hears this, so the leave message goes first.
+                outbound.links().flush();
+                self.is_idle.send_replace(true);
+            }
             Event::Note(line) => tracing::info!("{line}"),
             other => tracing::debug!(?other, "event ignored"),
         });
-        let now = Duty { session: state.driver.machine.session(), running: state.driver.machine.running() };
-        state.duty.send_if_modified(|known| std::mem::replace(known, now) != now);
-        Ok(())
+    }
+
+    fn end_batch(&mut self) {
+        self.driver.end_batch();
+        let now = Duty { session: self.driver.machine.session(), running: self.driver.machine.running() };
+        self.duty.send_if_modified(|known| std::mem::replace(known, now) != now);
     }
 }

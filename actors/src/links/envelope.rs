@@ -48,6 +48,9 @@ pub(super) enum Body {
     Credit([Total; 3]),
     /// The sender closes the link on purpose. This is its last frame.
     Bye,
+    /// Several whole messages of the data class, in order. Each needs credit of its own. Only a peer that has said that
+    /// it reads this form gets it (`Wire::takes_bundles`).
+    Bundle(Vec<Bytes>),
 }
 
 impl Envelope {

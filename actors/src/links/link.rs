@@ -8,6 +8,7 @@
 //!   are refused with `Busy`. So the pieces of two messages never mix, and at most one message per class waits.
 //! * The receiver gives back the credit of early pieces while it joins a message. So a message may be longer than the
 //!   window. The complete message keeps up to half a window of credit until the consumer has handled it.
+//! * Gathered messages take their credit at once, and leave before any message that is sent after them.
 
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,6 +33,8 @@ pub const MAX_CONTROL: usize = MAX_PIECE;
 pub(super) trait Wire: Send + Sync {
     /// Returns true if frames can be sent.
     fn is_ready(&self) -> bool;
+    /// Returns true if the peer reads [`Body::Bundle`]. Those of earlier releases do not.
+    fn takes_bundles(&self) -> bool;
     /// Sends one frame.
     fn put(&self, frame: Vec<u8>);
     /// Closes the connection and frees its resources. The other side notices it.
@@ -77,6 +80,15 @@ struct State {
     ended_by: Option<Closed>,
     outgoing: [Outgoing; 3],
     incoming: [Incoming; 3],
+    bundle: Bundle,
+}
+
+/// Messages of the data class that will share a frame.
+#[derive(Default)]
+struct Bundle {
+    messages: Vec<Bytes>,
+    /// Their cost in the window, which is more than their length in the frame.
+    cost: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +135,7 @@ impl Link {
             ended_by: None,
             outgoing: classes.map(Outgoing::new),
             incoming: classes.map(Incoming::new),
+            bundle: Bundle::default(),
         };
         Arc::new(Self {
             peer,
@@ -153,15 +166,15 @@ impl Link {
         if state.phase != Phase::Up {
             return Err(SendError::NoLink);
         }
+        self.put_bundle(&mut state.bundle);
         let outgoing = &mut state.outgoing[class as usize];
         let first = body.len().min(MAX_PIECE);
-        if !outgoing.rest.is_empty() || !outgoing.window.take(cost(first)) {
+        if !outgoing.take(first) {
             if class == Class::Control {
                 self.common.counters.count(Dropped::ControlFull);
                 return Ok(());
             }
-            outgoing.owes_writable = true;
-            return Err(SendError::Busy);
+            return Err(outgoing.busy());
         }
         if first == body.len() {
             self.put(Body::Whole { class, bytes: body });
@@ -172,6 +185,31 @@ impl Link {
         outgoing.rest = body.slice(first..);
         self.pump(outgoing);
         Ok(())
+    }
+
+    /// Adds a message to the bundle, or sends it if it cannot be in one. Returns true if it is the first of a bundle, so
+    /// that the link must be flushed.
+    pub(super) fn gather(&self, class: Class, body: Bytes) -> Result<bool, SendError> {
+        if class != Class::Data || body.len() > MAX_PIECE || !self.wire.takes_bundles() {
+            return self.send(class, body).map(|()| false);
+        }
+        let mut state = self.lock();
+        let State { phase: Phase::Up, outgoing, bundle, .. } = &mut *state else { return Err(SendError::NoLink) };
+        let outgoing = &mut outgoing[class as usize];
+        if !outgoing.take(body.len()) {
+            return Err(outgoing.busy());
+        }
+        if bundle.cost + cost(body.len()) > MAX_PIECE as u64 {
+            self.put_bundle(bundle);
+        }
+        bundle.cost += cost(body.len());
+        bundle.messages.push(body);
+        Ok(bundle.messages.len() == 1)
+    }
+
+    /// Sends the gathered messages.
+    pub(super) fn flush(&self) {
+        self.put_bundle(&mut self.lock().bundle);
     }
 
     /// Handles the content of an envelope from the peer. On an error the peer broke the rules, and the link must be
@@ -192,6 +230,10 @@ impl Link {
                 if self.receive_piece(incoming, total, is_last, &bytes)? {
                     self.announce(&mut state);
                 }
+            }
+            Body::Bundle(messages) => {
+                let incoming = &mut state.incoming[Class::Data as usize];
+                messages.into_iter().try_for_each(|bytes| self.receive_whole(incoming, bytes))?;
             }
             Body::Credit(totals) => self.receive_credit(&mut state, totals),
             Body::Bye => return Ok(Heard::Goodbye),
@@ -236,6 +278,7 @@ impl Link {
         if state.outgoing.iter().any(|outgoing| !outgoing.rest.is_empty()) {
             return false;
         }
+        self.put_bundle(&mut state.bundle);
         self.put(Body::Bye);
         state.phase = Phase::Leaving;
         true
@@ -245,6 +288,7 @@ impl Link {
     pub(super) fn close(&self, why: Closed) -> bool {
         let mut state = self.lock();
         let phase = mem::replace(&mut state.phase, Phase::Closed);
+        state.bundle = Bundle::default();
         for outgoing in &mut state.outgoing {
             outgoing.rest = Bytes::new();
         }
@@ -368,6 +412,13 @@ impl Link {
         let _ = self.common.events.send(Item::Message { link: self.clone(), class, body, held });
     }
 
+    fn put_bundle(&self, bundle: &mut Bundle) {
+        let Bundle { messages, .. } = mem::take(bundle);
+        if !messages.is_empty() {
+            self.put(Body::Bundle(messages));
+        }
+    }
+
     /// Sends an envelope. The caller holds the lock, so frames are sent in the order in which they took credit.
     fn put(&self, body: Body) {
         self.frames.fetch_add(1, Ordering::Relaxed);
@@ -386,10 +437,10 @@ impl Link {
     }
 
     fn note_stir(&self, body: &Body) {
-        if let Body::Whole { class, .. } | Body::Piece { class, .. } = body
-            && *class != Class::Control
-        {
-            self.stir.notify_one();
+        match body {
+            Body::Whole { class, .. } | Body::Piece { class, .. } if *class == Class::Control => {}
+            Body::Whole { .. } | Body::Piece { .. } | Body::Bundle(_) => self.stir.notify_one(),
+            Body::Credit(_) | Body::Bye => {}
         }
     }
 
@@ -413,6 +464,17 @@ pub(super) enum Heard {
 impl Outgoing {
     fn new(class: Class) -> Self {
         Self { class, window: Window::new(class), rest: Bytes::new(), owes_writable: false }
+    }
+
+    /// Takes credit for the first frame of a message. Returns false if there is none, or if an earlier message waits.
+    fn take(&mut self, len: usize) -> bool {
+        self.rest.is_empty() && self.window.take(cost(len))
+    }
+
+    /// Returns the error for a full window, and notes that its sender must hear when there is room.
+    fn busy(&mut self) -> SendError {
+        self.owes_writable = true;
+        SendError::Busy
     }
 }
 

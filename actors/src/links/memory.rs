@@ -317,6 +317,14 @@ impl Links for MemoryLinks {
         self.table.send(to, class, body)
     }
 
+    fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+        self.table.gather(to, class, body)
+    }
+
+    fn flush(&self) {
+        self.table.flush();
+    }
+
     fn set_targets(&self, targets: Vec<Target>) {
         if let Some(member) = self.hub.lock().members.get_mut(&self.table.identity.node) {
             member.targets = targets;
@@ -371,6 +379,10 @@ struct MemoryWire {
 
 impl Wire for MemoryWire {
     fn is_ready(&self) -> bool {
+        true
+    }
+
+    fn takes_bundles(&self) -> bool {
         true
     }
 

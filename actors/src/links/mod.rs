@@ -48,6 +48,18 @@ pub trait Links: Send + Sync + 'static {
     /// counted.
     fn send(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError>;
 
+    /// Like [`Links::send`], but the message may wait for the next [`Links::flush`], to share a frame with others.
+    ///
+    /// # Errors
+    ///
+    /// As [`Links::send`].
+    fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+        self.send(to, class, body)
+    }
+
+    /// Sends all gathered messages.
+    fn flush(&self) {}
+
     /// Sets the addresses to which there must be links. Replaces the previous list; existing links are kept.
     fn set_targets(&self, targets: Vec<Target>);
 

@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{self, AtomicU64};
-use std::sync::{Arc, RwLock, Weak};
+use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,8 @@ pub(super) struct Table {
     pub identity: Identity,
     pub common: Arc<Common>,
     all: RwLock<All>,
+    /// The links that have gathered messages since the last flush.
+    unflushed: Mutex<Vec<Arc<Link>>>,
 }
 
 #[derive(Default)]
@@ -64,7 +66,7 @@ impl Table {
             events,
         });
         let inbox = Inbox::new(items, common.clone());
-        (Arc::new(Self { identity, common, all: RwLock::default() }), inbox)
+        (Arc::new(Self { identity, common, all: RwLock::default(), unflushed: Mutex::default() }), inbox)
     }
 
     /// Makes a new link the current one of its node. Returns `None` if the existing link is kept. `generation` must
@@ -121,6 +123,18 @@ impl Table {
 
     pub(super) fn send(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
         self.link(to).ok_or(SendError::NoLink)?.send(class, body)
+    }
+
+    pub(super) fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+        let link = self.link(to).ok_or(SendError::NoLink)?;
+        if link.gather(class, body)? {
+            self.unflushed.lock().expect("nobody panics under this lock").push(link);
+        }
+        Ok(())
+    }
+
+    pub(super) fn flush(&self) {
+        self.unflushed.lock().expect("nobody panics under this lock").drain(..).for_each(|link| link.flush());
     }
 
     /// Handles a frame from any connection.
@@ -248,15 +262,25 @@ mod tests {
     use super::*;
     use crate::links::envelope::{Body, MAX_PIECE};
     use crate::links::tests::identity;
+    use crate::links::window::{cost, limit};
 
-    /// A connection that does nothing.
-    struct NoWire;
+    /// A connection that keeps what is sent on it.
+    #[derive(Clone, Default)]
+    struct Tape {
+        is_old_peer: bool,
+        sent: Arc<Mutex<Vec<Body>>>,
+    }
 
-    impl Wire for NoWire {
+    impl Wire for Tape {
         fn is_ready(&self) -> bool {
             true
         }
-        fn put(&self, _: Vec<u8>) {}
+        fn takes_bundles(&self) -> bool {
+            !self.is_old_peer
+        }
+        fn put(&self, frame: Vec<u8>) {
+            self.sent.lock().unwrap().push(Envelope::decode(&frame).unwrap().body);
+        }
         fn cut(&self) {}
         fn silent_for(&self) -> Duration {
             Duration::ZERO
@@ -265,6 +289,10 @@ mod tests {
 
     /// Returns node 1 with a link to node 2, and a valid envelope from node 2.
     fn linked() -> (Arc<Table>, Inbox, Envelope) {
+        linked_over(&Tape::default())
+    }
+
+    fn linked_over(tape: &Tape) -> (Arc<Table>, Inbox, Envelope) {
         let (table, mut inbox) = Table::new(Identity { cluster: ClusterId(5), ..identity(1) });
         let newcomer = Newcomer {
             node: NodeId(2),
@@ -275,7 +303,7 @@ mod tests {
             peers_name: 88,
         };
         let link =
-            table.admit(newcomer, next_generation(), Box::new(NoWire), NodeId(2)).expect("the first of its node");
+            table.admit(newcomer, next_generation(), Box::new(tape.clone()), NodeId(2)).expect("the first of its node");
         link.raise();
         assert!(matches!(inbox.try_recv(), Some(LinkEvent::Up(_))));
         let envelope = Envelope {
@@ -325,6 +353,39 @@ mod tests {
         assert!(matches!(inbox.try_recv(), Some(LinkEvent::Message { .. })));
         table.receive(&Envelope { cluster: ClusterId(6), ..good }.encode());
         assert_eq!(down(&mut inbox), Some(Closed::OtherCluster));
+    }
+
+    #[test]
+    fn gathered_messages_share_a_frame_and_none_is_overtaken() {
+        let whole = |class, text: &'static str| Body::Whole { class, bytes: text.into() };
+        let bundle = |texts: &[&'static str]| Body::Bundle(texts.iter().map(|text| Bytes::from(*text)).collect());
+        let sent = [(Class::Data, "a"), (Class::Data, "b"), (Class::Control, "c"), (Class::Data, "d")];
+        let to_new = vec![bundle(&["a", "b"]), whole(Class::Control, "c"), bundle(&["d"])];
+        let to_old = sent.map(|(class, text)| whole(class, text)).to_vec();
+        for (is_old_peer, expected) in [(false, to_new), (true, to_old)] {
+            let tape = Tape { is_old_peer, ..Tape::default() };
+            let (table, _inbox, _) = linked_over(&tape);
+            sent.into_iter().for_each(|(class, text)| table.gather(NodeId(2), class, text.into()).unwrap());
+            table.flush();
+            assert_eq!(*tape.sent.lock().unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn bundles_fit_their_frames_and_keep_to_the_window_at_both_ends() {
+        for len in [0, 300, MAX_PIECE] {
+            let (tape, message) = (Tape::default(), Bytes::from(vec![7; len]));
+            let ((sender, _unread, _), (receiver, mut inbox, good)) = (linked_over(&tape), linked());
+            let accepted = (0..).take_while(|_| sender.gather(NodeId(2), Class::Data, message.clone()).is_ok()).count();
+            assert_eq!(accepted as u64, limit(Class::Data).bytes / cost(len));
+            sender.flush();
+            for body in tape.sent.lock().unwrap().drain(..) {
+                receiver.receive(&Envelope { body, ..good.clone() }.encode());
+            }
+            assert_eq!(inbox.len(), accepted);
+            receiver.receive(&Envelope { body: Body::Bundle(vec![message]), ..good }.encode());
+            assert_eq!(down(&mut inbox), Some(Closed::Violation));
+        }
     }
 
     #[test]
@@ -394,7 +455,7 @@ mod tests {
             for order in [[1, 2], [2, 1]] {
                 let (table, _inbox) = Table::new(identity(us));
                 for dialler in order {
-                    table.admit(newcomer(them), next_generation(), Box::new(NoWire), NodeId(dialler));
+                    table.admit(newcomer(them), next_generation(), Box::new(Tape::default()), NodeId(dialler));
                 }
                 assert_eq!(table.link(NodeId(them)).expect("one stays").dialler, NodeId(2));
             }
@@ -412,9 +473,9 @@ mod tests {
             name: 1,
             peers_name: 2,
         };
-        assert!(table.admit(run(0), next_generation(), Box::new(NoWire), NodeId(2)).is_none());
+        assert!(table.admit(run(0), next_generation(), Box::new(Tape::default()), NodeId(2)).is_none());
         assert_eq!(inbox.try_recv(), None);
-        assert!(table.admit(run(2), next_generation(), Box::new(NoWire), NodeId(1)).is_some());
+        assert!(table.admit(run(2), next_generation(), Box::new(Tape::default()), NodeId(1)).is_some());
         assert_eq!(down(&mut inbox), Some(Closed::Replaced));
     }
 }

@@ -23,14 +23,15 @@ use crate::join_names::JoinAddresses;
 use crate::links::cluster::Gate;
 use crate::links::{self, Inbox, Links, cluster};
 use crate::machine_driver::MachineDriver;
+use crate::mailbox::Mailbox;
 use crate::outbound::{Outbound, Routes};
-use crate::replica::{Mastership, Views};
+use crate::replica::{Mastership, ReplicaActor, Views};
 use crate::store::{
     self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
 };
 use crate::supervisor::{Stopping, Supervisor};
 use crate::violations::Violations;
-use crate::worker::{Duty, Executor};
+use crate::worker::{Duty, Executor, Worker};
 use crate::{admission, clock, inbound};
 
 /// The parts of a node that other threads may use.
@@ -42,7 +43,7 @@ pub(super) struct Parts {
     pub(super) outbound: Outbound,
     pub(super) client: ClientHandle,
     pub(super) store: StoreHandle,
-    pub(super) replica: ActorRef<crate::replica::Message>,
+    pub(super) replica: Mailbox<crate::replica::Message>,
     pub(super) connector: ActorRef<connector::Message>,
     pub(super) join_addresses: watch::Receiver<JoinAddresses>,
     pub(super) mastership: watch::Sender<Mastership>,
@@ -163,27 +164,25 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
 
     let (supervisor, _) = Supervisor::spawn(None, Supervisor, fatal.clone()).await.expect("it cannot fail to begin");
     let parent = || supervisor.get_cell();
-    let arguments =
-        crate::replica::Arguments { driver: MachineDriver::new(replica, outbound.clone())?, views: views.clone() };
-    let (replica, _) = spawned(Actor::spawn_linked(None, crate::replica::ReplicaActor, arguments, parent()).await);
-    let arguments = MachineDriver::new(master, outbound.clone())?;
-    let (master, _) = spawned(Actor::spawn_linked(None, crate::master::Master, arguments, parent()).await);
+    let driver = MachineDriver::new(replica, outbound.clone())?;
+    let replica = Mailbox::spawn(ReplicaActor::new(driver, views.clone()), parent()).await;
+    let master = Mailbox::spawn(MachineDriver::new(master, outbound.clone())?, parent()).await;
     let duty = watch::Sender::new(Duty::default());
     let driver = MachineDriver::new(worker, outbound.clone())?;
-    let arguments = crate::worker::Arguments { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
-    let (worker, _) = spawned(Actor::spawn_linked(None, crate::worker::Worker, arguments, parent()).await);
-    let arguments = MachineDriver::new(client, outbound.clone())?;
-    let (client, _) = spawned(Actor::spawn_linked(None, crate::client::Client, arguments, parent()).await);
+    let worker = Worker { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
+    let worker = Mailbox::spawn(worker, parent()).await;
+    let client = ClientHandle::spawn(MachineDriver::new(client, outbound.clone())?, parent()).await;
     outbound.connect(Routes {
         replica: Some(replica.clone()),
         master: Some(master),
         worker: Some(worker),
-        client: client.clone(),
+        client: client.mailbox.clone(),
     });
     let (known_addresses, join_addresses) = watch::channel(JoinAddresses::default());
     let arguments =
         connector::Arguments { outbound: outbound.clone(), node, fatal: fatal.clone(), join, known_addresses };
-    let (connector, _) = spawned(Actor::spawn_linked(None, connector::Connector, arguments, parent()).await);
+    let spawned = Actor::spawn_linked(None, connector::Connector, arguments, parent()).await;
+    let (connector, _) = spawned.expect("an unnamed actor whose beginning cannot fail");
     tokio::spawn(fatal.guard("the watch of this node's part", pass_on_part(mastership.subscribe(), connector.clone())));
     let kind = inbound::ProcessKind::Node(views);
     let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);
@@ -193,7 +192,6 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     outbound.wake_all();
 
     let address = links.address();
-    let client = ClientHandle::new(client);
     if let Transport::Tcp { keyring: Some(keyring), .. } = &settings.transport {
         let admission = admission::run(wanted, known_workers, client.clone(), keyring.clone());
         tokio::spawn(fatal.guard("the admission of workers", admission));
@@ -346,11 +344,6 @@ pub(crate) fn client_config(node: NodeId, local_replica: bool, profile: Profile,
         first_number: rand::random_range(1..=u64::MAX / 2),
         now,
     }
-}
-
-/// Unwraps an actor that was started. Starting it cannot fail, because everything that can fail is done before.
-fn spawned<T, E: std::fmt::Debug>(result: Result<T, E>) -> T {
-    result.expect("an unnamed actor whose beginning cannot fail")
 }
 
 /// Limit for stopping the actors. After it, their thread ends without them.

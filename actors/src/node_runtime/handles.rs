@@ -10,6 +10,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::connector::{self, MemberUpdate};
 use crate::links;
+use crate::mailbox::Mailbox;
 use crate::outbound::Outbound;
 use crate::worker::Duty;
 
@@ -39,21 +40,21 @@ impl Traces {
 /// Reads the status of a node.
 #[derive(Clone)]
 pub struct Probe {
-    pub(super) replica: ActorRef<crate::replica::Message>,
+    pub(super) replica: Mailbox<crate::replica::Message>,
 }
 
 impl Probe {
     /// Returns the status of the node and of its cluster, read in one step. `None` if the node has stopped.
     pub async fn status(&self) -> Option<Status> {
         let (reply, status) = oneshot::channel();
-        self.replica.cast(crate::replica::Message::Status(reply)).ok()?;
+        self.replica.send(crate::replica::Message::Status(reply));
         status.await.ok()
     }
 
     /// Returns the numbers for the metrics, read in one step. `None` if the node does not hold the log or has stopped.
     pub async fn stats(&self) -> Option<Stats> {
         let (reply, stats) = oneshot::channel();
-        self.replica.cast(crate::replica::Message::Stats(reply)).ok()?;
+        self.replica.send(crate::replica::Message::Stats(reply));
         stats.await.ok().flatten()
     }
 
@@ -62,7 +63,7 @@ impl Probe {
     pub fn follow_tree(&self) -> crate::TreeFeed {
         let feed = crate::TreeFeed::default();
         // If this fails, the node is stopping and has no news.
-        let _ = self.replica.cast(crate::replica::Message::FollowTree(feed.clone()));
+        self.replica.send(crate::replica::Message::FollowTree(feed.clone()));
         feed
     }
 
@@ -70,7 +71,7 @@ impl Probe {
     pub fn found_without(&self, places: BTreeSet<usize>) {
         // If this fails, the node is stopping and creates no cluster.
         let input = replica::Input::FoundWithout { places };
-        let _ = self.replica.cast(crate::replica::Message::Step(input, links::Credit::default()));
+        self.replica.send(crate::replica::Message::Step(input, links::Credit::default()));
     }
 }
 

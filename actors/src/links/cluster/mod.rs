@@ -214,6 +214,14 @@ impl Links for ClusterLinks {
         self.shared.table.send(to, class, body)
     }
 
+    fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+        self.shared.table.gather(to, class, body)
+    }
+
+    fn flush(&self) {
+        self.shared.table.flush();
+    }
+
     fn set_targets(&self, targets: Vec<Target>) {
         let mut states = self.shared.targets();
         let wanted: BTreeMap<SocketAddr, Option<NodeId>> =

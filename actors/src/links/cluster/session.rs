@@ -11,6 +11,7 @@
 //!   in a place where an error would cause a panic.
 //! * A peer's gateway is found by its group, which the hello named, and by the number of *our* session to it. So a
 //!   proxy never outlives its link, and two nodes in one process never confuse their gateways.
+//! * A gateway that reads bundles is in a second group. The hello has no room to say so, and older peers ignore the group.
 //! * We only send messages to a proxy. Stopping it would end its session.
 
 use std::sync::{Arc, OnceLock};
@@ -46,6 +47,8 @@ pub(super) struct GatewayWire {
     generation: u64,
     peers_gateway: String,
     proxy: OnceLock<ActorCell>,
+    /// Found out with the first message. A session knows all groups of its peer before it carries any.
+    takes_bundles: OnceLock<bool>,
     guard: Arc<Guard>,
 }
 
@@ -69,6 +72,7 @@ impl Gateway {
     /// Starts the gateway. Peers find it under `name`.
     pub(super) async fn spawn(table: Arc<Table>, name: String) -> Result<ActorRef<Frame>, SpawnErr> {
         let (gateway, _) = Actor::spawn(None, Self { table }, ()).await?;
+        pg::join(bundles_group(&name), vec![gateway.get_cell()]);
         pg::join(name, vec![gateway.get_cell()]);
         Ok(gateway)
     }
@@ -100,7 +104,7 @@ impl Session {
 
 impl GatewayWire {
     pub(super) fn new(generation: u64, peers_gateway: String, guard: Arc<Guard>) -> Self {
-        Self { generation, peers_gateway, proxy: OnceLock::new(), guard }
+        Self { generation, peers_gateway, proxy: OnceLock::new(), takes_bundles: OnceLock::new(), guard }
     }
 
     fn is_ours(&self, cell: &ActorCell) -> bool {
@@ -116,6 +120,11 @@ impl Wire for GatewayWire {
             let _ = self.proxy.set(proxy);
         }
         self.proxy.get().is_some()
+    }
+
+    fn takes_bundles(&self) -> bool {
+        let is_member = || pg::get_members(&bundles_group(&self.peers_gateway)).iter().any(|cell| self.is_ours(cell));
+        self.proxy.get().is_some() && *self.takes_bundles.get_or_init(is_member)
     }
 
     fn put(&self, frame: Vec<u8>) {
@@ -211,6 +220,11 @@ impl Actor for Registrar {
 /// name in sessions.
 pub(super) fn gateway_name(node: NodeId, incarnation: Incarnation, random: u64) -> String {
     format!("tenure.gateway/{node}.{incarnation}.{random:016x}")
+}
+
+/// Returns the name of the group by which this gateway says that it reads bundles.
+pub(super) fn bundles_group(gateway: &str) -> String {
+    format!("{gateway}/bundles")
 }
 
 /// Creates a session with our own number. ractor_cluster does not export the type of a node name, so one is taken from

@@ -38,6 +38,19 @@ async fn two() -> [(Arc<ClusterLinks>, Inbox); 2] {
     [(a, inbox_a), (b, inbox_b)]
 }
 
+#[tokio::test]
+async fn both_ends_of_a_link_learn_that_the_other_reads_bundles() {
+    let [(a, mut inbox_a), (b, mut inbox_b)] = two().await;
+    for (sender, to, inbox) in [(a.clone(), NodeId(2), &mut inbox_b), (b.clone(), NodeId(1), &mut inbox_a)] {
+        let link = sender.shared.table.link(to).unwrap();
+        let before = link.frames();
+        ["one", "two"].into_iter().for_each(|text| sender.gather(to, Class::Data, text.into()).unwrap());
+        sender.flush();
+        assert_eq!(link.frames(), before + 1);
+        assert_eq!([message(inbox).await, message(inbox).await], ["one", "two"]);
+    }
+}
+
 /// A second process that makes a link to this one and sends back every message. Killed when dropped.
 struct Other(Child);
 

@@ -34,6 +34,7 @@ impl ServiceThread {
         let stopped = stop.clone();
         std::thread::Builder::new().name(name.into()).spawn(move || {
             FATAL.with(|own| _ = own.set(fatal));
+            actors::gather_calls_of_this_thread();
             runtime.block_on(stopped.cancelled());
             runtime.shutdown_background();
         })?;

@@ -1,0 +1,243 @@
+//! Mailboxes that hand messages to an actor in batches.
+//!
+//! A message of ractor costs more than most steps of a state machine. So senders append to a list, and only the first
+//! of them wakes the actor. The actor takes the whole list. Work that a batch needs only once, such as sending the
+//! gathered messages of the links, follows at its end.
+//!
+//! # Invariants
+//!
+//! * Messages are handled in the order in which they were sent.
+//! * A message never waits for a time. A batch contains what has arrived while the actor or the sender was busy.
+//! * After [`BATCH_MAX`] messages, the other tasks of the thread get their turn.
+//! * When the actor has ended, all its messages are dropped. So no caller waits for an answer that cannot come.
+
+use std::cell::Cell;
+use std::marker::PhantomData;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
+
+/// The state and the behaviour of an actor with such a mailbox.
+pub(crate) trait Recipient: Send + 'static {
+    /// A message to the actor.
+    type Message: Send + 'static;
+
+    /// Handles one message.
+    fn handle(&mut self, message: Self::Message);
+
+    /// Finishes a batch of messages, before any other task of the thread runs.
+    fn end_batch(&mut self);
+}
+
+/// The sending end of a mailbox. Cheap to clone.
+pub(crate) struct Mailbox<M> {
+    waiting: Arc<Waiting<M>>,
+    actor: ActorRef<Wake>,
+}
+
+impl<M: Send + 'static> Mailbox<M> {
+    /// Starts an actor under this supervisor, and returns its mailbox.
+    pub(crate) async fn spawn(recipient: impl Recipient<Message = M>, supervisor: ActorCell) -> Self {
+        let waiting = Arc::new(Waiting(Mutex::new(Some(Queue { messages: Vec::new(), is_woken: false }))));
+        let state = State { recipient, waiting: waiting.clone(), taken: Vec::new() };
+        let spawned = Actor::spawn_linked(None, Batching(PhantomData), state, supervisor).await;
+        let (actor, _) = spawned.expect("an unnamed actor whose beginning cannot fail");
+        Self { waiting, actor }
+    }
+
+    /// Adds a message. Returns false, and drops the message, if the actor has ended.
+    pub(crate) fn send(&self, message: M) -> bool {
+        let mut waiting = self.waiting.lock();
+        let Some(queue) = waiting.as_mut() else { return false };
+        queue.messages.push(message);
+        if !is_gathering() || queue.messages.len() >= GATHERED_MAX {
+            self.wake(waiting);
+        } else if queue.messages.len() == 1 {
+            // A new task runs after all tasks that are ready.
+            drop(waiting);
+            let wake = WakeOnDrop(self.clone());
+            tokio::spawn(async move { drop(wake) });
+        }
+        true
+    }
+
+    fn wake(&self, mut waiting: MutexGuard<'_, Option<Queue<M>>>) {
+        let is_due = |queue: &mut Queue<M>| !queue.messages.is_empty() && !mem::replace(&mut queue.is_woken, true);
+        if waiting.as_mut().is_some_and(is_due) {
+            drop(waiting);
+            // If the actor has ended, its state drops the messages.
+            let _ = self.actor.cast(Wake);
+        }
+    }
+}
+
+impl<M> Clone for Mailbox<M> {
+    fn clone(&self) -> Self {
+        Self { waiting: self.waiting.clone(), actor: self.actor.clone() }
+    }
+}
+
+/// Wakes an actor at the end of a task, even if the runtime stops before the task runs.
+struct WakeOnDrop<M: Send + 'static>(Mailbox<M>);
+
+impl<M: Send + 'static> Drop for WakeOnDrop<M> {
+    fn drop(&mut self) {
+        self.0.wake(self.0.waiting.lock());
+    }
+}
+
+/// Lets the calls of this thread wake the actors only when its other ready tasks have run. So requests that arrive
+/// together travel together. The thread must run a tokio runtime of its own whose tasks never block.
+pub fn gather_calls_of_this_thread() {
+    IS_GATHERING.set(true);
+}
+
+/// Returns true on such a thread, as long as its runtime runs.
+fn is_gathering() -> bool {
+    IS_GATHERING.get() && tokio::runtime::Handle::try_current().is_ok()
+}
+
+thread_local! {
+    static IS_GATHERING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The messages that the actor has not taken yet, or `None` after its end.
+struct Waiting<M>(Mutex<Option<Queue<M>>>);
+
+struct Queue<M> {
+    messages: Vec<M>,
+    /// True if the actor was told of these messages.
+    is_woken: bool,
+}
+
+impl<M> Waiting<M> {
+    fn lock(&self) -> MutexGuard<'_, Option<Queue<M>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Tells the actor that messages wait.
+struct Wake;
+
+impl ractor::Message for Wake {}
+
+/// The actor. Its data is in [`State`].
+struct Batching<R>(PhantomData<fn() -> R>);
+
+struct State<R: Recipient> {
+    recipient: R,
+    waiting: Arc<Waiting<R::Message>>,
+    /// The messages that are being handled. The two lists take turns, so neither is allocated again.
+    taken: Vec<R::Message>,
+}
+
+impl<R: Recipient> Actor for Batching<R> {
+    type Msg = Wake;
+    type State = State<R>;
+    type Arguments = State<R>;
+
+    async fn pre_start(&self, _: ActorRef<Wake>, state: State<R>) -> Result<State<R>, ActorProcessingErr> {
+        Ok(state)
+    }
+
+    async fn handle(&self, _: ActorRef<Wake>, _: Wake, state: &mut State<R>) -> Result<(), ActorProcessingErr> {
+        let State { recipient, waiting, taken } = state;
+        if let Some(queue) = waiting.lock().as_mut() {
+            mem::swap(&mut queue.messages, taken);
+            queue.is_woken = false;
+        }
+        let mut messages = taken.drain(..);
+        loop {
+            messages.by_ref().take(BATCH_MAX).for_each(|message| recipient.handle(message));
+            recipient.end_batch();
+            if messages.len() == 0 {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        drop(messages);
+        taken.shrink_to(CAPACITY_KEPT);
+        Ok(())
+    }
+}
+
+impl<R: Recipient> Drop for State<R> {
+    fn drop(&mut self) {
+        // The messages are dropped after the lock is released, because dropping one takes the lock of its link.
+        let _unhandled = self.waiting.lock().take();
+    }
+}
+
+/// The most messages in one batch. With fewer, other threads can begin sooner with its results. With more, they are
+/// woken less often.
+const BATCH_MAX: usize = 64;
+
+/// The number of messages at which a gathering thread wakes the actor at once, so that both threads work.
+const GATHERED_MAX: usize = 32;
+
+/// The number of messages for which a list keeps its memory after a burst.
+const CAPACITY_KEPT: usize = 1_024;
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+    use crate::fatal::Fatal;
+    use crate::supervisor::Supervisor;
+
+    /// Reports its messages, batch by batch.
+    struct Recorder<M> {
+        batch: Vec<M>,
+        batches: mpsc::UnboundedSender<Vec<M>>,
+    }
+
+    impl<M: Send + 'static> Recipient for Recorder<M> {
+        type Message = M;
+
+        fn handle(&mut self, message: M) {
+            self.batch.push(message);
+        }
+
+        fn end_batch(&mut self) {
+            drop(self.batches.send(mem::take(&mut self.batch)));
+        }
+    }
+
+    async fn recorded<M: Send + 'static>() -> (Mailbox<M>, mpsc::UnboundedReceiver<Vec<M>>) {
+        let (supervisor, _) = Supervisor::spawn(None, Supervisor, Fatal::default()).await.unwrap();
+        let (batches, heard) = mpsc::unbounded_channel();
+        (Mailbox::spawn(Recorder { batch: Vec::new(), batches }, supervisor.get_cell()).await, heard)
+    }
+
+    #[tokio::test]
+    async fn messages_arrive_in_order_and_in_bounded_batches_and_none_waits_for_others() {
+        let (mailbox, mut batches) = recorded().await;
+        assert!((0..=BATCH_MAX).all(|number| mailbox.send(number)));
+        assert_eq!(batches.recv().await, Some((0..BATCH_MAX).collect()));
+        assert_eq!(batches.recv().await, Some(vec![BATCH_MAX]));
+        mailbox.send(7);
+        assert_eq!(batches.recv().await, Some(vec![7]));
+    }
+
+    #[tokio::test]
+    async fn a_gathering_thread_wakes_the_actor_after_its_other_ready_tasks() {
+        let (mailbox, mut batches) = recorded().await;
+        gather_calls_of_this_thread();
+        let is_woken = || mailbox.waiting.lock().as_ref().unwrap().is_woken;
+        (1..GATHERED_MAX).for_each(|number| assert!(mailbox.send(number) && !is_woken()));
+        assert_eq!(batches.recv().await, Some((1..GATHERED_MAX).collect()));
+        assert!((0..GATHERED_MAX).all(|number| mailbox.send(number)) && is_woken(), "a full batch does not wait");
+    }
+
+    #[tokio::test]
+    async fn the_messages_of_an_actor_that_has_ended_are_dropped() {
+        let (mailbox, _batches) = recorded::<oneshot::Sender<()>>().await;
+        let (message, dropped) = oneshot::channel();
+        mailbox.actor.kill();
+        mailbox.send(message);
+        assert!(dropped.await.is_err());
+        assert!(!mailbox.send(oneshot::channel().0));
+    }
+}
