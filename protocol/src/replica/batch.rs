@@ -51,6 +51,8 @@ struct Lane {
 pub(super) struct Taken {
     /// The encoded commands.
     pub(super) payload: Bytes,
+    /// The number of these commands.
+    pub(super) commands: usize,
     /// The facts to remember until the entry is applied.
     pub(super) proposed: Proposed,
 }
@@ -126,7 +128,7 @@ impl Batch {
         let mut payload = wire::encode(&commands, wire::MAX_ENCODED).expect("the size was checked when it was taken");
         // The log keeps the payload for a while, so the unused capacity is released.
         payload.shrink_to_fit();
-        Taken { payload: Bytes::from(payload), proposed }
+        Taken { payload: Bytes::from(payload), commands: commands.len(), proposed }
     }
 
     /// Removes all commands and returns the requests that waited for them.
@@ -241,7 +243,7 @@ mod tests {
         for number in 0..4 {
             batch.push(put(ENTRY_SIZE - 1000), Some(waiter(number)), Version::NEWEST).unwrap();
         }
-        let Taken { payload, proposed } = batch.take(None, true);
+        let Taken { payload, proposed, .. } = batch.take(None, true);
         assert_eq!(decode(&payload).unwrap().len(), 1);
         assert_eq!(proposed.waiters, [Placed { place: 0, waiter: waiter(0) }]);
         assert_eq!(batch.clear(), [waiter(1), waiter(2), waiter(3)]);
@@ -259,11 +261,11 @@ mod tests {
         batch.push(grant, None, Version::NEWEST).unwrap();
         batch.push(renew(), Some(waiter(2)), Version::NEWEST).unwrap();
         assert!(batch.is_ready(false, false));
-        let Taken { payload, proposed } = batch.take(None, false);
+        let Taken { payload, proposed, .. } = batch.take(None, false);
         assert_eq!(decode(&payload).unwrap(), [renew()]);
         assert_eq!(proposed, Proposed { waiters: vec![Placed { place: 0, waiter: waiter(2) }], has_decisions: false });
         batch.push(renew(), None, Version::NEWEST).unwrap();
-        let Taken { payload, proposed } = batch.take(None, true);
+        let Taken { payload, proposed, .. } = batch.take(None, true);
         assert_eq!(decode(&payload).unwrap(), [renew()], "a large one goes alone");
         assert!(proposed.has_decisions);
     }

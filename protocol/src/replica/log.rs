@@ -22,16 +22,18 @@ use crate::state::{ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
 
 impl Replica {
-    /// Hands the gathered commands to consensus. It waits in four cases: no disk has the last entry yet and there is
+    /// Hands the gathered commands to consensus. It waits in four cases: the last entry is still being stored and there is
     /// room to gather more, too much waits for its commit or for this node's disk, the master is being asked about
     /// submitted tasks, or this new leader does not know yet if entries have dates.
     pub(super) fn propose_batch(&mut self, now: Nanos, effects: &mut Effects) {
+        self.gathering.expire(now, self.consensus.commit());
         if self.may_need_dates() {
             return;
         }
         loop {
             let has_room = self.consensus.has_room();
-            if !self.batch.is_ready(self.consensus.last().index > self.consensus.durable_anywhere(), has_room) {
+            let is_on_no_disk = self.consensus.last().index > self.consensus.durable_anywhere();
+            if !self.batch.is_ready(is_on_no_disk || self.gathering.is_waiting(), has_room) {
                 return;
             }
             // An entry that is made without room contains no submissions.
@@ -43,11 +45,12 @@ impl Replica {
                     return;
                 }
             }
-            let Taken { payload, proposed } = self.batch.take(self.date_command(), has_room);
+            let Taken { payload, commands, proposed } = self.batch.take(self.date_command(), has_room);
             let context = self.context();
             self.proposed.insert(context, proposed);
             let epoch = self.consensus.epoch();
             self.core(now, consensus::Input::Propose { context, epoch, payload }, effects);
+            self.gathering.on_proposed(now, self.consensus.last().index, commands);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! 1. Requests of clients and decisions of the master become commands.
 //! 2. Commands are gathered into one entry until a disk has the previous one. So slow disks lead to larger entries, not
-//!    to a longer queue.
+//!    to a longer queue. Under load, they are gathered until the previous entry is committed (`gathering`).
 //! 3. A committed entry changes the state. Then the clients that wait for it are answered.
 //!
 //! # Invariants
@@ -16,6 +16,7 @@
 mod batch;
 mod blocking_queries;
 mod early_grants;
+mod gathering;
 mod history;
 mod input;
 mod log;
@@ -62,6 +63,7 @@ use crate::version::Version;
 use batch::{Batch, Placed, Proposed};
 use blocking_queries::BlockingQueries;
 use early_grants::EarlyGrants;
+use gathering::Gathering;
 use history::change_history::ChangeHistory;
 use history::event_history::EventHistory;
 use history::tree_news::Untold;
@@ -165,6 +167,7 @@ pub struct Replica {
     state: State,
     /// Commands that wait for their entry.
     batch: Batch,
+    gathering: Gathering,
     /// Submitted tasks among them that the master may grant in the same entry.
     early_grants: EarlyGrants,
     /// Entries that were handed to consensus, by context, until it names their index.
@@ -275,6 +278,7 @@ impl Replica {
             founding,
             state,
             batch: Batch::default(),
+            gathering: Gathering::default(),
             early_grants: EarlyGrants::default(),
             proposed: BTreeMap::new(),
             placed: BTreeMap::new(),
@@ -425,6 +429,7 @@ impl Replica {
             .min(self.sweep_at)
             .min(self.roll_call_deadline())
             .min(self.early_grants.deadline())
+            .min(self.gathering.deadline())
             .min(self.local_snapshots.next_deadline())
             .min(self.snapshot_sender.next_deadline())
             .min(self.frozen_states.next_deadline())
