@@ -32,8 +32,8 @@ pub struct Client {
     /// The last node that was asked in turn.
     turn: NodeId,
     next_number: u64,
-    /// All calls by request number.
-    asked: BTreeMap<u64, Call>,
+    /// All calls by request number. They are boxed, because the map moves its values whenever one leaves.
+    asked: BTreeMap<u64, Box<Call>>,
     /// The request number of each call of the application.
     numbers: BTreeMap<u64, u64>,
     wakes: BTreeSet<(Nanos, u64)>,
@@ -152,7 +152,7 @@ impl Client {
         self.next_number += 1;
         let call = Call::new(purpose, now, timeout);
         self.wakes.insert((call.wake(), number));
-        self.asked.insert(number, call);
+        self.asked.insert(number, Box::new(call));
         number
     }
 
@@ -394,7 +394,7 @@ impl Client {
     /// task submission fails as busy; other writes keep their place, because there may still be room for them.
     fn put_off(&mut self, number: u64, effects: &mut Effects) {
         let Some(Call { purpose: Purpose::Write { operation, .. }, .. }) =
-            self.asked.get(&number).filter(|call| call.doubts() == 0)
+            self.asked.get(&number).map(Box::as_ref).filter(|call| call.doubts() == 0)
         else {
             return;
         };
@@ -664,7 +664,7 @@ impl Client {
             }
             Purpose::Register | Purpose::Renew(_) => {}
         }
-        Some(call)
+        Some(*call)
     }
 
     fn origin(&self, number: u64, turn: u32) -> Origin {

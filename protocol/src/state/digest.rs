@@ -198,6 +198,8 @@ impl Hasher {
 }
 
 impl Writer for Hasher {
+    // Most calls write one integer. Inlined, they need no loop and no copy.
+    #[inline(always)]
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         self.len += bytes.len() as u64;
         let (words, rest) = bytes.as_chunks::<8>();
