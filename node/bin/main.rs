@@ -25,15 +25,13 @@ use cli::keys::{kv, zookeeper};
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output};
-use cli::shell::{credentials, exit, output, parent, words};
+use cli::shell::{credentials, exit, output, words};
 use cli::tasks::{explain, kind, limit, map, schedule, submit, task_verb, worker};
 use lab::{bench, demo, dev};
 use nix::sys::signal::SigSet;
 use protocol::TaskId;
-use sdk::handler::janitor;
-use sdk::os::open_files;
+use sdk::os::{child_signal, open_files};
 use sources::Sources;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::data::backup;
 use self::node::{init, memory};
@@ -41,6 +39,7 @@ use self::node::{init, memory};
 mod config;
 mod data;
 mod doctor;
+mod helpers;
 mod manual;
 mod node;
 mod sources;
@@ -223,12 +222,6 @@ enum Verb {
         /// A command, or `exit-codes`
         topic: Vec<String>,
     },
-    /// Run a command that ends with its parent (used by `exec` tasks)
-    #[command(name = parent::VERB, hide = true)]
-    Parented(parent::Args),
-    /// End the commands of a node that was killed (used by `exec` tasks)
-    #[command(name = janitor::VERB, hide = true)]
-    Janitor,
     /// Guard a command and all processes that it starts (used by `lock` and similar verbs)
     #[command(name = guardian::VERB, hide = true)]
     Guardian(guardian::Args),
@@ -244,6 +237,9 @@ fn main() -> ExitCode {
     if std::process::id() == 1
         && let Some(code) = init::run()
     {
+        return code;
+    }
+    if let Some(code) = helpers::run() {
         return code;
     }
     let mut command = words::forgiving(Cli::command());
@@ -278,13 +274,8 @@ fn main() -> ExitCode {
         Ok(settings) => settings,
         Err(diagnostic) => return exit_code(Err(diagnostic), &frame),
     };
-    // These need no runtime. The first two run between a node and its commands, and must start fast.
+    // This needs no runtime.
     let verb = match cli.verb {
-        Verb::Parented(args) => return exit_code(parent::run(args), &frame),
-        Verb::Janitor => {
-            janitor::run();
-            return Exit::OK.into();
-        }
         Verb::Config(verb) => return exit_code(config::run(verb, settings, &frame.output), &frame),
         verb => verb,
     };
@@ -296,11 +287,8 @@ fn main() -> ExitCode {
         }
     };
     {
-        // While SIGCHLD is ignored, the kernel does not report how a child has ended. Some programs pass this setting
-        // on to the processes that they start. A handler changes it for this process and for the commands that it
-        // starts.
         let _entered = runtime.enter();
-        let _ = signal(SignalKind::child());
+        let _ = child_signal::heed();
     }
     let result = runtime.block_on(run(verb, &settings.sources, &frame));
     // A handler that ignores its cancellation must not keep the process alive.
@@ -417,7 +405,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         }
         Verb::Man { folder: Some(folder) } => manual::write(Cli::command(), &folder).map(|()| Exit::OK),
         Verb::Help { topic } => help(&topic, frame),
-        Verb::Parented(_) | Verb::Janitor | Verb::Config(_) => unreachable!("`main` has done it"),
+        Verb::Config(_) => unreachable!("`main` has done it"),
         Verb::Guardian(args) => guardian::run(&args),
         Verb::Hold(args) => bench::primitives::hold(args, &frame.output).await,
     }

@@ -12,6 +12,7 @@
 //! * The fallback never guesses. If it cannot know a fact, it returns nothing or [`io::ErrorKind::Unsupported`].
 //! * All processes of a machine read the same clock, with either implementation. It runs while the machine sleeps.
 
+mod launch;
 #[cfg(target_os = "linux")]
 mod linux;
 mod portable;
@@ -25,11 +26,14 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::utsname::uname;
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{AccessFlags, Pid};
 use tokio::net::TcpStream;
+
+pub use self::launch::Launch;
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("Tenure needs Linux or macOS: leases need a clock that is known to run while the machine sleeps");
@@ -109,6 +113,10 @@ pub trait System: Sync {
     fn trim_memory(&self);
 
     // Other processes
+
+    /// Starts a child as the leader of a new process group. On Linux, the kernel kills it when the calling thread ends.
+    /// The caller must collect it.
+    fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid>;
 
     /// Returns a descriptor that becomes readable when a process has ended, or `None` if the system has none.
     fn process_descriptor(&self, id: Pid) -> io::Result<Option<OwnedFd>>;
@@ -213,6 +221,14 @@ pub fn is_portable() -> bool {
     static IS_SWITCHED_ON: LazyLock<bool> =
         LazyLock::new(|| std::env::var_os(SWITCH).is_some_and(|value| value == "1"));
     cfg!(not(target_os = "linux")) || *IS_SWITCHED_ON
+}
+
+/// Gives this process a soft limit of open files, as far as its hard limit allows. Only makes system calls.
+pub fn lower_open_files(soft: u64) {
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        // A command also works if it may open more files than before.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, soft.min(hard), hard);
+    }
 }
 
 /// Returns the host name of this machine.

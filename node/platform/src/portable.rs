@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{SocketAddr, UnixStream};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::{Listener, Peer, Process, SignalReader, Stat, System, Timer, uptime};
+use super::{Launch, Listener, Peer, Process, SignalReader, Stat, System, Timer, lower_open_files, uptime};
 
 /// The system without the calls of Linux.
 pub(super) struct Portable;
@@ -119,6 +120,25 @@ impl System for Portable {
     }
 
     fn trim_memory(&self) {}
+
+    fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
+        let Launch { mut command, stdio: [stdin, stdout, stderr], open_files, announce_to } = launch;
+        if let Some(limit) = open_files {
+            let lower = move || {
+                lower_open_files(limit);
+                Ok(())
+            };
+            #[expect(unsafe_code, reason = "no safe interface sets a limit of a child")]
+            // SAFETY: The function only makes system calls.
+            unsafe {
+                command.pre_exec(lower)
+            };
+        }
+        let id = command.stdin(stdin).stdout(stdout).stderr(stderr).process_group(0).spawn()?.id().cast_signed();
+        // The child also runs if the reader has ended.
+        let _ = announce_to.map(|pipe| rustix::io::write(pipe, &id.to_ne_bytes()));
+        Ok(Pid::from_raw(id))
+    }
 
     fn process_descriptor(&self, _: Pid) -> io::Result<Option<OwnedFd>> {
         Ok(None)

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 
-const SYSTEMS: &[&dyn System] = &[
+pub(crate) const SYSTEMS: &[&dyn System] = &[
     #[cfg(target_os = "linux")]
     &linux::Linux,
     &portable::Portable,

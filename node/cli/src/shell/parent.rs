@@ -1,8 +1,8 @@
 //! Processes that end when their parent ends, for any reason.
 //!
-//! A node started by `dev`, `demo` or a test, and a command started by an `exec` task, must not outlive a parent that
-//! was killed without a chance to clean up. Linux sends a signal to a child when its parent dies, if the child has
-//! asked for that. So the child asks before it does anything else.
+//! A node started by `dev`, `demo` or a test must not outlive a parent that was killed without a chance to clean up.
+//! Linux sends a signal to a child when its parent dies, if the child has asked for that. So the child asks before it
+//! does anything else.
 //!
 //! # Invariants
 //!
@@ -17,7 +17,6 @@ use std::process::Command;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
-use sdk::os::open_files;
 
 use crate::shell::exit::Exit;
 
@@ -56,7 +55,7 @@ pub fn die_with(parent: i32) -> Result<(), Diagnostic> {
 /// Replaces this process by the command.
 pub fn run(args: Args) -> Result<Exit, Diagnostic> {
     die_with(args.parent)?;
-    args.files.into_iter().for_each(open_files::lower);
+    args.files.into_iter().for_each(platform::lower_open_files);
     let (program, rest) = args.command.split_first().expect("clap asks for at least one word");
     // `exec` returns only if the command cannot be started. The request for the signal stays valid in the new
     // program.

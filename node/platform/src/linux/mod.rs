@@ -3,6 +3,7 @@
 mod machine;
 mod proc;
 mod sockets;
+mod spawn;
 mod timer;
 
 use std::fs::{self, File};
@@ -28,7 +29,7 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use tokio::net::TcpStream;
 
 use super::portable::Portable;
-use super::{Listener, Peer, Process, SignalReader, Stat, System, Timer};
+use super::{Launch, Listener, Peer, Process, SignalReader, Stat, System, Timer};
 
 /// The system with all calls of Linux.
 pub(super) struct Linux;
@@ -146,6 +147,10 @@ impl System for Linux {
 
     #[cfg(not(target_env = "gnu"))]
     fn trim_memory(&self) {}
+
+    fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
+        spawn::spawn(&launch)
+    }
 
     fn process_descriptor(&self, id: Pid) -> io::Result<Option<OwnedFd>> {
         let id = rustix::process::Pid::from_raw(id.as_raw()).ok_or_else(|| io::Error::other("invalid process id"))?;

@@ -6,6 +6,9 @@
 //! the node ends, the pipe to the janitor closes, and the janitor kills the groups that are left.
 //! Without Linux, the janitor also ends the children themselves.
 //!
+//! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this machine's
+//! byte order. A pipe never mixes such short messages.
+//!
 //! # Invariants
 //!
 //! * The janitor knows a group only until the leader of the group is collected, so the group's number cannot belong
@@ -13,10 +16,10 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::Pid;
@@ -26,7 +29,7 @@ pub const VERB: &str = "janitor";
 
 /// The connection to a janitor, held by the process that starts the groups.
 pub struct Janitor {
-    pipe: Mutex<ChildStdin>,
+    pipe: ChildStdin,
     /// The process of the janitor.
     _process: Child,
 }
@@ -38,15 +41,19 @@ impl Janitor {
         command.arg0("tenure").arg(VERB).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut process = command.process_group(0).spawn()?;
         let pipe = process.stdin.take().expect("stdin is a pipe");
-        Ok(Self { pipe: Mutex::new(pipe), _process: process })
+        Ok(Self { pipe, _process: process })
     }
 
     /// Tells the janitor that a group runs, or that it has ended.
     pub fn note(&self, group: Pid, runs: bool) {
-        let mut word = [u8::from(runs); WORD];
-        word[1..].copy_from_slice(&group.as_raw().to_be_bytes());
+        let number = if runs { group.as_raw() } else { -group.as_raw() };
         // If the janitor was killed, Linux still ends the leader of each group.
-        let _ = self.pipe.lock().unwrap_or_else(PoisonError::into_inner).write_all(&word);
+        let _ = (&self.pipe).write_all(&number.to_ne_bytes());
+    }
+
+    /// Returns the pipe, at which a child can announce its own group.
+    pub(crate) fn pipe(&self) -> BorrowedFd<'_> {
+        self.pipe.as_fd()
     }
 }
 
@@ -63,20 +70,15 @@ pub fn run() {
 /// Returns the groups that still run when the pipe closes.
 fn left(mut pipe: impl Read) -> BTreeSet<i32> {
     let mut groups = BTreeSet::new();
-    let mut word = [0; WORD];
-    while pipe.read_exact(&mut word).is_ok() {
-        let group = i32::from_be_bytes([word[1], word[2], word[3], word[4]]);
-        if word[0] == 1 {
-            groups.insert(group)
-        } else {
-            groups.remove(&group)
+    let mut message = [0; size_of::<i32>()];
+    while pipe.read_exact(&mut message).is_ok() {
+        match i32::from_ne_bytes(message) {
+            group @ 1.. => groups.insert(group),
+            ended => groups.remove(&ended.wrapping_neg()),
         };
     }
     groups
 }
-
-/// Length of a message in bytes: one for the state of the group, and four for its number.
-const WORD: usize = 5;
 
 #[cfg(test)]
 mod tests {
@@ -84,7 +86,7 @@ mod tests {
 
     #[test]
     fn what_has_ended_is_left_alone() {
-        let words = [[1, 0, 0, 0, 7], [1, 0, 0, 1, 0], [0, 0, 0, 0, 7]].concat();
+        let words = [7, 256, -7].map(i32::to_ne_bytes).concat();
         assert_eq!(left(&words[..]), BTreeSet::from([256]));
     }
 }

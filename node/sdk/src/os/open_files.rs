@@ -43,14 +43,6 @@ pub fn before() -> Option<u64> {
     BEFORE.get().copied()
 }
 
-/// Gives this process a soft limit, as far as its hard limit allows.
-pub fn lower(soft: u64) {
-    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        // A command also works if it may open more files than before.
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, soft.min(hard), hard);
-    }
-}
-
 /// Returns the number of files that this process may open.
 pub fn limit() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(USUAL, |(soft, _)| soft)

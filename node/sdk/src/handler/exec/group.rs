@@ -4,104 +4,50 @@
 use std::future::Future;
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::FusedFuture as _;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use protocol::wire::MAX_VALUE;
 use protocol::worker::LAST_WORDS;
-use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 
 use super::Report;
+use super::leader::{Leader, Outputs};
 use super::place::Place;
-use crate::handler::janitor::Janitor;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
-use crate::os::process_watch::Process;
-
-/// A command that is ready to start.
-pub(super) struct Start {
-    pub(super) command: Command,
-    /// The name of its program, for errors.
-    pub(super) name: String,
-    pub(super) janitor: Option<Arc<Janitor>>,
-    /// True if the rest of its group goes on after the command has ended by itself.
-    pub(super) keeps_background: bool,
-    pub(super) place: Place,
-}
 
 /// A child and all processes that it started.
-struct Group {
-    child: Child,
-    leader: Pid,
-    /// The kernel's handle for the child. It reports the end of the child without collecting it.
-    process: Process,
-    is_collected: bool,
-    /// The janitor, which knows the group until its leader is collected.
-    janitor: Option<Arc<Janitor>>,
-    /// True while the rest of the group is to go on after the child.
-    keeps_background: bool,
+pub(super) struct Group {
+    pub(super) leader: Leader,
+    /// True while the rest of the group is to go on after the child has ended by itself.
+    pub(super) keeps_background: bool,
     /// Its temporary folder lasts as long as the group.
-    _place: Place,
-}
-
-/// The node's ends of the pipes to which a child writes.
-struct Outputs {
-    stdout: ChildStdout,
-    stderr: ChildStderr,
+    pub(super) _place: Place,
 }
 
 impl Group {
-    fn start(Start { mut command, name, janitor, keeps_background, place }: Start) -> Result<Self, TaskError> {
-        let mut child = command.spawn().map_err(|error| TaskError::retry(format!("cannot start `{name}`: {error}")))?;
-        let id = child.id().and_then(|id| i32::try_from(id).ok());
-        let leader =
-            id.map(Pid::from_raw).ok_or_else(|| TaskError::retry("the command ended too early to be watched"))?;
-        match Process::numbered(leader.as_raw()) {
-            Ok(process) => {
-                janitor.iter().for_each(|janitor| janitor.note(leader, true));
-                Ok(Self { child, leader, process, is_collected: false, janitor, keeps_background, _place: place })
-            }
-            Err(error) => {
-                let _ = child.start_kill();
-                Err(TaskError::retry(format!("cannot watch the command: {error}")))
-            }
-        }
-    }
-
     /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
-    async fn work(
+    /// The report contains what it has printed, whatever ended it.
+    pub(super) async fn work(
         mut self,
+        (stdin, mut outputs): (pipe::Sender, Outputs),
         input: Vec<u8>,
         log: &AttemptLog,
         stop: impl Future<Output = Stop>,
     ) -> Result<(Report, Cause), TaskError> {
-        let stdin = self.child.stdin.take().expect("stdin is a pipe");
-        let mut outputs = Outputs {
-            stdout: self.child.stdout.take().expect("stdout is a pipe"),
-            stderr: self.child.stderr.take().expect("stderr is a pipe"),
-        };
         let (written, cause) = self.talk(stdin, &mut outputs, &input, log, stop).await?;
-        let report = written.report(self.status()?);
+        let report = written.report(self.leader.status()?);
         if self.keeps_background {
             tokio::spawn(self.keep(outputs));
         } else {
-            self.collect().await?;
+            self.leader.collect();
         }
         Ok((report, cause))
-    }
-
-    /// Returns the exit code or the signal with which the child has ended, and leaves it uncollected.
-    fn status(&self) -> io::Result<(Option<i32>, Option<i32>)> {
-        let leader = rustix::process::Pid::from_raw(self.leader.as_raw()).ok_or(io::ErrorKind::NotFound)?;
-        let status = waitid(WaitId::Pid(leader), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
-        Ok(status.map(|status| (status.exit_status(), status.terminating_signal())).unwrap_or_default())
     }
 
     /// Waits until the rest of the group has ended. Its output is read and dropped, because a write to a closed pipe
@@ -114,7 +60,7 @@ impl Group {
             std::future::pending().await
         };
         let ended = async {
-            while self.has_others() {
+            while self.leader.has_others() {
                 tokio::time::sleep(LOOK_AT_KEPT).await;
             }
         };
@@ -122,16 +68,7 @@ impl Group {
             () = listen => {}
             () = ended => {}
         }
-        // Nothing is left that could report an error.
-        let _ = self.collect().await;
-    }
-
-    /// Collects the child, after which its number may belong to another group.
-    async fn collect(mut self) -> io::Result<()> {
-        self.forget();
-        self.child.wait().await?;
-        self.is_collected = true;
-        Ok(())
+        self.leader.collect();
     }
 
     /// Writes the input of the child and reads its output, until the child has ended. Then ends the rest of the
@@ -141,7 +78,7 @@ impl Group {
     /// SIGKILL.
     async fn talk(
         &mut self,
-        mut stdin: ChildStdin,
+        mut stdin: pipe::Sender,
         Outputs { stdout, stderr }: &mut Outputs,
         input: &[u8],
         log: &AttemptLog,
@@ -167,19 +104,20 @@ impl Group {
             while !has_ended {
                 tokio::select! {
                     biased;
-                    () = self.process.ended() => has_ended = true,
+                    () = self.leader.ended() => has_ended = true,
                     (why, grace) = &mut stop, if cause == Cause::Itself => {
                         cause = why;
-                        let _ = killpg(self.leader, Signal::SIGTERM);
+                        self.leader.signal_group(Signal::SIGTERM);
                         kill.set(tokio::time::sleep(grace));
                     }
-                    () = &mut kill, if !kill.is_elapsed() => self.kill(),
+                    () = &mut kill, if !kill.is_elapsed() => self.leader.signal_group(Signal::SIGKILL),
                     heard = &mut hear => heard?,
                     () = &mut feed => {}
                 }
             }
             // The processes that the child started got the same signal, and have as much time as the child.
-            while matches!(cause, Cause::Stopped | Cause::TimedOut(_)) && !kill.is_elapsed() && self.has_others() {
+            while matches!(cause, Cause::Stopped | Cause::TimedOut(_)) && !kill.is_elapsed() && self.leader.has_others()
+            {
                 tokio::select! {
                     () = &mut kill => {}
                     () = tokio::time::sleep(LOOK) => {}
@@ -188,7 +126,7 @@ impl Group {
             }
             self.keeps_background &= cause == Cause::Itself;
             if !self.keeps_background {
-                self.kill();
+                self.leader.signal_group(Signal::SIGKILL);
             }
             // The kill closes the group's ends of the pipes. A process that has left the group may keep a pipe open
             // for ever, so this wait has a limit.
@@ -199,30 +137,6 @@ impl Group {
             }
         }
         Ok((written, cause))
-    }
-
-    /// Returns true if a process of the group still runs beside its leader, as far as the system shows.
-    fn has_others(&self) -> bool {
-        platform::system().group_runs(self.leader)
-    }
-
-    /// Tells the janitor to forget the group, because all of it has ended or was killed.
-    fn forget(&mut self) {
-        self.janitor.take().into_iter().for_each(|janitor| janitor.note(self.leader, false));
-    }
-
-    fn kill(&self) {
-        // The leader was not collected, so its number cannot belong to another process.
-        if !self.is_collected {
-            let _ = killpg(self.leader, Signal::SIGKILL);
-        }
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        self.kill();
-        self.forget();
     }
 }
 
@@ -240,24 +154,13 @@ pub(super) enum Cause {
 /// A request to end a command: SIGTERM now, and SIGKILL after this long.
 type Stop = (Cause, Duration);
 
-/// Starts a command and waits until it has ended. The report contains what the command has printed, whatever ended
-/// it.
-pub(super) async fn attend(
-    start: Start,
-    input: Vec<u8>,
-    log: &AttemptLog,
-    timeout: Duration,
-    stopped: oneshot::Receiver<Duration>,
-) -> Result<(Report, Cause), TaskError> {
-    let group = Group::start(start)?;
-    let stop = async move {
-        tokio::select! {
-            // If the sender was dropped, there is no grace.
-            grace = stopped => (Cause::Stopped, grace.unwrap_or_default()),
-            () = tokio::time::sleep(timeout) => (Cause::TimedOut(timeout), LAST_WORDS / 2),
-        }
-    };
-    group.work(input, log, stop).await
+/// Waits until a command must end: when its time is up, or when `stopped` gives it a grace.
+pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>) -> Stop {
+    tokio::select! {
+        // If the sender was dropped, there is no grace.
+        grace = stopped => (Cause::Stopped, grace.unwrap_or_default()),
+        () = tokio::time::sleep(timeout) => (Cause::TimedOut(timeout), LAST_WORDS / 2),
+    }
 }
 
 /// The output of a command so far.
@@ -355,6 +258,7 @@ pub(super) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[cfg(test)]
 mod tests {
+    use nix::unistd::Pid;
     use tokio_util::sync::CancellationToken;
 
     use super::*;

@@ -7,27 +7,28 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::process::Stdio;
+use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::store::spare;
+use api::escaping;
 use api::trace_context::Span;
 use api::types::{Encoding, PreviousAttempt, TaskProgress, given};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use serde::Deserialize;
 use tempfile::TempDir;
-use tokio::process::Command;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use super::group::{Cause, FOREVER, Start, attend};
+use super::group::{self, Cause, FOREVER, Group};
+use super::leader::Leader;
 use super::place::{Grounds, obstacle};
-use super::{Order, Report, waiting, wrapped_by};
+use super::{Order, Report, waiting};
 use crate::handler::effects::Effects;
 use crate::handler::janitor::Janitor;
 use crate::handler::slot::Slot;
@@ -36,6 +37,7 @@ use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 use crate::handler::word::Word;
+use crate::os::child_signal;
 
 /// The handler of `exec` tasks.
 #[doc(hidden)]
@@ -43,8 +45,8 @@ pub struct ExecHandler {
     /// The thread that starts and serves all children. It lives as long as the process, because the kernel sends the
     /// signal for a dead parent when the thread that started the child ends.
     thread: Handle,
-    /// True if this process is the binary, which can wrap a command so that it ends with the node.
-    is_wrapped: bool,
+    /// True if this process is the binary, which has a janitor, and reports a missing program as a shell does.
+    is_binary: bool,
     /// The address at which this node serves HTTP, or its Unix socket. By default, `tenure` in a command asks the node
     /// that runs the command.
     http: Option<OsString>,
@@ -68,20 +70,18 @@ pub(super) struct Files {
 
 impl ExecHandler {
     /// Starts the thread that serves the children.
-    pub fn new(is_wrapped: bool, http: Option<OsString>, data: Option<PathBuf>) -> io::Result<Self> {
+    pub fn new(is_binary: bool, http: Option<OsString>, data: Option<PathBuf>) -> io::Result<Self> {
         let data = data.map(std::path::absolute).transpose()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = runtime.handle().clone();
         {
-            // While SIGCHLD is ignored, the kernel does not report how a child has ended. Some programs pass this
-            // setting on to the processes that they start. A handler changes it.
             let _entered = runtime.enter();
-            drop(signal(SignalKind::child())?);
+            child_signal::heed()?;
         }
         std::thread::Builder::new()
             .name("tenure-exec".into())
             .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        Ok(Self { thread, is_wrapped, http, data, grounds: OnceLock::new(), janitor: OnceLock::new() })
+        Ok(Self { thread, is_binary, http, data, grounds: OnceLock::new(), janitor: OnceLock::new() })
     }
 
     /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
@@ -111,7 +111,7 @@ impl ExecHandler {
                 None
             }
         };
-        self.janitor.get_or_init(|| if self.is_wrapped { start() } else { None }).clone()
+        self.janitor.get_or_init(|| if self.is_binary { start() } else { None }).clone()
     }
 
     /// Returns the command with its environment. `about` has the variables that describe the attempt.
@@ -124,14 +124,7 @@ impl ExecHandler {
     ) -> Result<Command, TaskError> {
         let (program, args) =
             order.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
-        let mut command = if self.is_wrapped {
-            // The binary that runs now, even if its file was replaced since.
-            let mut command = Command::new(platform::system().own_program()?);
-            command.arg0("tenure").args(wrapped_by(std::process::id())).arg(&program.0);
-            command
-        } else {
-            Command::new(&program.0)
-        };
+        let mut command = Command::new(&program.0);
         // The service manager of the node takes reports only from the node.
         for name in ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"] {
             command.env_remove(name);
@@ -146,12 +139,7 @@ impl ExecHandler {
             .envs(described(previous))
             .env("TENURE_EFFECTS", &files.effects)
             .env("TENURE_PROGRESS", &files.progress)
-            .env(waiting::VARIABLE, &files.waiting)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .process_group(0)
-            .kill_on_drop(true);
+            .env(waiting::VARIABLE, &files.waiting);
         Ok(command)
     }
 
@@ -174,12 +162,25 @@ impl ExecHandler {
         let timeout = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
         let (sender, mut receiver) = oneshot::channel();
         let (stopping, stopped) = oneshot::channel();
-        let name = order.command[0].0.to_string_lossy().into_owned();
-        let folder = order.folder.clone();
-        let start = Start { command, name, janitor: self.janitor(), keeps_background: order.keep_background, place };
+        let (program, folder) = (order.command[0].0.to_string_lossy().into_owned(), order.folder.clone());
+        let (janitor, keeps_background, is_binary) = (self.janitor(), order.keep_background, self.is_binary);
         let work = self.thread.spawn(async move {
-            let ended = attend(start, stdin, &log, timeout, stopped).await;
-            let _ = sender.send(ended.map_err(|error| folder.as_ref().and_then(unusable).unwrap_or(error)));
+            let ended = match Leader::start(command, janitor) {
+                Ok((leader, input, outputs)) => {
+                    let group = Group { leader, keeps_background, _place: place };
+                    group.work((input, outputs), stdin, &log, group::stop(timeout, stopped)).await
+                }
+                Err(error) => match (folder.as_ref().and_then(unusable), exit_code_of(&error)) {
+                    (Some(error), _) => Err(error),
+                    (None, Some(code)) if is_binary => {
+                        let stderr = format!("{}: {error}\n", escaping::line(&program)).into_bytes();
+                        log.write(&stderr).await;
+                        Ok((Report { exit_code: Some(code), signal: None, stdout: Vec::new(), stderr }, Cause::Itself))
+                    }
+                    (None, _) => Err(TaskError::retry(format!("cannot start `{program}`: {error}"))),
+                },
+            };
+            let _ = sender.send(ended);
         });
         // If this future is dropped, the work on the thread is aborted, and the group is killed.
         let _abort = AbortOnDrop(work);
@@ -320,6 +321,16 @@ struct AbortOnDrop(tokio::task::JoinHandle<()>);
 impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+/// Returns the exit code with which a shell reports that a program cannot be started. Returns `None` if the program is
+/// not the cause.
+fn exit_code_of(error: &io::Error) -> Option<i32> {
+    match Errno::from_raw(error.raw_os_error()?) {
+        Errno::ENOENT => Some(127),
+        Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE | Errno::E2BIG => None,
+        _ => Some(126),
     }
 }
 

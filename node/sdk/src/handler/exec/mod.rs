@@ -8,8 +8,8 @@
 //!   handler is dropped for any other reason, the group is killed at once.
 //! * An attempt ends shortly after its command, even if another process still holds the pipes. Only a process that
 //!   has left the group, or was kept, outlives the attempt.
-//! * In the binary, a command is also killed when the node itself is killed, with all processes in its group (see
-//!   `janitor`).
+//! * On Linux, a command is also killed when the process of its node is killed. In the binary, so are all processes in
+//!   its group (see `janitor`).
 //! * The output of the task contains what the command has printed, even if the command failed or was stopped. Both
 //!   streams together have a limit. A stream that is too long loses its beginning, and its first line says so. This does
 //!   not fail the attempt, and the log of the attempt has more (`task_logs`).
@@ -17,6 +17,7 @@
 
 mod group;
 mod handler;
+mod leader;
 mod order;
 mod place;
 mod program;
@@ -108,7 +109,7 @@ pub fn wrapped_by(parent: u32) -> Vec<String> {
     [WRAPPER.to_owned(), parent.to_string()].into_iter().chain(files).chain(["--".to_owned()]).collect()
 }
 
-/// The verb of the binary that lets a command end with the node that runs it.
+/// The verb of the binary that lets a command end with the process that starts it.
 #[doc(hidden)]
 pub const WRAPPER: &str = "with-parent";
 

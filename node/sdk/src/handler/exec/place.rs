@@ -9,10 +9,10 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use nix::unistd::{AccessFlags, access};
 use tempfile::TempDir;
-use tokio::process::Command;
 
 use super::Order;
 use crate::handler::task_error::TaskError;

@@ -1,0 +1,123 @@
+//! The description of a child that must not outlive this process.
+
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::process::Command;
+
+/// A child that is ready to start. See [`System::spawn`](crate::System::spawn).
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Launch<'a> {
+    /// The program, its arguments, the changes of its environment, and its folder. Other settings must not be used.
+    pub command: Command,
+    /// Its stdin, stdout and stderr.
+    pub stdio: [OwnedFd; 3],
+    /// Its soft limit of open files, if that differs from the limit of this process.
+    pub open_files: Option<u64>,
+    /// A pipe that gets the id of the child as an `i32` in this machine's byte order. On Linux, it does so before the
+    /// program runs. If the program cannot be started after that, the negative id follows.
+    pub announce_to: Option<BorrowedFd<'a>>,
+}
+
+impl Launch<'_> {
+    /// Describes a child with the limits of this process, which is not announced.
+    #[must_use]
+    pub fn new(command: Command, stdio: [OwnedFd; 3]) -> Self {
+        Self { command, stdio, open_files: None, announce_to: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+    use std::io::{self, Read as _};
+    use std::os::fd::AsFd as _;
+    use std::os::unix::fs::symlink;
+
+    use nix::sys::signal::Signal;
+    use nix::sys::wait::{WaitStatus, waitpid};
+
+    use super::*;
+    use crate::System;
+    use crate::tests::SYSTEMS;
+
+    fn shell(script: &str) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        command
+    }
+
+    /// Returns a launch without input, and the pipe with both of its outputs.
+    fn piped<'a>(command: Command) -> (Launch<'a>, io::PipeReader) {
+        let (output, writer) = io::pipe().unwrap();
+        let stdio = [File::open("/dev/null").unwrap().into(), writer.try_clone().unwrap().into(), writer.into()];
+        (Launch::new(command, stdio), output)
+    }
+
+    /// Returns the output of a child, and the signal that has ended it.
+    fn run(system: &dyn System, (launch, output): (Launch<'_>, io::PipeReader)) -> (String, Option<Signal>) {
+        let id = system.spawn(launch).unwrap();
+        let output = io::read_to_string(output).unwrap();
+        let WaitStatus::Signaled(_, signal, _) = waitpid(id, None).unwrap() else { return (output, None) };
+        (output, Some(signal))
+    }
+
+    #[test]
+    fn a_child_has_its_folder_variables_limit_and_group_and_is_announced() {
+        for system in SYSTEMS {
+            let mut command = shell(r#"kill -0 -$$ && echo "$$ $(pwd -P) $ADDED ${HOME-none} $(ulimit -n)""#);
+            command.current_dir("/usr").env("ADDED", "a b").env_remove("HOME");
+            let ((mut launch, output), (mut announced, pipe)) = (piped(command), io::pipe().unwrap());
+            (launch.open_files, launch.announce_to) = (Some(77), Some(pipe.as_fd()));
+            let (output, mut id) = (run(*system, (launch, output)).0, [0; 4]);
+            announced.read_exact(&mut id).unwrap();
+            assert_eq!(output, format!("{} /usr a b none 77\n", i32::from_ne_bytes(id)));
+        }
+    }
+
+    #[test]
+    fn a_program_is_searched_in_the_path_of_the_child() {
+        let folder = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| folder.path().join(name));
+        fs::create_dir_all(first.join("greet")).unwrap();
+        fs::create_dir(&second).unwrap();
+        symlink("/bin/sh", second.join("greet")).unwrap();
+        for system in SYSTEMS {
+            let mut command = Command::new("greet");
+            command.args(["-c", "echo $0"]).env("PATH", std::env::join_paths([&first, &second]).unwrap());
+            assert_eq!(run(*system, piped(command)).0, "greet\n");
+        }
+    }
+
+    #[test]
+    fn a_child_that_cannot_start_gives_the_reason_and_is_not_left_announced() {
+        use io::ErrorKind::{InvalidInput, NotFound, PermissionDenied};
+        let programs =
+            [("no-such", NotFound), ("/no/such", NotFound), ("/etc/passwd", PermissionDenied), ("/a\0", InvalidInput)];
+        for (system, (program, kind)) in SYSTEMS.iter().flat_map(|system| programs.map(|program| (system, program))) {
+            let ((mut launch, _output), (mut announced, pipe)) = (piped(Command::new(program)), io::pipe().unwrap());
+            launch.announce_to = Some(pipe.as_fd());
+            assert_eq!(system.spawn(launch).unwrap_err().kind(), kind, "{program}");
+            drop(pipe);
+            let mut bytes = Vec::new();
+            announced.read_to_end(&mut bytes).unwrap();
+            assert_eq!(bytes.as_chunks().0.iter().map(|id| i32::from_ne_bytes(*id)).sum::<i32>(), 0, "{program}");
+        }
+    }
+
+    #[test]
+    fn a_child_gets_sigpipe_but_not_from_its_announcement() {
+        for system in SYSTEMS {
+            let ((mut launch, output), (_, unread)) = (piped(shell("echo runs; kill -PIPE $$")), io::pipe().unwrap());
+            launch.announce_to = Some(unread.as_fd());
+            assert_eq!(run(*system, (launch, output)), ("runs\n".into(), Some(Signal::SIGPIPE)));
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_child_dies_with_the_thread_that_has_started_it() {
+        let (launch, _output) = piped(shell("exec sleep 600"));
+        let id = std::thread::spawn(|| crate::linux::Linux.spawn(launch).unwrap()).join().unwrap();
+        assert_eq!(waitpid(id, None), Ok(WaitStatus::Signaled(id, Signal::SIGKILL, false)));
+    }
+}

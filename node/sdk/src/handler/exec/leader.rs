@@ -1,0 +1,110 @@
+//! The process of a command, which leads the command's process group.
+//!
+//! # Invariants
+//!
+//! * The group gets signals only while its leader is not collected. Until then, its number cannot belong to another one.
+//! * The janitor knows the group for the same time.
+//! * When a [`Leader`] is dropped, its group is killed, and the process is collected.
+
+use std::io;
+use std::process::Command;
+use std::sync::Arc;
+
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::wait::waitpid;
+use nix::unistd::Pid;
+use platform::Launch;
+use rustix::process::{WaitId, WaitIdOptions, waitid};
+use tokio::net::unix::pipe::{Receiver, Sender};
+
+use crate::handler::janitor::Janitor;
+use crate::os::open_files;
+use crate::os::process_watch::Process;
+
+/// A child that is not collected yet.
+pub(super) struct Leader {
+    id: Pid,
+    /// The kernel's handle for the child. It reports the end of the child without collecting it.
+    process: Arc<Process>,
+    janitor: Option<Arc<Janitor>>,
+    is_collected: bool,
+}
+
+/// The node's ends of the pipes to which a child writes.
+pub(super) struct Outputs {
+    pub(super) stdout: Receiver,
+    pub(super) stderr: Receiver,
+}
+
+impl Leader {
+    /// Starts a command, and returns it with its pipes. On Linux, it is killed when the calling thread ends.
+    pub(super) fn start(command: Command, janitor: Option<Arc<Janitor>>) -> io::Result<(Self, Sender, Outputs)> {
+        let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
+        let input = Sender::from_owned_fd(stdin.1.into())?;
+        let outputs = Outputs {
+            stdout: Receiver::from_owned_fd(stdout.0.into())?,
+            stderr: Receiver::from_owned_fd(stderr.0.into())?,
+        };
+        let mut launch = Launch::new(command, [stdin.0.into(), stdout.1.into(), stderr.1.into()]);
+        launch.open_files = open_files::before();
+        launch.announce_to = janitor.as_deref().map(Janitor::pipe);
+        let id = platform::system().spawn(launch)?;
+        match Process::numbered(id.as_raw()) {
+            Ok(process) => Ok((Self { id, process: Arc::new(process), janitor, is_collected: false }, input, outputs)),
+            Err(error) => {
+                let _ = killpg(id, Signal::SIGKILL);
+                collect(id, janitor.as_deref());
+                Err(io::Error::other(format!("it cannot be watched: {error}")))
+            }
+        }
+    }
+
+    /// Waits until the child has ended. Cancellation safe.
+    pub(super) async fn ended(&self) {
+        self.process.ended().await;
+    }
+
+    /// Returns the exit code or the signal with which the child has ended.
+    pub(super) fn status(&self) -> io::Result<(Option<i32>, Option<i32>)> {
+        let id = rustix::process::Pid::from_raw(self.id.as_raw()).ok_or(io::ErrorKind::NotFound)?;
+        let status = waitid(WaitId::Pid(id), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+        Ok(status.map(|status| (status.exit_status(), status.terminating_signal())).unwrap_or_default())
+    }
+
+    /// Sends a signal to the whole group.
+    pub(super) fn signal_group(&self, signal: Signal) {
+        let _ = killpg(self.id, signal);
+    }
+
+    /// Returns true if a process of the group still runs beside its leader, as far as the system shows.
+    pub(super) fn has_others(&self) -> bool {
+        platform::system().group_runs(self.id)
+    }
+
+    /// Collects a child that has ended.
+    pub(super) fn collect(mut self) {
+        collect(self.id, self.janitor.as_deref());
+        self.is_collected = true;
+    }
+}
+
+impl Drop for Leader {
+    fn drop(&mut self) {
+        if self.is_collected {
+            return;
+        }
+        self.signal_group(Signal::SIGKILL);
+        let (id, process, janitor) = (self.id, self.process.clone(), self.janitor.take());
+        tokio::spawn(async move {
+            process.ended().await;
+            collect(id, janitor.as_deref());
+        });
+    }
+}
+
+/// Collects a child that has ended or was killed. After that, its number may belong to another group.
+fn collect(id: Pid, janitor: Option<&Janitor>) {
+    janitor.iter().for_each(|janitor| janitor.note(id, false));
+    // This fails only if the application has collected the child.
+    let _ = waitpid(id, None);
+}
