@@ -2,6 +2,7 @@
 //!
 //! A client that waits for hundreds of tasks needs only a few connections for this, instead of one for each task.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
@@ -23,7 +24,7 @@ use super::task_dates::add_dates;
 use crate::http::HttpState;
 use crate::http::server::routes::Answer;
 
-/// Answers as soon as one of the tasks has ended or the wait has expired, with all tasks that have ended by then.
+/// Answers shortly after one of the tasks has ended, or when the wait has expired, with all tasks that have ended by then.
 pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> Answer {
     let ids: Vec<TaskId> = parse::list(ids).map(parse::task).collect::<Result<_, _>>().map_err(wrong)?;
     if ids.len() > IDS_MAX {
@@ -51,6 +52,16 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
             state.answer(client.status()).await?;
         },
         () = state.stopping.cancelled() => {}
+    }
+    // The client asks again for all the others, which costs a query for each. So one answer should report many ends.
+    let mut gathering =
+        pin!(tokio::time::sleep((GATHER_EACH * tasks.len() as u32).min(wait.saturating_sub(begin.elapsed()))));
+    while tasks.len() > ids.len() / 2 && !found.is_full() {
+        tokio::select! {
+            Some((id, task)) = tasks.next() => found.add(id, task)?,
+            () = &mut gathering => break,
+            () = state.stopping.cancelled() => break,
+        }
     }
     // Includes the other tasks that have ended by now.
     while !found.is_full()
@@ -111,6 +122,10 @@ const IDS_MAX: usize = 1_000;
 
 /// Size of the outputs after which no more tasks are added to an answer, in bytes. The last output may exceed it.
 const OUTPUTS_MAX: usize = 4 * 1024 * 1024;
+
+/// Time for which an answer waits for further ends, for each task that has not ended. It is many times the cost of
+/// a query.
+const GATHER_EACH: Duration = Duration::from_micros(250);
 
 const MARGIN: Duration = Duration::from_secs(1);
 

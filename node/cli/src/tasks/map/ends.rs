@@ -87,7 +87,7 @@ async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, Waiter)
     }
 }
 
-/// Asks which of these tasks have ended. The node answers as soon as one has.
+/// Asks which of these tasks have ended. The node answers shortly after one has.
 async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
     let query = TasksQuery { ended: Some(tasks.join(",")), wait: Some(WAIT), ..TasksQuery::default() };
     let answer = match cluster.poll(task::ENDED.request((), &query), WAIT).await {
