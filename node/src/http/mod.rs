@@ -36,13 +36,10 @@ mod server;
 mod tasks;
 
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::is_text;
-use axum::Router;
-use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::OptionFuture;
 use sdk::error::StartError;
@@ -53,21 +50,30 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use self::access::admission::Admission;
+use self::access::protection;
 use self::access::protection::Protection;
-use self::access::{admission, guard, origins, protection};
 use self::cluster::masters;
 use self::coordination::right_watch;
 use self::keys::revision_times;
+use self::server::app::App;
+use self::server::entrance::Entrance;
 use self::server::routes::Routes;
 use self::server::socket::Socket;
-use self::server::{listening, panics, socket, stale, streams};
+use self::server::{listening, socket, streams};
 use self::tasks::{kinds, payloads};
 use crate::cluster::node_access::NodeAccess;
 use crate::start_errors;
 
-/// The shared state of all HTTP handlers.
+/// The state of the HTTP handlers of one listener. Each request has a clone of it.
 #[derive(Clone)]
 pub(crate) struct HttpState {
+    shared: Arc<Shared>,
+    /// True if no other machine can read the answers: they are encrypted, or stay on this machine.
+    is_private: bool,
+}
+
+/// The part of the state that all listeners of a node share.
+pub(crate) struct Shared {
     node: Arc<dyn NodeAccess>,
     kinds: Arc<kinds::Known>,
     payloads: Arc<payloads::Payloads>,
@@ -78,8 +84,30 @@ pub(crate) struct HttpState {
     /// The masters that this node has seen.
     masters: Arc<masters::Record>,
     revision_times: Arc<Mutex<revision_times::RevisionTimes>>,
-    /// True if no other machine can read the answers: they are encrypted, or stay on this machine.
-    is_private: bool,
+}
+
+impl HttpState {
+    fn new(node: Arc<dyn NodeAccess>, streams: usize, stopping: CancellationToken, is_private: bool) -> Self {
+        let shared = Shared {
+            node,
+            kinds: Arc::default(),
+            payloads: Arc::default(),
+            streams: streams::Streams::new(streams, stopping.clone()),
+            stopping,
+            right_readers: right_watch::Readers::default(),
+            masters: Arc::default(),
+            revision_times: Arc::default(),
+        };
+        Self { shared: Arc::new(shared), is_private }
+    }
+}
+
+impl Deref for HttpState {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
 }
 
 /// A running HTTP server.
@@ -113,17 +141,8 @@ impl Server {
         let protection = settings.protection(address.ip(), &node, keyring).map_err(StartError::new)?;
         let socket = Socket::of(&settings).map_err(StartError::new)?;
         let stopping = CancellationToken::new();
-        let state = HttpState {
-            node,
-            kinds: Arc::default(),
-            payloads: Arc::default(),
-            streams: streams::Streams::new(bounds.streams, stopping.clone()),
-            stopping: stopping.clone(),
-            right_readers: right_watch::Readers::default(),
-            masters: Arc::default(),
-            revision_times: Arc::default(),
-            is_private: address.ip().is_loopback() || protection.https.is_some(),
-        };
+        let is_private = address.ip().is_loopback() || protection.https.is_some();
+        let state = HttpState::new(node, bounds.streams, stopping.clone(), is_private);
         let Protection { https, admission, is_guarded } = protection;
         let app = router(state.clone(), admission, is_guarded);
         let tcp = listening::serve(settings.listener, https, app, bounds, stopping.clone());
@@ -156,65 +175,16 @@ impl Drop for Server {
     }
 }
 
-/// Returns the routes of a listener. If `is_guarded`, it answers only requests for a loopback host.
-fn router(state: HttpState, admission: Admission, is_guarded: bool) -> Router {
-    let (admitting, sharing, node) = (state.clone(), state.clone(), state.node.clone());
+/// Returns the answers of a listener. If `is_guarded`, it answers only requests for a loopback host.
+fn router(state: HttpState, admission: Admission, is_guarded: bool) -> App {
     let mut routes = Routes::default();
     for add in [tasks::routes, keys::routes, coordination::routes, cluster::routes, access::routes, monitoring::routes]
     {
         add(&mut routes);
     }
-    routes
-        .finish()
-        .fallback(no_route)
-        .method_not_allowed_fallback(no_method)
-        .layer(axum::middleware::from_fn(move |request, next| {
-            stale::answer(node.read_only_since().is_some(), request, next)
-        }))
-        .layer(axum::middleware::from_fn(readable))
-        .layer(axum::middleware::from_fn(bounded))
-        .layer(axum::middleware::from_fn(move |request, next| {
-            admission::admit(admitting.clone(), admission.clone(), request, next)
-        }))
-        .layer(axum::middleware::from_fn(move |request, next| {
-            origins::share(sharing.clone(), is_guarded, request, next)
-        }))
-        .layer(axum::middleware::from_fn(move |request, next| guard::check(is_guarded, request, next)))
-        .layer(axum::middleware::from_fn(panics::answer))
-        .layer(axum::middleware::from_fn(fresh))
-        .layer(axum::middleware::from_fn(streams::reconnecting))
-        .with_state(state)
-}
-
-/// Returns an error if the body of a request or its answer takes too long.
-async fn bounded(request: axum::extract::Request, next: axum::middleware::Next) -> Response {
-    let is_read = request.method().is_safe();
-    match tokio::time::timeout(REQUEST_MAX, next.run(request)).await {
-        Ok(response) => response,
-        Err(_) => Diagnostic::new(Code::Deadline, format!("the request took longer than {REQUEST_MAX:?}"))
-            .maybe_applied(!is_read)
-            .into_response(),
-    }
-}
-
-/// Refuses a path or query that is not valid UTF-8, with the same kind of error as all other refusals.
-async fn readable(request: axum::extract::Request, next: axum::middleware::Next) -> Response {
-    let uri = request.uri();
-    let what = match (is_text(uri.path()), uri.query().is_none_or(is_text)) {
-        (true, true) => return next.run(request).await,
-        (false, _) => "path",
-        (true, false) => "query",
-    };
-    Diagnostic::new(Code::Usage, format!("the {what} is not valid UTF-8"))
-        .hint("encode the text as UTF-8, and then with percent signs")
-        .into_response()
-}
-
-/// Forbids caching, unless the route sets its own header. Nearly all answers show the state of this moment.
-async fn fresh(request: axum::extract::Request, next: axum::middleware::Next) -> Response {
-    let mut response = next.run(request).await;
-    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    response
+    let router = routes.finish().fallback(no_route).method_not_allowed_fallback(no_method).with_state(state.clone());
+    let entrance = Arc::new(Entrance { router, state, admission, is_guarded });
+    App::new(move |request| entrance.clone().pass(request))
 }
 
 async fn no_route(uri: axum::http::Uri) -> Response {
@@ -224,9 +194,6 @@ async fn no_route(uri: axum::http::Uri) -> Response {
 async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> Response {
     Diagnostic::new(Code::MethodNotAllowed, format!("{} does not support {method}", uri.path())).into_response()
 }
-
-/// Time limit of a request. It is longer than every wait that a request can ask for.
-const REQUEST_MAX: Duration = Duration::from_secs(150);
 
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use protocol::access::{self, Access, NodeRequest, judge_effects};
 use protocol::state::{Answer, Operation, Purge, TaskEffect, TaskFilter, TaskSpec, TokenHash};
@@ -29,6 +28,7 @@ use super::limited::{Limited, denied, no_token};
 use super::{newcomers, revocation};
 use crate::http::HttpState;
 use crate::http::monitoring::page;
+use crate::http::server::entrance::Next;
 
 /// The clients that a server admits.
 #[derive(Clone)]
@@ -53,14 +53,14 @@ enum Permission {
     Token(Arc<Holder>),
 }
 
-/// Passes a request on, or refuses it.
-pub(crate) async fn admit(state: HttpState, admission: Admission, request: Request, next: Next) -> Response {
+/// Passes a request on, or refuses it. The steps for tokens are boxed, so that requests without one stay small.
+pub(crate) async fn admit(state: &HttpState, admission: &Admission, request: Request, next: impl Next) -> Response {
     let permission = match admission {
         Admission::Open => Permission::All,
         Admission::Tokens(_) if is_public(&request) => {
             return newcomers::closing(next.run(request).await);
         }
-        Admission::Tokens(tokens) => match permission(&tokens, &state, request.headers()).await {
+        Admission::Tokens(tokens) => match Box::pin(permission(tokens, state, request.headers())).await {
             Ok(permission) => permission,
             Err(refusal) => {
                 record(&refusal);
@@ -73,7 +73,7 @@ pub(crate) async fn admit(state: HttpState, admission: Admission, request: Reque
         Permission::All => PERMISSION.scope(permission, next.run(request)).await,
         Permission::Token(holder) => {
             let is_read = request.method().is_safe();
-            revocation::while_valid(holder, is_read, PERMISSION.scope(permission, next.run(request))).await
+            Box::pin(revocation::while_valid(holder, is_read, PERMISSION.scope(permission, next.run(request)))).await
         }
     }
 }

@@ -17,11 +17,12 @@ use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Uri, Version, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use crate::http::server::entrance::Next;
+
 /// Passes a request on, or refuses it.
-pub(crate) async fn check(is_guarded: bool, request: Request, next: Next) -> Response {
+pub(crate) async fn check(is_guarded: bool, request: Request, next: impl Next) -> Response {
     // RFC 9112, section 3.2.
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {

@@ -16,15 +16,15 @@ use api::address;
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::{guard, newcomers};
 use crate::cluster::node_access::NodeAccess;
 use crate::http::HttpState;
+use crate::http::server::entrance::Next;
 
 /// Answers the question of a browser if a page may send a request, and marks answers for the pages of other nodes.
-pub(crate) async fn share(state: HttpState, is_guarded: bool, request: Request, next: Next) -> Response {
+pub(crate) async fn share(state: &HttpState, is_guarded: bool, request: Request, next: impl Next) -> Response {
     let origin = request.headers().get(header::ORIGIN).cloned();
     let is_node = |origin: &HeaderValue| {
         let nodes: Vec<SocketAddr> = addresses(&*state.node, request.headers()).collect();

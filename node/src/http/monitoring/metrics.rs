@@ -6,40 +6,27 @@
 //! The numbers of tasks, kinds and limits are counters of the replicated state, so no answer visits all tasks. The
 //! number of samples is bounded. A client whose token has a prefix gets the kinds and limits with this prefix.
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use api::cluster::monitoring;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::effects::Part;
 use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{LimitView, Room, StateStats};
 
 use super::exposition::Page;
+use super::recorder::Recorder;
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::routes::{Answer, Routes};
 
-/// Installs the recorder of this process. Only for binaries. Must be called within a Tokio runtime, which then runs the
-/// recorder's maintenance.
+/// Installs the recorder of this process. Only for binaries.
 pub fn install() {
-    // Without buckets, histograms appear as quantiles, which cannot be added up over several nodes.
-    let builder = PrometheusBuilder::new()
-        .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS)
-        .expect("there are buckets");
-    let Ok(handle) = builder.install_recorder() else { return };
-    describe_recorded();
-    if RECORDER.set(handle.clone()).is_ok() {
-        tokio::spawn(async move {
-            let mut tick = tokio::time::interval(UPKEEP);
-            loop {
-                tick.tick().await;
-                handle.run_upkeep();
-            }
-        });
+    if metrics::set_global_recorder(&*RECORDER).is_ok() {
+        describe_recorded();
     }
 }
 
@@ -48,7 +35,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
-    let mut page = Page::new(RECORDER.get().map(PrometheusHandle::render).unwrap_or_default());
+    let mut page = Page::new(RECORDER.render());
     let (status, stats) = tokio::join!(state.node.status(), state.node.stats());
     if let Some(status) = status {
         add_status(&mut page, &status);
@@ -213,10 +200,5 @@ const PEERS_MAX: usize = 32;
 /// Time limit for the kinds and limits of a client with a prefix. The other metrics are useful without them.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
-
-const UPKEEP: Duration = Duration::from_secs(5);
-
-/// The buckets for durations, from a fast disk sync to a very long wait.
-const SECONDS: [f64; 14] =
-    [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
+/// It stays empty unless it is installed.
+static RECORDER: LazyLock<Recorder> = LazyLock::new(Recorder::default);

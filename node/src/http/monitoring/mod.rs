@@ -5,6 +5,7 @@ pub(crate) mod health;
 pub mod metrics;
 mod overview;
 pub(crate) mod page;
+mod recorder;
 
 use super::server::routes::Routes;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -15,7 +15,7 @@ impl HttpState {
     /// Returns a client with the permissions of the request and its time limit (`X-Timeout-Ms`). The default is five
     /// seconds.
     pub(crate) fn client(&self, headers: &HeaderMap) -> Client {
-        let asked = headers.get("x-timeout-ms").and_then(|value| value.to_str().ok()?.parse().ok());
+        let asked = headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         let timeout = asked.map_or(TIMEOUT, Duration::from_millis).min(TIMEOUT_MAX);
         let client = admission::limited(self.node.client()).timeout(timeout);
         if stale::is_asked(headers) { client.stale() } else { client }
@@ -26,7 +26,7 @@ impl HttpState {
         match call.await {
             Ok(answer) => Ok(answer),
             Err(Error::NoQuorum { maybe_applied, waited, .. }) => {
-                Err(self.no_quorum(waited).await.maybe_applied(maybe_applied))
+                Err(Box::pin(self.no_quorum(waited)).await.maybe_applied(maybe_applied))
             }
             Err(Error::Busy) => Err(self.node.client().busy()),
             Err(error) => Err(error.into()),
@@ -39,6 +39,8 @@ impl HttpState {
         self.node.unled(&status, &format!("no master answered within {waited:.1?}"))
     }
 }
+
+const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-timeout-ms");
 
 /// Time limit for the cluster's answer, if the request does not set one.
 const TIMEOUT: Duration = Duration::from_secs(5);

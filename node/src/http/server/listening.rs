@@ -20,19 +20,19 @@
 //! * A stopping node still answers the next request of each connection, if it arrives within [`NOTICE`]. If the node
 //!   closed the connection at once, a request in flight would be lost, and its client could not know that.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::problem;
-use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
-use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::service::TowerToHyperService;
 use nix::errno::Errno;
 use sdk::os::open_files;
 use security::HttpsServer;
@@ -42,6 +42,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::app::App;
 use super::handshakes::Handshakes;
 use super::streams::{STREAMS_MAX, reconnecting};
 use crate::http::access::newcomers;
@@ -89,7 +90,7 @@ impl Bounds {
 pub(crate) async fn serve(
     listener: std::net::TcpListener,
     https: Option<Arc<HttpsServer>>,
-    app: Router,
+    app: App,
     bounds: Bounds,
     stop: CancellationToken,
 ) {
@@ -97,9 +98,7 @@ pub(crate) async fn serve(
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve HTTP"),
     };
-    let app = parting(app, &stop);
-    let short =
-        app.clone().layer(from_fn(move |request, next| short(bounds, request, next))).layer(from_fn(reconnecting));
+    let short = only_short(app.clone(), bounds);
     let (places, reserve) = (Arc::new(Semaphore::new(bounds.connections)), Arc::new(Semaphore::new(bounds.reserve)));
     // Without encryption, all clients are on this machine, or the operator trusts the network.
     let most_newcomers = if https.is_some() { (bounds.connections / 4).max(1) } else { usize::MAX };
@@ -164,7 +163,7 @@ struct Served {
 }
 
 impl Served {
-    fn add(&mut self, stream: TcpStream, connection: Connection, app: &Router, kept: Kept) {
+    fn add(&mut self, stream: TcpStream, connection: Connection, app: &App, kept: Kept) {
         let (app, stop, head) = (app.clone(), self.stop.clone(), kept.head);
         match &self.handshakes {
             None => self.connections.spawn(connection.serve(head, attend(stream, app, kept, stop))),
@@ -203,13 +202,19 @@ impl Kept {
 }
 
 /// Serves one connection until it is closed.
-pub(crate) async fn attend<S>(stream: S, app: Router, kept: Kept, stop: CancellationToken)
+pub(crate) async fn attend<S>(stream: S, app: App, kept: Kept, stop: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut builder = Builder::new(TokioExecutor::new()).http1_only();
     builder.http1().timer(TokioTimer::new()).header_read_timeout(kept.head).keep_alive(!kept.is_short);
-    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));
+    let stopping = stop.clone();
+    let service = service_fn(move |request: Request<_>| {
+        newcomers::on_request();
+        let (answer, stop) = (app.answer(request.map(Body::new)), stopping.clone());
+        async move { Ok::<_, Infallible>(parting(answer.await, &stop)) }
+    });
+    let connection = builder.serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     // An error of a connection matters only to its client, so it is not logged as a problem.
     let ended = tokio::select! {
@@ -228,30 +233,30 @@ where
 }
 
 /// Lets a stopping node close each connection after the answer, and tell the client so.
-pub(crate) fn parting(app: Router, stop: &CancellationToken) -> Router {
-    let stop = stop.clone();
-    app.layer(from_fn(move |request: Request, next: Next| {
-        let stop = stop.clone();
-        async move {
-            newcomers::on_request();
-            let mut response = next.run(request).await;
-            if stop.is_cancelled() {
-                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-            }
-            response
-        }
-    }))
+fn parting(mut response: Response, stop: &CancellationToken) -> Response {
+    if stop.is_cancelled() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+/// Returns the answers for reserved connections.
+fn only_short(app: App, bounds: Bounds) -> App {
+    App::new(move |request| {
+        let app = app.clone();
+        reconnecting(request, move |request| short(bounds, request, app))
+    })
 }
 
 /// Answers a request on a reserved connection. Refuses it if it would wait.
-async fn short(bounds: Bounds, request: Request, next: Next) -> Response {
+async fn short(bounds: Bounds, request: Request, app: App) -> Response {
     let is_read = request.method().is_safe();
     let parts = request.uri().query().unwrap_or_default().split('&');
     let mut names = parts.map(|part| part.split_once('=').map_or(part, |(name, _)| name));
     if names.any(|name| name == "wait" || name == "watch") {
         return busy(&bounds).into_response();
     }
-    match tokio::time::timeout(SHORT_MAX, next.run(request)).await {
+    match tokio::time::timeout(SHORT_MAX, app.answer(request)).await {
         Ok(response) => response,
         Err(_) => busy(&bounds).maybe_applied(!is_read).into_response(),
     }
@@ -304,7 +309,8 @@ const QUIET: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
-    use axum::body::{Body, Bytes};
+    use axum::Router;
+    use axum::body::Bytes;
     use axum::routing::get;
     use futures_util::StreamExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -342,7 +348,7 @@ mod tests {
                 Body::from_stream(parts)
             }),
         );
-        tokio::spawn(serve(listener, None, app, bounds, stop.clone()));
+        tokio::spawn(serve(listener, None, app.into(), bounds, stop.clone()));
         (address, stop.drop_guard())
     }
 

@@ -1,6 +1,8 @@
 //! The parts that all routes share: connections, routing, bodies, streams and errors.
 
+pub(crate) mod app;
 pub(crate) mod body;
+pub(crate) mod entrance;
 pub(crate) mod explain;
 pub(crate) mod handshakes;
 pub(crate) mod listening;

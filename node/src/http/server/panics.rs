@@ -7,12 +7,13 @@ use std::panic::AssertUnwindSafe;
 
 use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures_util::FutureExt as _;
 
+use super::entrance::Next;
+
 /// Passes a request on. If that panics, logs the request and answers with an internal error.
-pub(crate) async fn answer(request: Request, next: Next) -> Response {
+pub(crate) async fn answer(request: Request, next: impl Next) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!(%method, path = uri.path(), "the handler of a request has panicked");
@@ -25,20 +26,16 @@ pub(crate) async fn answer(request: Request, next: Next) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use axum::Router;
     use axum::body::{Body, to_bytes};
-    use axum::routing::post;
-    use tower_service::Service as _;
 
     use super::*;
 
     #[tokio::test]
     async fn a_write_whose_handler_panics_may_have_been_applied() {
-        async fn broken() {
+        async fn broken(_: Request) -> Response {
             panic!("a bug");
         }
-        let mut router = Router::new().route("/", post(broken)).layer(axum::middleware::from_fn(answer));
-        let response = router.call(Request::post("/").body(Body::empty()).unwrap()).await.unwrap();
+        let response = answer(Request::post("/").body(Body::empty()).unwrap(), broken).await;
         let status = response.status().as_u16();
         let problem = Diagnostic::from_problem(status, &to_bytes(response.into_body(), 4096).await.unwrap());
         assert_eq!((problem.code, problem.maybe_applied), (Code::Internal, true));

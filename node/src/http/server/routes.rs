@@ -17,10 +17,11 @@ use api::endpoint::{Endpoint, Input, PathParameters, Route};
 use axum::body::Bytes;
 use axum::extract::{Path, RawPathParams, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, IntoResponseParts, Response};
 use axum::routing::{MethodFilter, on, post};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use protocol::state::RightKind;
 use serde::Serialize;
 
@@ -48,7 +49,7 @@ impl Routes {
             let path = P::read(kind, &mut path.iter().map(|(_, value)| value));
             let path = path.expect("a path has the parameters of its declaration");
             let answer = handler(state, headers, path, I::read(uri.query().unwrap_or_default(), body)?);
-            Ok(Box::pin(async move { answer.await.map(R::into_http) }))
+            Ok(answer.map_ok(R::into_http).boxed())
         };
         self.insert(endpoint.route, I::HAS_BODY, Arc::new(handler));
     }
@@ -150,7 +151,7 @@ impl<A: Serialize> Reply<A> {
         self
     }
 
-    pub(crate) fn headers<const N: usize>(self, headers: [(&'static str, String); N]) -> Self {
+    pub(crate) fn headers(self, headers: impl IntoResponseParts) -> Self {
         Self::other((headers, self.response).into_response())
     }
 }

@@ -17,14 +17,14 @@ use std::{fs, io};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::signpost::{Directions, Signpost};
-use axum::Router;
 use sdk::os::process_watch;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::listening::{Kept, attend, finish, parting};
+use super::app::App;
+use super::listening::{Kept, attend, finish};
 use crate::http::access::protection::Settings;
 
 /// A bound socket.
@@ -99,7 +99,7 @@ fn remove_unused(path: &Path) -> io::Result<()> {
 }
 
 /// Serves connections until `stop` is cancelled, and then lets running answers finish.
-pub(crate) async fn serve(socket: Socket, app: Router, stop: CancellationToken) {
+pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
     let Socket { listener, file, signpost } = socket;
     let listener = match UnixListener::from_std(listener) {
         Ok(listener) => listener,
@@ -107,7 +107,6 @@ pub(crate) async fn serve(socket: Socket, app: Router, stop: CancellationToken) 
     };
     // Another node may use the path as soon as this one does not listen, so the file is removed before.
     let _file = file;
-    let app = parting(app, &stop);
     let places = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = JoinSet::new();
     if let Some(signpost) = signpost {
@@ -152,6 +151,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
+    use axum::Router;
     use axum::routing::get;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(why.code, Code::PortInUse, "{}", why.message);
         let stop = CancellationToken::new();
         let app = Router::new().route("/", get(|| async { "here" }));
-        let serving = tokio::spawn(serve(socket, app, stop.clone()));
+        let serving = tokio::spawn(serve(socket, app.into(), stop.clone()));
         let mut client = UnixStream::connect(&path).await.unwrap();
         client.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await.unwrap();
         let mut answer = String::new();

@@ -11,10 +11,11 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::is_set;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, Uri, header};
-use axum::middleware::Next;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::Value;
+
+use super::entrance::Next;
 
 /// Returns true if the node may answer from its own state.
 pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
@@ -23,7 +24,7 @@ pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
 
 /// Removes `stale` from the query of a read request, and marks the answer. At a node that `is_read_only`, every read is
 /// treated like this, and every write is refused.
-pub(crate) async fn answer(is_read_only: bool, mut request: Request, next: Next) -> Response {
+pub(crate) async fn answer(is_read_only: bool, mut request: Request, next: impl Next) -> Response {
     request.headers_mut().remove(STALE);
     let is_read = request.method().is_safe();
     if is_read_only && !is_read {
@@ -41,7 +42,7 @@ pub(crate) async fn answer(is_read_only: bool, mut request: Request, next: Next)
     }
     request.headers_mut().insert(STALE, HeaderValue::from_static("true"));
     let response = next.run(request).await;
-    if response.status().is_success() { marked(response).await } else { response }
+    if response.status().is_success() { Box::pin(marked(response)).await } else { response }
 }
 
 /// Returns the address without the parameter `stale`, and true if the flag is set. `None` if it has no such parameter.
@@ -58,16 +59,16 @@ async fn marked(response: Response) -> Response {
     if head.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return Response::from_parts(head, body);
     }
+    head.headers.remove(header::CONTENT_LENGTH);
     // The routes limit the size of their answers, so no limit is needed here.
     let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
     let document = serde_json::from_slice::<Value>(&bytes).ok().filter(Value::is_object);
     let Some(mut document) = document else { return Response::from_parts(head, Body::from(bytes)) };
     document["stale"] = true.into();
-    head.headers.remove(header::CONTENT_LENGTH);
     Response::from_parts(head, Body::from(document.to_string()))
 }
 
-const STALE: &str = "x-stale";
+const STALE: HeaderName = HeaderName::from_static("x-stale");
 
 #[cfg(test)]
 mod tests {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::http::header;
-use axum::middleware::Next;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::{Stream, StreamExt as _};
@@ -15,6 +14,8 @@ use sdk::os::open_files;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
+
+use super::entrance::Next;
 
 /// The limit for the streams of a node. Cheap to clone.
 #[derive(Clone)]
@@ -66,7 +67,7 @@ impl Place {
 
 /// Lets a browser retry later. An `EventSource` gives up for good if the status is not 200. So a node that cannot serve
 /// a stream at the moment sends a stream with one event, which contains the problem.
-pub(crate) async fn reconnecting(request: Request, next: Next) -> Response {
+pub(crate) async fn reconnecting(request: Request, next: impl Next) -> Response {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_event_source = accept.is_some_and(|accept| accept.contains("text/event-stream"));
     let response = next.run(request).await;

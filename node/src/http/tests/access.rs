@@ -104,17 +104,8 @@ async fn a_refusal_names_the_role_that_is_needed() {
 async fn a_server_that_others_reach_without_encryption_creates_no_token() {
     let (toy, stopping) = (Toy::new(), CancellationToken::new());
     toy.upgrade();
-    let state = HttpState {
-        node: toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default()))),
-        kinds: Arc::default(),
-        payloads: Arc::default(),
-        streams: streams::Streams::new(STREAMS, stopping.clone()),
-        stopping: stopping.clone(),
-        right_readers: right_watch::Readers::default(),
-        masters: Arc::default(),
-        revision_times: Arc::default(),
-        is_private: false,
-    };
+    let node = toy_node(&toy, &Arc::new(HttpWorkers::new(&Offer::default())));
+    let state = HttpState::new(node, STREAMS, stopping.clone(), false);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap().to_string();

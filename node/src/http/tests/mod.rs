@@ -25,6 +25,7 @@ mod workers;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use actors::KeptSession;
 use api::client::{Cluster, Request};

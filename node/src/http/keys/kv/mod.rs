@@ -19,7 +19,7 @@ use api::keys::kv::{self, KeyQuery, KeysQuery, PutQuery};
 use api::types::{Key, Keys, Schema, WrittenKey, encoded};
 use axum::Json;
 use axum::body::Bytes;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use protocol::Revision;
 use protocol::state::{Expect, Value};
@@ -60,11 +60,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) ->
 async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) -> Answer {
     if query.watch {
         let watch = Watch { from: query.from, has_snapshot: query.snapshot, wait: query.wait };
-        return watch.respond(&state, &key, &headers).await;
+        // Each plain read would carry the memory of a watch, if that were not boxed.
+        return Box::pin(watch.respond(&state, &key, &headers)).await;
     }
     let value = state.answer(state.client(&headers).kv().get(&key)).await?.ok_or_else(|| missing(&key))?;
     if query.history {
-        return Ok(Json(state.answer(history::read(&state.client(&headers), &key, &value)).await?).into_response());
+        let client = state.client(&headers);
+        return Ok(Json(state.answer(Box::pin(history::read(&client, &key, &value))).await?).into_response());
     }
     let wants_json =
         headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"application/json"));
@@ -72,18 +74,17 @@ async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) 
     if !listed(&headers, header::IF_MATCH, modified).unwrap_or(true) {
         return Err(Error::Conflict { current: modified }.into());
     }
-    let response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
+    let mut response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if wants_json {
         Json(Key { schema: Some(Schema), ..document(&key, &value, true) }).into_response()
     } else {
         // A stored HTML page must not run in a user's browser.
-        let headers = [("content-type", "application/octet-stream"), ("x-content-type-options", "nosniff")];
-        (headers, value.value).into_response()
+        ([(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))], value.value).into_response()
     };
-    let mut response = (revision_headers(modified), response).into_response();
     let headers = response.headers_mut();
-    headers.insert("x-created-revision", HeaderValue::from(created.0));
+    headers.extend(revision_headers(modified));
+    headers.insert(CREATED_REVISION, HeaderValue::from(created.0));
     // A cache may store the value, but must check the revision every time.
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(header::VARY, HeaderValue::from_static("accept"));
@@ -185,13 +186,14 @@ fn written(key: &str, revision: Revision, is_new: bool) -> Reply<WrittenKey> {
     Reply::new(answer).status(status).headers(revision_headers(revision))
 }
 
-fn revision_headers(revision: Revision) -> [(&'static str, String); 2] {
-    [("x-revision", revision.0.to_string()), ("etag", format!("\"{revision}\""))]
+fn revision_headers(revision: Revision) -> [(HeaderName, HeaderValue); 2] {
+    let tag = HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are valid in a header");
+    [(REVISION, HeaderValue::from(revision.0)), (header::ETAG, tag)]
 }
 
 /// Returns true if one of the entity tags in the header matches this revision. Returns `None` if there is no such
 /// header.
-fn listed(headers: &HeaderMap, name: header::HeaderName, revision: Revision) -> Option<bool> {
+fn listed(headers: &HeaderMap, name: HeaderName, revision: Revision) -> Option<bool> {
     let mut values = headers.get_all(name).iter().peekable();
     values.peek()?;
     let mut tags = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
@@ -205,7 +207,7 @@ fn bare(tag: &str) -> &str {
 }
 
 fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
-    let text = |name: header::HeaderName| headers.get(name).map(|value| bare(value.to_str().unwrap_or("?")).to_owned());
+    let text = |name: HeaderName| headers.get(name).map(|value| bare(value.to_str().unwrap_or("?")).to_owned());
     match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
         (None, None) => Ok(Expect::Any),
         (None, Some(star)) if star == "*" => Ok(Expect::Absent),
@@ -229,6 +231,9 @@ fn about(key: &str, diagnostic: Diagnostic) -> Diagnostic {
 fn missing(key: &str) -> Diagnostic {
     Diagnostic::new(Code::NotFound, format!("no key `{}`", key.escape_debug()))
 }
+
+const REVISION: HeaderName = HeaderName::from_static("x-revision");
+const CREATED_REVISION: HeaderName = HeaderName::from_static("x-created-revision");
 
 /// Time limit for the check if the key exists.
 const LOOK: Duration = Duration::from_millis(500);

@@ -1,0 +1,222 @@
+//! The recorder of the binary: it keeps what all crates report through the `metrics` facade.
+//!
+//! `metrics-exporter-prometheus` does the same, but first calibrates a clock by spinning for up to 200 ms. That was a
+//! third of the processor time with which a node starts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
+
+use super::exposition::Page;
+
+/// All metrics of a process.
+#[derive(Default)]
+pub(super) struct Recorder {
+    helps: Mutex<BTreeMap<KeyName, SharedString>>,
+    counters: Family<AtomicU64>,
+    /// Each has the bits of an `f64`.
+    gauges: Family<AtomicU64>,
+    histograms: Family<Observations>,
+}
+
+/// The metrics of one type. They are ordered by name, so the samples of a name follow each other.
+#[derive(Default)]
+struct Family<T>(Mutex<BTreeMap<Key, Arc<T>>>);
+
+/// The values that a histogram has got.
+#[derive(Default)]
+struct Observations(Mutex<Tally>);
+
+#[derive(Clone, Default)]
+struct Tally {
+    /// The numbers of values up to each of [`SECONDS`].
+    buckets: [u64; SECONDS.len()],
+    /// The last [`RECENT_MAX`] values.
+    recent: VecDeque<f64>,
+    sum: f64,
+    count: u64,
+}
+
+impl Recorder {
+    /// Returns all metrics in the text format of Prometheus.
+    pub(super) fn render(&self) -> String {
+        let mut page = Page::new(String::new());
+        self.add(
+            &mut page,
+            &self.counters,
+            |_| "counter",
+            |page, name, labels, counter| {
+                page.sample(name, labels, counter.load(Ordering::Relaxed));
+            },
+        );
+        self.add(
+            &mut page,
+            &self.gauges,
+            |_| "gauge",
+            |page, name, labels, gauge| {
+                page.sample(name, labels, f64::from_bits(gauge.load(Ordering::Relaxed)));
+            },
+        );
+        let kind = |name: &str| if has_buckets(name) { "histogram" } else { "summary" };
+        self.add(&mut page, &self.histograms, kind, |page, name, labels, observations| {
+            let tally = lock(&observations.0).clone();
+            tally.add_to(page, name, labels);
+        });
+        page.finish()
+    }
+
+    /// Describes each name of a family once, and lets `samples` add each of its metrics.
+    fn add<T>(
+        &self,
+        page: &mut Page,
+        family: &Family<T>,
+        kind: fn(&str) -> &'static str,
+        samples: fn(&mut Page, &str, &[(&str, &str)], &T),
+    ) {
+        // A copy, so that no actor waits for the page.
+        let (metrics, helps) = (lock(&family.0).clone(), lock(&self.helps));
+        let mut described = None;
+        for (key, metric) in &metrics {
+            let name = key.name();
+            if described.replace(name) != Some(name) {
+                page.describe(name, kind(name), helps.get(name).map_or(name, |help| help));
+            }
+            let labels: Vec<_> = key.labels().map(|label| (label.key(), label.value())).collect();
+            samples(page, name, &labels, metric);
+        }
+    }
+
+    fn describe(&self, name: KeyName, help: SharedString) {
+        lock(&self.helps).insert(name, help);
+    }
+}
+
+impl metrics::Recorder for Recorder {
+    fn describe_counter(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.describe(name, help);
+    }
+
+    fn describe_gauge(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.describe(name, help);
+    }
+
+    fn describe_histogram(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.describe(name, help);
+    }
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::from_arc(self.counters.find_or_add(key))
+    }
+
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::from_arc(self.gauges.find_or_add(key))
+    }
+
+    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::from_arc(self.histograms.find_or_add(key))
+    }
+}
+
+impl<T: Default> Family<T> {
+    fn find_or_add(&self, key: &Key) -> Arc<T> {
+        lock(&self.0).entry(key.clone()).or_default().clone()
+    }
+}
+
+impl HistogramFn for Observations {
+    fn record(&self, value: f64) {
+        let mut tally = lock(&self.0);
+        tally.buckets.iter_mut().zip(SECONDS).for_each(|(count, end)| *count += u64::from(value <= end));
+        if tally.recent.len() == RECENT_MAX {
+            tally.recent.pop_front();
+        }
+        tally.recent.push_back(value);
+        tally.sum += value;
+        tally.count += 1;
+    }
+}
+
+impl Tally {
+    fn add_to(mut self, page: &mut Page, name: &str, labels: &[(&str, &str)]) {
+        if has_buckets(name) {
+            let ends = SECONDS.iter().map(f64::to_string).zip(self.buckets).chain([("+Inf".into(), self.count)]);
+            for (end, count) in ends {
+                page.sample(&format!("{name}_bucket"), &[labels, &[("le", &end)]].concat(), count);
+            }
+        } else {
+            let recent = self.recent.make_contiguous();
+            recent.sort_by(f64::total_cmp);
+            for quantile in QUANTILES {
+                let place = (quantile * recent.len().saturating_sub(1) as f64).round() as usize;
+                let value = recent.get(place).unwrap_or(&0.0);
+                page.sample(name, &[labels, &[("quantile", &quantile.to_string())]].concat(), value);
+            }
+        }
+        page.sample(&format!("{name}_sum"), labels, self.sum);
+        page.sample(&format!("{name}_count"), labels, self.count);
+    }
+}
+
+/// Returns true if a histogram is shown with buckets, which can be added up over several nodes. Others have quantiles.
+fn has_buckets(name: &str) -> bool {
+    name.ends_with("_seconds")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The buckets for durations, from a fast disk sync to a very long wait.
+const SECONDS: [f64; 14] =
+    [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
+
+const QUANTILES: [f64; 7] = [0.0, 0.5, 0.9, 0.95, 0.99, 0.999, 1.0];
+
+/// The number of values from which quantiles are computed.
+const RECENT_MAX: usize = 1_000;
+
+#[cfg(test)]
+mod tests {
+    use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
+
+    use super::*;
+
+    fn record() {
+        metrics::describe_counter!("dropped_total", "Dropped.");
+        metrics::describe_gauge!("level", "A level.");
+        metrics::describe_histogram!("sync_seconds", "A time.");
+        metrics::counter!("dropped_total", "why" => "stale").increment(2);
+        metrics::counter!("dropped_total", "why" => "busy").increment(0);
+        metrics::gauge!("level").set(2.0);
+        metrics::gauge!("level").decrement(0.5);
+        [0.25, 0.0002, 60.0].into_iter().for_each(|time| metrics::histogram!("sync_seconds").record(time));
+    }
+
+    #[test]
+    fn the_page_has_the_lines_of_the_usual_exporter() {
+        let lines = |page: String| page.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect::<Vec<_>>();
+        let usual = PrometheusBuilder::new().set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS);
+        let (ours, usual) = (Recorder::default(), usual.unwrap().build_recorder());
+        metrics::with_local_recorder(&ours, record);
+        metrics::with_local_recorder(&usual, record);
+        let (mut ours, mut usual) = (lines(ours.render()), lines(usual.handle().render()));
+        ours.sort();
+        usual.sort();
+        assert_eq!(ours, usual);
+    }
+
+    #[test]
+    fn quantiles_are_those_of_the_recent_values() {
+        let recorder = Recorder::default();
+        let batches = metrics::with_local_recorder(&recorder, || metrics::histogram!("batches"));
+        batches.record(99.0);
+        (0..RECENT_MAX).for_each(|number| batches.record(if number % 5 == 0 { 3.0 } else { 1.0 }));
+        let page = recorder.render();
+        let quantiles = ["batches{quantile=\"0.5\"} 1", "batches{quantile=\"1\"} 3"];
+        for line in quantiles.into_iter().chain(["# TYPE batches summary", "batches_count 1001"]) {
+            assert!(page.lines().any(|found| found == line), "{line}\n{page}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The steps that every request passes before and after its handler, in their order.
+//!
+//! They are functions around the router. As its layers, each would be cloned and boxed for each request, which costs more
+//! than most handlers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::is_text;
+use axum::Router;
+use axum::extract::Request;
+use axum::http::{HeaderValue, header};
+use axum::response::{IntoResponse as _, Response};
+
+use super::{app, panics, stale, streams};
+use crate::http::HttpState;
+use crate::http::access::admission::{self, Admission};
+use crate::http::access::{guard, origins};
+
+/// The settings of the steps for one listener.
+pub(crate) struct Entrance {
+    pub(crate) router: Router,
+    pub(crate) state: HttpState,
+    pub(crate) admission: Admission,
+    /// True if only requests for a loopback host are answered.
+    pub(crate) is_guarded: bool,
+}
+
+impl Entrance {
+    /// Answers a request. It passes the steps from the last line to the first.
+    pub(crate) async fn pass(self: Arc<Self>, request: Request) -> Response {
+        let Self { router, state, admission, is_guarded } = &*self;
+        let next = |request| app::route(router, request);
+        let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
+        let next = |request| readable(request, next);
+        let next = |request| bounded(request, next);
+        let next = |request| admission::admit(state, admission, request, next);
+        let next = |request| origins::share(state, *is_guarded, request, next);
+        let next = |request| guard::check(*is_guarded, request, next);
+        let next = |request| panics::answer(request, next);
+        let next = |request| fresh(request, next);
+        streams::reconnecting(request, next).await
+    }
+}
+
+/// The steps that follow one step, and the handler.
+pub(crate) trait Next: Send {
+    /// Passes the request on, and returns the answer.
+    fn run(self, request: Request) -> impl Future<Output = Response> + Send;
+}
+
+impl<F: Future<Output = Response> + Send, N: FnOnce(Request) -> F + Send> Next for N {
+    fn run(self, request: Request) -> impl Future<Output = Response> + Send {
+        self(request)
+    }
+}
+
+/// Returns an error if the body of a request or its answer takes too long.
+async fn bounded(request: Request, next: impl Next) -> Response {
+    let is_read = request.method().is_safe();
+    match tokio::time::timeout(REQUEST_MAX, next.run(request)).await {
+        Ok(response) => response,
+        Err(_) => Diagnostic::new(Code::Deadline, format!("the request took longer than {REQUEST_MAX:?}"))
+            .maybe_applied(!is_read)
+            .into_response(),
+    }
+}
+
+/// Refuses a path or query that is not valid UTF-8, with the same kind of error as all other refusals.
+async fn readable(request: Request, next: impl Next) -> Response {
+    let uri = request.uri();
+    let what = match (is_text(uri.path()), uri.query().is_none_or(is_text)) {
+        (true, true) => return next.run(request).await,
+        (false, _) => "path",
+        (true, false) => "query",
+    };
+    Diagnostic::new(Code::Usage, format!("the {what} is not valid UTF-8"))
+        .hint("encode the text as UTF-8, and then with percent signs")
+        .into_response()
+}
+
+/// Forbids caching, unless the route sets its own header. Nearly all answers show the state of this moment.
+async fn fresh(request: Request, next: impl Next) -> Response {
+    let mut response = next.run(request).await;
+    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Time limit of a request. It is longer than every wait that a request can ask for.
+const REQUEST_MAX: Duration = Duration::from_secs(150);
