@@ -142,6 +142,13 @@ fn bench_prints_the_figures_of_keys_and_tasks() {
 }
 
 #[test]
+fn bench_prints_the_figures_of_http_and_commands() {
+    let _turn = Turn::take_heavy();
+    bench("http", &HTTP);
+    bench("commands", &COMMANDS);
+}
+
+#[test]
 fn bench_prints_the_figures_of_failovers_and_idle_nodes() {
     let _turn = Turn::take();
     bench("failover", &FAILOVER);
@@ -154,7 +161,7 @@ fn bench_prints_every_figure_with_its_target() {
         return skipped("`bench primitives` waits for a minute, so `bench all` runs only with TENURE_LONG=1");
     }
     let _turn = Turn::take_heavy();
-    bench("all", &[&KV[..], &TASKS, &FAILOVER, &NODE, &PRIMITIVES].concat());
+    bench("all", &[&KV[..], &TASKS, &FAILOVER, &NODE, &PRIMITIVES, &HTTP, &COMMANDS].concat());
 }
 
 #[test]
@@ -187,6 +194,10 @@ fn bench(name: &str, figures: &[&str]) {
 const KV: [&str; 4] = ["kv.write_1.p50", "kv.write_1.cpu", "kv.write_512.per_s", "kv.read_lin_128.per_s"];
 
 const TASKS: [&str; 3] = ["tasks.1.p50", "tasks.256.disk", "tasks.batch_finish.per_s"];
+
+const HTTP: [&str; 3] = ["http.write_1.p50", "http.write_128.per_s", "http.read_lin_128.per_s"];
+
+const COMMANDS: [&str; 3] = ["commands.map.per_s", "commands.worker_exec.per_s", "commands.xargs.per_s"];
 
 const FAILOVER: [&str; 5] = [
     "failover.master_killed.median",

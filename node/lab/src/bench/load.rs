@@ -4,7 +4,6 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use sdk::error::Error;
 
 use super::figure::{Figure, Latencies};
 use super::rig::Rig;
@@ -21,9 +20,9 @@ pub(super) struct Load<'a> {
 impl Load<'_> {
     /// Calls `once` with its index among the `width`, until the time is over. Before that, it runs for a tenth of the
     /// time without counting.
-    pub(super) async fn run<F>(&self, rig: &Rig, once: impl Fn(usize) -> F) -> Result<Vec<Figure>, Error>
+    pub(super) async fn run<E, F>(&self, rig: &Rig, once: impl Fn(usize) -> F) -> Result<Vec<Figure>, E>
     where
-        F: Future<Output = Result<(), Error>>,
+        F: Future<Output = Result<(), E>>,
     {
         self.repeat(self.length / 10, &once).await?;
         let before = rig.usage();
@@ -36,9 +35,9 @@ impl Load<'_> {
         Ok(figures)
     }
 
-    async fn repeat<F>(&self, length: Duration, once: &impl Fn(usize) -> F) -> Result<(Latencies, Duration), Error>
+    async fn repeat<E, F>(&self, length: Duration, once: &impl Fn(usize) -> F) -> Result<(Latencies, Duration), E>
     where
-        F: Future<Output = Result<(), Error>>,
+        F: Future<Output = Result<(), E>>,
     {
         let begin = Instant::now();
         let loops = (0..self.width).map(|index| async move {
@@ -48,7 +47,7 @@ impl Load<'_> {
                 once(index).await?;
                 latencies.add(at.elapsed());
             }
-            Ok::<_, Error>(latencies)
+            Ok::<_, E>(latencies)
         });
         let mut all = Latencies::new();
         for latencies in try_join_all(loops).await? {

@@ -14,9 +14,11 @@
 //!   when a node says so.
 
 mod backlog;
+mod commands;
 mod decisions;
 mod failover;
 mod figure;
+mod http;
 mod idle;
 mod kv;
 mod load;
@@ -77,6 +79,10 @@ pub enum Name {
     Node,
     /// Transactions, watches, locks and sessions, and the time until a killed process loses its lock
     Primitives,
+    /// Reads and writes of keys over HTTP
+    Http,
+    /// Commands that do nothing, through `map` and `worker exec`, beside `xargs`
+    Commands,
     /// Submissions, memory, failovers and restarts while many tasks wait
     Backlog,
     /// Time that the master needs to grant a task while many others wait, without disk and network
@@ -87,7 +93,7 @@ pub enum Name {
     Strangers,
     /// The port for ZooKeeper's clients, beside ZooKeeper itself; needs `java`, and ZooKeeper from Debian or in CLASSPATH
     Zookeeper,
-    /// The first five; the others need much memory or take minutes
+    /// The first seven; the others need much memory or take minutes
     All,
 }
 
@@ -161,6 +167,12 @@ async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     if wants(Name::Primitives) {
         figures.extend(primitives::measure(args.rounds, args.length, &frame.output).await?);
+    }
+    if wants(Name::Http) {
+        figures.extend(http::measure(&Rig::start(SLOTS_FEW).await?, args.length).await?);
+    }
+    if wants(Name::Commands) {
+        figures.extend(commands::measure(args.length).await?);
     }
     if args.name == Name::Secure {
         figures.extend(secure::measure(args.rounds, args.length, None, &frame.output).await?);

@@ -176,7 +176,7 @@ fn not_ours() -> Diagnostic {
 
 pub(super) const CLUSTER: &str = "bench";
 
-const NODES: usize = 3;
+pub(super) const NODES: usize = 3;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -18,9 +18,9 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
     for width in WIDTHS {
         figures.extend(single(rig, width, length).await?);
     }
-    let (submit, finish) = batch(&rig.client).await?;
-    figures.push(Figure::new("tasks.batch_submit.per_s", f64::from(BATCH) / submit.as_secs_f64(), "1/s"));
-    figures.push(Figure::new("tasks.batch_finish.per_s", f64::from(BATCH) / finish.as_secs_f64(), "1/s"));
+    let (submit, finish) = batch(&rig.client, TaskSpec::new(KIND, ""), BATCH).await?;
+    figures.push(Figure::new("tasks.batch_submit.per_s", BATCH as f64 / submit.as_secs_f64(), "1/s"));
+    figures.push(Figure::new("tasks.batch_finish.per_s", BATCH as f64 / finish.as_secs_f64(), "1/s"));
     Ok(figures)
 }
 
@@ -34,12 +34,11 @@ pub(super) async fn single(rig: &Rig, width: usize, length: Duration) -> Result<
 }
 
 /// Records many tasks at once, and waits for all. Returns the time that the recording took, and the time for both.
-async fn batch(client: &Client) -> Result<(Duration, Duration), Error> {
+pub(super) async fn batch(client: &Client, spec: TaskSpec, count: usize) -> Result<(Duration, Duration), Error> {
     let begin = Instant::now();
-    let spec = TaskSpec { keep: KEEP, ..TaskSpec::new(KIND, "") };
     let mut tasks = Vec::new();
-    for _ in 0..BATCH / PIECE {
-        tasks.extend(client.submit_all(vec![spec.clone(); PIECE as usize]).await?);
+    for piece in vec![TaskSpec { keep: KEEP, ..spec }; count].chunks(PIECE) {
+        tasks.extend(client.submit_all(piece.to_vec()).await?);
     }
     let submit = begin.elapsed();
     // The results are requested in the order of submission, so most tasks have already ended.
@@ -55,9 +54,9 @@ const KIND: &str = "tenure.noop";
 
 const WIDTHS: [usize; 2] = [1, 256];
 
-const BATCH: u32 = 5000;
+const BATCH: usize = 5000;
 
-const PIECE: u32 = 500;
+const PIECE: usize = 500;
 
 const WAITS: usize = 64;
 
