@@ -32,14 +32,6 @@ fn map(cluster: &TestCluster, args: &[&str], input: &[u8]) -> Output {
     child.wait_with_output().expect("it ends")
 }
 
-/// Waits until the process with this id has ended.
-fn until_gone(cluster: &TestCluster, what: &str, pid: &str) {
-    cluster.until(what, || {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with('Z'))
-    });
-}
-
 #[test]
 fn what_a_command_wrote_arrives_as_it_is_however_it_ended() {
     let cluster = TestCluster::of_any_size();
@@ -101,7 +93,7 @@ fn a_command_ends_with_whoever_waits_for_it() {
         cluster.until("it has begun", || begun.lines().len() > count);
         signal(&child, end);
         child.wait().expect("it ends");
-        until_gone(&cluster, &format!("{args:?} got {end}"), &begun.lines()[count]);
+        cluster.until_gone(&format!("{args:?} got {end}"), &begun.lines()[count]);
     }
 
     // The reader of the pipe closes it, and the next output would come much later.
@@ -110,14 +102,14 @@ fn a_command_ends_with_whoever_waits_for_it() {
     cluster.until("it has begun", || begun.lines().len() > 4);
     drop(child.stdout.take());
     assert_eq!(child.wait().expect("it ends").code(), Some(141));
-    until_gone(&cluster, "nobody reads", &begun.lines()[4]);
+    cluster.until_gone("nobody reads", &begun.lines()[4]);
 
     // If a node is killed, everything that its commands have started ends too.
     let id = cluster.submit_script(&script);
     cluster.until("it has begun", || begun.lines().len() > 5);
     let worker = cluster.worker_of(&id);
     cluster.processes.kill(worker);
-    until_gone(&cluster, "its node was killed", &begun.lines()[5]);
+    cluster.until_gone("its node was killed", &begun.lines()[5]);
     cancel(&cluster, &id);
 }
 

@@ -227,6 +227,14 @@ impl TestCluster {
         assert!(comes_true(is_so), "{what}: not within {TIMEOUT:?}\n{}", self.logs());
     }
 
+    /// Waits until the process with this id has ended.
+    pub fn until_gone(&self, what: &str, pid: &str) {
+        self.until(what, || {
+            let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+            stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with('Z'))
+        });
+    }
+
     /// Waits until the process of a node has ended, and returns its exit status and its last lines.
     #[track_caller]
     pub fn until_ended(&mut self, index: usize) -> (String, Vec<String>) {

@@ -1,13 +1,45 @@
 //! The description of a child that must not outlive this process.
 
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::process::Command;
+use std::path::PathBuf;
+
+/// A program with its arguments, environment and folder.
+///
+/// The type of the standard library cannot describe it: its getters replace a text with a NUL byte by another text.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Command {
+    /// The program. Without a slash, it is searched in the `PATH` of the child.
+    pub program: OsString,
+    /// The arguments after the name of the program.
+    pub arguments: Vec<OsString>,
+    /// All variables of the environment.
+    pub variables: BTreeMap<OsString, OsString>,
+    /// The folder in which it starts, or `None` for that of this process.
+    pub folder: Option<PathBuf>,
+}
+
+impl Command {
+    /// Describes a command with the environment and the folder of this process.
+    pub fn new(program: impl Into<OsString>, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
+        let arguments = arguments.into_iter().map(Into::into).collect();
+        Self { program: program.into(), arguments, variables: std::env::vars_os().collect(), folder: None }
+    }
+
+    /// Sets variables of the environment.
+    pub fn set(&mut self, variables: impl IntoIterator<Item = (impl AsRef<OsStr>, impl AsRef<OsStr>)>) -> &mut Self {
+        self.variables.extend(variables.into_iter().map(|(name, value)| (name.as_ref().into(), value.as_ref().into())));
+        self
+    }
+}
 
 /// A child that is ready to start. See [`System::spawn`](crate::System::spawn).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Launch<'a> {
-    /// The program, its arguments, the changes of its environment, and its folder. Other settings must not be used.
+    /// What it runs.
     pub command: Command,
     /// Its stdin, stdout and stderr.
     pub stdio: [OwnedFd; 3],
@@ -41,9 +73,7 @@ mod tests {
     use crate::tests::SYSTEMS;
 
     fn shell(script: &str) -> Command {
-        let mut command = Command::new("sh");
-        command.args(["-c", script]);
-        command
+        Command::new("sh", ["-c", script])
     }
 
     /// Returns a launch without input, and the pipe with both of its outputs.
@@ -65,7 +95,8 @@ mod tests {
     fn a_child_has_its_folder_variables_limit_and_group_and_is_announced() {
         for system in SYSTEMS {
             let mut command = shell(r#"kill -0 -$$ && echo "$$ $(pwd -P) $ADDED ${HOME-none} $(ulimit -n)""#);
-            command.current_dir("/usr").env("ADDED", "a b").env_remove("HOME");
+            command.set([("ADDED", "a b")]).variables.remove(OsStr::new("HOME"));
+            command.folder = Some("/usr".into());
             let ((mut launch, output), (mut announced, pipe)) = (piped(command), io::pipe().unwrap());
             (launch.open_files, launch.announce_to) = (Some(77), Some(pipe.as_fd()));
             let (output, mut id) = (run(*system, (launch, output)).0, [0; 4]);
@@ -82,8 +113,8 @@ mod tests {
         fs::create_dir(&second).unwrap();
         symlink("/bin/sh", second.join("greet")).unwrap();
         for system in SYSTEMS {
-            let mut command = Command::new("greet");
-            command.args(["-c", "echo $0"]).env("PATH", std::env::join_paths([&first, &second]).unwrap());
+            let mut command = Command::new("greet", ["-c", "echo $0"]);
+            command.set([("PATH", std::env::join_paths([&first, &second]).unwrap())]);
             assert_eq!(run(*system, piped(command)).0, "greet\n");
         }
     }
@@ -91,10 +122,17 @@ mod tests {
     #[test]
     fn a_child_that_cannot_start_gives_the_reason_and_is_not_left_announced() {
         use io::ErrorKind::{InvalidInput, NotFound, PermissionDenied};
-        let programs =
-            [("no-such", NotFound), ("/no/such", NotFound), ("/etc/passwd", PermissionDenied), ("/a\0", InvalidInput)];
-        for (system, (program, kind)) in SYSTEMS.iter().flat_map(|system| programs.map(|program| (system, program))) {
-            let ((mut launch, _output), (mut announced, pipe)) = (piped(Command::new(program)), io::pipe().unwrap());
+        let cases = [
+            ("no-such", "", NotFound),
+            ("/no/such", "", NotFound),
+            ("/etc/passwd", "", PermissionDenied),
+            (".", "", PermissionDenied),
+            ("ec\0ho", "", InvalidInput),
+            ("echo", "a\0b", InvalidInput),
+        ];
+        for (system, (program, argument, kind)) in SYSTEMS.iter().flat_map(|system| cases.map(|case| (system, case))) {
+            let (mut launch, _output) = piped(Command::new(program, [argument]));
+            let (mut announced, pipe) = io::pipe().unwrap();
             launch.announce_to = Some(pipe.as_fd());
             assert_eq!(system.spawn(launch).unwrap_err().kind(), kind, "{program}");
             drop(pipe);

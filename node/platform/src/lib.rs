@@ -33,7 +33,7 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{AccessFlags, Pid};
 use tokio::net::TcpStream;
 
-pub use self::launch::Launch;
+pub use self::launch::{Command, Launch};
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("Tenure needs Linux or macOS: leases need a clock that is known to run while the machine sleeps");

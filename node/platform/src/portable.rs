@@ -122,7 +122,12 @@ impl System for Portable {
     fn trim_memory(&self) {}
 
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
-        let Launch { mut command, stdio: [stdin, stdout, stderr], open_files, announce_to } = launch;
+        let Launch { command: wanted, stdio: [stdin, stdout, stderr], open_files, announce_to } = launch;
+        let mut command = Command::new(wanted.program);
+        command.args(wanted.arguments).env_clear().envs(wanted.variables);
+        if let Some(folder) = wanted.folder {
+            command.current_dir(folder);
+        }
         if let Some(limit) = open_files {
             let lower = move || {
                 lower_open_files(limit);

@@ -11,12 +11,10 @@
 //!   threads of the parent go on in the same memory.
 //! * No signal handler of the parent runs in the child. All signals are blocked until the handlers are reset.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::ffi::{CString, OsStr, OsString, c_char, c_int};
+use std::ffi::{CString, OsStr, c_char, c_int};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::{env, io, mem, ptr};
 
 use nix::errno::Errno;
@@ -27,7 +25,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::wait::waitpid;
 use nix::unistd::{AccessFlags, Pid, access, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setpgid};
 
-use crate::{Launch, lower_open_files};
+use crate::{Command, Launch, lower_open_files};
 
 /// Starts the child, and returns when its program runs.
 pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
@@ -67,18 +65,14 @@ struct Child<'a> {
 impl<'a> Child<'a> {
     fn prepare(launch: &'a Launch<'a>) -> io::Result<Self> {
         let command = &launch.command;
-        let environment = environment(command);
-        let program = find(command, environment.get(OsStr::new("PATH")).map_or(USUAL_PATH.as_ref(), AsRef::as_ref))?;
-        let arguments = [command.get_program()].into_iter().chain(command.get_args());
-        let variables = environment.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat());
-        Ok(Self {
-            launch,
-            parent: Pid::this(),
-            program: CString::new(program.as_os_str().as_bytes())?,
-            arguments: Strings::new(arguments.map(|argument| argument.as_bytes().to_vec()))?,
-            environment: Strings::new(variables)?,
-            folder: command.get_current_dir().map(|folder| CString::new(folder.as_os_str().as_bytes())).transpose()?,
-        })
+        let arguments = [&command.program].into_iter().chain(&command.arguments);
+        let arguments = Strings::new(arguments.map(|argument| argument.as_bytes().to_vec()))?;
+        let variables =
+            command.variables.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat());
+        let environment = Strings::new(variables)?;
+        let folder = command.folder.as_ref().map(|folder| CString::new(folder.as_os_str().as_bytes())).transpose()?;
+        let program = CString::new(find(command)?.as_os_str().as_bytes())?;
+        Ok(Self { launch, parent: Pid::this(), program, arguments, environment, folder })
     }
 
     /// Becomes the program. Runs in the child.
@@ -135,32 +129,21 @@ impl Strings {
     }
 }
 
-/// Returns the variables of this process with the changes of a command.
-fn environment(command: &Command) -> BTreeMap<OsString, OsString> {
-    let mut variables: BTreeMap<_, _> = env::vars_os().collect();
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => variables.insert(name.to_owned(), value.to_owned()),
-            None => variables.remove(name),
-        };
-    }
-    variables
-}
-
 /// Returns the file of a command's program, as a path with a slash. The C library would search the `PATH` of the parent.
-fn find(command: &Command, path: &OsStr) -> io::Result<PathBuf> {
-    let program = command.get_program();
-    if program.as_bytes().contains(&b'/') {
-        return Ok(program.into());
+fn find(command: &Command) -> io::Result<PathBuf> {
+    if command.program.as_bytes().contains(&b'/') {
+        return Ok(command.program.clone().into());
     }
-    let start = command.get_current_dir().unwrap_or(Path::new("."));
+    let path = command.variables.get(OsStr::new("PATH")).map_or(OsStr::new(USUAL_PATH), |path| path);
     let mut error = Errno::ENOENT;
-    for file in env::split_paths(path).map(|folder| Path::new(".").join(folder).join(program)) {
-        let seen_from_here = start.join(&file);
+    for folder in env::split_paths(path).filter(|_| !command.program.is_empty()) {
+        let file = if folder.as_os_str().is_empty() { Path::new(".") } else { &folder }.join(&command.program);
+        let seen_from_here = command.folder.as_deref().unwrap_or(Path::new(".")).join(&file);
         match access(&seen_from_here, AccessFlags::X_OK) {
             Ok(()) if seen_from_here.is_file() => return Ok(file),
-            Err(Errno::EACCES) => error = Errno::EACCES,
-            _ => {}
+            Ok(()) => error = Errno::EACCES,
+            Err(Errno::ENOENT | Errno::ENOTDIR) => {}
+            Err(other) => error = other,
         }
     }
     Err(error.into())

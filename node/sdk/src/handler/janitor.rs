@@ -20,6 +20,7 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::Pid;
@@ -31,7 +32,7 @@ pub const VERB: &str = "janitor";
 pub struct Janitor {
     pipe: ChildStdin,
     /// The process of the janitor.
-    _process: Child,
+    process: Mutex<Child>,
 }
 
 impl Janitor {
@@ -41,7 +42,7 @@ impl Janitor {
         command.arg0("tenure").arg(VERB).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut process = command.process_group(0).spawn()?;
         let pipe = process.stdin.take().expect("stdin is a pipe");
-        Ok(Self { pipe, _process: process })
+        Ok(Self { pipe, process: Mutex::new(process) })
     }
 
     /// Tells the janitor that a group runs, or that it has ended.
@@ -49,6 +50,11 @@ impl Janitor {
         let number = if runs { group.as_raw() } else { -group.as_raw() };
         // If the janitor was killed, Linux still ends the leader of each group.
         let _ = (&self.pipe).write_all(&number.to_ne_bytes());
+    }
+
+    /// Returns true if the janitor has ended, which it does only if it is killed.
+    pub(crate) fn has_ended(&self) -> bool {
+        !matches!(self.process.lock().unwrap_or_else(PoisonError::into_inner).try_wait(), Ok(None))
     }
 
     /// Returns the pipe, at which a child can announce its own group.

@@ -1,14 +1,13 @@
 //! The handler of `exec` tasks: it starts the command, and takes its output and effects as the result of the task.
 
 use std::convert::Infallible;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::process::Command;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use actors::store::spare;
@@ -20,6 +19,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
+use platform::Command;
 use serde::Deserialize;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
@@ -56,7 +56,7 @@ pub struct ExecHandler {
     /// Found with the first command, because the data folder exists by then.
     grounds: OnceLock<Grounds>,
     /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
-    janitor: OnceLock<Option<Arc<Janitor>>>,
+    janitor: Mutex<Option<Arc<Janitor>>>,
 }
 
 /// The files into which a command writes what it reports.
@@ -81,7 +81,7 @@ impl ExecHandler {
         std::thread::Builder::new()
             .name("tenure-exec".into())
             .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        Ok(Self { thread, is_binary, http, data, grounds: OnceLock::new(), janitor: OnceLock::new() })
+        Ok(Self { thread, is_binary, http, data, grounds: OnceLock::new(), janitor: Mutex::default() })
     }
 
     /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
@@ -103,6 +103,7 @@ impl ExecHandler {
         Ok(Files { effects, progress, waiting, folder })
     }
 
+    /// Returns the janitor. Starts one if there is none yet, or if the last one was killed.
     fn janitor(&self) -> Option<Arc<Janitor>> {
         let start = || match platform::system().own_program().and_then(|program| Janitor::start(&program)) {
             Ok(janitor) => Some(Arc::new(janitor)),
@@ -111,7 +112,16 @@ impl ExecHandler {
                 None
             }
         };
-        self.janitor.get_or_init(|| if self.is_binary { start() } else { None }).clone()
+        let mut janitor = self.janitor.lock().unwrap_or_else(PoisonError::into_inner);
+        if janitor.take_if(|janitor| janitor.has_ended()).is_some() {
+            tracing::warn!(
+                "the janitor process was killed: children of the commands that run now may outlive this node"
+            );
+        }
+        if janitor.is_none() && self.is_binary {
+            *janitor = start();
+        }
+        janitor.clone()
     }
 
     /// Returns the command with its environment. `about` has the variables that describe the attempt.
@@ -124,22 +134,18 @@ impl ExecHandler {
     ) -> Result<Command, TaskError> {
         let (program, args) =
             order.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
-        let mut command = Command::new(&program.0);
+        let mut command = Command::new(&program.0, args.iter().map(|word| &word.0));
         // The service manager of the node takes reports only from the node.
         for name in ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"] {
-            command.env_remove(name);
-        }
-        if let Some(http) = &self.http {
-            command.env("TENURE_NODES", http);
+            command.variables.remove(OsStr::new(name));
         }
         command
-            .args(args.iter().map(|word| &word.0))
-            .envs(order.env.iter().map(|(name, value)| (name, &value.0)))
-            .envs(about)
-            .envs(described(previous))
-            .env("TENURE_EFFECTS", &files.effects)
-            .env("TENURE_PROGRESS", &files.progress)
-            .env(waiting::VARIABLE, &files.waiting);
+            .set(self.http.iter().map(|http| ("TENURE_NODES", http)))
+            .set(order.env.iter().map(|(name, value)| (name, &value.0)))
+            .set(about)
+            .set(described(previous))
+            .set([("TENURE_EFFECTS", &files.effects), ("TENURE_PROGRESS", &files.progress)])
+            .set([(waiting::VARIABLE, &files.waiting)]);
         Ok(command)
     }
 

@@ -7,13 +7,12 @@
 //! * When a [`Leader`] is dropped, its group is killed, and the process is collected.
 
 use std::io;
-use std::process::Command;
 use std::sync::Arc;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
-use platform::Launch;
+use platform::{Command, Launch};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::{Receiver, Sender};
 

@@ -9,9 +9,9 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use nix::unistd::{AccessFlags, access};
+use platform::Command;
 use tempfile::TempDir;
 
 use super::Order;
@@ -103,11 +103,9 @@ impl Place {
     pub(super) fn apply(&self, command: &mut Command) {
         if let Some(folder) = &self.folder {
             // Shells and other programs take the name of their folder from `PWD`, if it is one of its names.
-            command.current_dir(folder).env("PWD", folder);
+            command.set([("PWD", folder)]).folder = Some(folder.clone());
         }
-        if let Some(home) = &self.home {
-            command.env("HOME", home);
-        }
+        command.set(self.home.iter().map(|home| ("HOME", home)));
     }
 }
 
