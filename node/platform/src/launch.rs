@@ -39,7 +39,7 @@ impl Command {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Launch<'a> {
-    /// What it runs.
+    /// The program, with its arguments, environment and folder.
     pub command: Command,
     /// Its stdin, stdout and stderr.
     pub stdio: [OwnedFd; 3],
