@@ -9,6 +9,7 @@
 //!   `docs/internals/rules.md`).
 
 mod paths;
+mod savepoint;
 mod steps;
 mod transaction;
 mod types;
@@ -22,6 +23,7 @@ pub(super) use self::paths::Attributes;
 pub use self::types::*;
 
 use self::paths::Writing;
+use self::savepoint::Savepoint;
 use super::bounds::{
     KEY_BYTES, MAX_ACCESS_BYTES, MAX_IDLE, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE, MAX_PAGE_BYTES, MAX_PATH, TreeLimits,
     check_key, check_life, check_size, full,
@@ -86,7 +88,7 @@ impl Keys {
         context: &WriteContext<'_>,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<(), Refused> {
-        let key = put.key_at(revision);
+        let key = put.written_key(revision);
         check_key(&key)?;
         check_size(put.value.len(), MAX_VALUE)?;
         put.ttl.map_or(Ok(()), check_life)?;

@@ -1,10 +1,11 @@
 //! Transactions: reads and writes of several keys in one step.
 //!
-//! A transaction works on a copy of the keys, which is cheap. The copy replaces the original if no operation was refused.
+//! A transaction changes the keys in place. If an operation is refused, it returns to its savepoint.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::{Keys, WriteContext, expected};
+use super::{Keys, Savepoint, WriteContext, expected};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_STEPS, MAX_TRANSACTION_READ, check_key, check_size};
 use crate::state::{ClusterChange, Condition, KeyOperation, KeyResult, Refused, Step, Transacted, Transaction};
@@ -22,43 +23,46 @@ impl Keys {
         transaction.check()?;
         let held = transaction.when.iter().all(|condition| self.holds(condition, context));
         let branch = if held { &transaction.then } else { &transaction.or_else };
-        let (revision, mut draft) = (step.upcoming(), self.clone());
-        let mut changes = Vec::new();
-        let results = draft.perform(self, branch, revision, context, &mut changes)?;
-        let revision = if changes.is_empty() { *step.revision } else { step.grant() };
-        *self = draft;
-        step.changes.append(&mut changes);
+        let (known, mut savepoint) = (step.changes.len(), Savepoint::default());
+        let results =
+            self.perform(branch, step.upcoming(), context, &mut savepoint, step.changes).inspect_err(|_| {
+                self.roll_back(savepoint);
+                step.changes.truncate(known);
+            })?;
+        let revision = if step.changes.len() == known { *step.revision } else { step.grant() };
         Ok(Transacted { held, results, revision })
     }
 
     fn perform(
         &mut self,
-        before: &Self,
         branch: &[KeyOperation],
         revision: Revision,
         context: &WriteContext<'_>,
+        savepoint: &mut Savepoint,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Vec<KeyResult>, Refused> {
+        let stale = is_on(Bug::TransactionReadsOld).then(|| self.clone());
         let mut written = BTreeSet::new();
         let mut read = 0;
         let mut results = Vec::with_capacity(branch.len());
         for operation in branch {
             results.push(match operation {
                 KeyOperation::Get(key) => {
-                    let keys = if is_on(Bug::TransactionReadsOld) { before } else { &*self };
-                    let found = keys.read(key)?;
+                    let found = stale.as_ref().unwrap_or(self).read(key)?;
                     read += found.as_ref().map_or(0, |value| value.value.len());
                     check_size(read, MAX_TRANSACTION_READ)?;
                     KeyResult::Found(found)
                 }
                 KeyOperation::Put(put) => {
-                    let key = put.key_at(revision);
-                    write_once(&mut written, &key)?;
+                    let key = put.written_key(revision);
+                    write_once(&mut written, key.clone())?;
+                    self.save(&key, savepoint);
                     self.put(put, revision, context, changes)?;
-                    KeyResult::Written(key)
+                    KeyResult::Written(key.into_owned())
                 }
                 KeyOperation::Delete(delete) => {
-                    write_once(&mut written, &delete.key)?;
+                    write_once(&mut written, Cow::from(&delete.key))?;
+                    self.save(&delete.key, savepoint);
                     match self.delete(delete, revision, context, changes) {
                         Err(Refused::NotFound) => KeyResult::Deleted(false),
                         done => done.map(|()| KeyResult::Deleted(true))?,
@@ -110,12 +114,12 @@ fn check_branch(branch: &[KeyOperation]) -> Result<(), Refused> {
                 check_key(&put.key)?;
                 bytes += put.value.len();
                 if !put.sequence {
-                    write_once(&mut written, &put.key)?;
+                    write_once(&mut written, Cow::from(&put.key))?;
                 }
             }
             KeyOperation::Delete(delete) => {
                 check_key(&delete.key)?;
-                write_once(&mut written, &delete.key)?;
+                write_once(&mut written, Cow::from(&delete.key))?;
             }
         }
     }
@@ -123,9 +127,7 @@ fn check_branch(branch: &[KeyOperation]) -> Result<(), Refused> {
 }
 
 /// Refuses a second write to the same key, because two writes under one revision could not be distinguished.
-fn write_once(written: &mut BTreeSet<String>, key: &str) -> Result<(), Refused> {
-    if written.insert(key.into()) {
-        return Ok(());
-    }
+fn write_once<'a>(written: &mut BTreeSet<Cow<'a, str>>, key: Cow<'a, str>) -> Result<(), Refused> {
+    let Some(key) = written.replace(key) else { return Ok(()) };
     Err(Refused::Invalid(format!("a branch of a transaction writes the key {key:?} twice")))
 }

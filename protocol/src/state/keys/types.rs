@@ -5,6 +5,7 @@
 //! * A key belongs to at most one session and is removed when that session ends. A write without an owner
 //!   makes the key independent of sessions.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,7 +49,16 @@ impl Put {
     /// Returns the key that a write at this revision sets.
     #[must_use]
     pub fn key_at(&self, revision: Revision) -> String {
-        if self.sequence { format!("{}{:0SEQUENCE_DIGITS$}", self.key, revision.0) } else { self.key.clone() }
+        self.written_key(revision).into_owned()
+    }
+
+    /// Returns the same key without a copy, unless it is a sequence.
+    pub(super) fn written_key(&self, revision: Revision) -> Cow<'_, str> {
+        if self.sequence {
+            format!("{}{:0SEQUENCE_DIGITS$}", self.key, revision.0).into()
+        } else {
+            Cow::from(&self.key)
+        }
     }
 }
 

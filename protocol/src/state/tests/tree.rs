@@ -32,6 +32,23 @@ fn k2_a_transaction_is_whole_under_one_revision_or_nothing() {
 }
 
 #[test]
+fn a_refused_plain_transaction_leaves_the_paths_above_its_keys_as_they_were() {
+    let mut world = World::new();
+    world.change([create("box", Life::Container), create("box/x", Life::Lasting), create("q", Life::Lasting)]);
+    let before = world.state.keys.clone();
+    let then = vec![
+        KeyOperation::Delete(Delete { key: "box/x".into(), expect: Expect::Any }),
+        KeyOperation::Put(Put::new("q/folder/deep", "")),
+        KeyOperation::Put(Put { ttl: Some(Duration::from_secs(1)), ..Put::new("q/y", "") }),
+        KeyOperation::Put(Put::new("top", "")),
+        KeyOperation::Put(Put { expect: Expect::Absent, ..Put::new("q", "") }),
+    ];
+    let answer = world.client(Operation::Transact(Transaction { then, ..Transaction::default() }));
+    assert!(matches!(answer, Answer::Refused(Refused::Conflict { .. })), "{answer:?}");
+    assert_eq!((world.plain_changes(), &world.state.keys), (Vec::new(), &before));
+}
+
+#[test]
 fn k3_containers_and_idle_keys_expire_only_without_children() {
     let mut world = World::new();
     let idle = Life::Idle(Duration::from_secs(1));
