@@ -23,16 +23,19 @@ impl State {
     /// Applies a configuration entry of the log and updates the roster from it.
     pub fn configure(&mut self, time: ClusterTime, conf: &ConfState, changes: &mut Vec<ClusterChange>) {
         self.time = self.time.max(time);
-        let before = (self.revision, self.content());
+        let before = self.roster.digest();
         self.roster.configure(conf);
-        self.settle(before, changes);
+        if self.roster.digest() != before {
+            self.revision = self.revision.next();
+        }
+        self.announce_if_changed(changes);
     }
 
     /// Applies one command of an entry written at `time`. Adds the changes that the master must know to `changes`.
     pub fn apply(&mut self, time: ClusterTime, command: &Command, changes: &mut Vec<ClusterChange>) -> Answer {
         let (previous, known) = (self.time, changes.len());
         self.time = self.time.max(time);
-        let before = (self.revision, self.content());
+        let before = (self.revision, self.content_without_roster());
         let answer = match command {
             Command::Register { ttl } => self.register(&OpenSession { ttl: *ttl, about: About::default() }),
             Command::Client { session, seq, first_incomplete, operation } => {
@@ -82,7 +85,7 @@ impl State {
     /// not be renewed while there was no leader (F10).
     pub fn begin_epoch(&mut self, time: ClusterTime, changes: &mut Vec<ClusterChange>) {
         self.time = self.time.max(time);
-        let before = (self.revision, self.content());
+        let before = (self.revision, self.content_without_roster());
         let sessions = [self.clients.sessions().ids(), self.nodes.sessions().ids()].concat();
         self.renew(&sessions, changes);
         self.settle(before, changes);
@@ -484,10 +487,15 @@ impl State {
     }
 
     /// Completes a step: takes a revision if the content changed without one, and reports a changed next expiry to the master.
+    /// A command that changes the roster also stores a reply, so the roster need not be compared.
     fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
-        if self.revision == revision && self.content() != content {
+        if self.revision == revision && self.content_without_roster() != content {
             self.revision = revision.next();
         }
+        self.announce_if_changed(changes);
+    }
+
+    fn announce_if_changed(&mut self, changes: &mut Vec<ClusterChange>) {
         if self.upcoming() != self.next_expiry {
             self.announce(changes);
         }

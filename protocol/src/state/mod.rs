@@ -285,7 +285,7 @@ impl State {
     #[must_use]
     pub fn is_crowded(&self, operation: &Operation) -> bool {
         let has_place = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
-        !self.tasks.has_room(operation.submission().unwrap_or(Submission::NONE), self.quota)
+        operation.submission().is_some_and(|submission| !self.tasks.has_room(submission, self.quota))
             || (is_on(Bug::FullForAll) && !has_place())
     }
 
@@ -389,6 +389,11 @@ impl State {
 
     /// Returns the sum of the hashes of all records.
     fn content(&self) -> u64 {
+        self.content_without_roster().wrapping_add(self.roster.digest())
+    }
+
+    /// Returns that sum without the roster, which is the only part that does not store its hash.
+    fn content_without_roster(&self) -> u64 {
         [
             self.clients.digest(),
             self.nodes.digest(),
@@ -396,7 +401,6 @@ impl State {
             self.keys.digest(),
             self.rights.digest(),
             self.counters.digest(),
-            self.roster.digest(),
             self.version_digest(),
             self.quota_digest(),
             self.joins.digest(),

@@ -382,12 +382,12 @@ impl Tasks {
 
     /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
     fn fresh_weight(&self, specs: &[TaskSpec]) -> u64 {
-        let fresh: Vec<&TaskSpec> = specs.iter().filter(|spec| self.is_fresh(spec)).collect();
+        let fresh = || specs.iter().filter(|spec| self.is_fresh(spec));
         let queues = match self.weights {
             Weights::First => 0,
-            Weights::Current => self.waiting.bytes_of_new(fresh.iter().copied()),
+            Weights::Current => self.waiting.bytes_of_new(fresh()),
         };
-        queues + fresh.iter().map(|spec| self.weights.of_new(spec)).sum::<u64>()
+        queues + fresh().map(|spec| self.weights.of_new(spec)).sum::<u64>()
     }
 
     /// Returns true if no once key leads from this task to a recorded one.
