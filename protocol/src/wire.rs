@@ -43,13 +43,20 @@ pub enum WireError {
 /// [`WireError::TooLong`] if the encoding is longer than `limit`.
 pub fn encode<T: Serialize>(value: &T, limit: usize) -> Result<Vec<u8>, WireError> {
     let mut out = Vec::with_capacity(128);
+    encode_into(value, &mut out, limit).map(|_| out)
+}
+
+/// Appends the encoding of `value` to a buffer, and returns its length. A caller that knows the approximate size saves
+/// the copies of a growing buffer.
+///
+/// # Errors
+///
+/// As [`encode`]. The end of the buffer is then of no use.
+pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>, limit: usize) -> Result<usize, WireError> {
     out.push(FORMAT);
-    bincode::serde::encode_into_std_write(value, &mut out, bincode::config::standard())
+    let len = 1 + bincode::serde::encode_into_std_write(value, out, bincode::config::standard())
         .map_err(|error| WireError::Malformed(error.to_string()))?;
-    if out.len() > limit {
-        return Err(WireError::TooLong { len: out.len(), limit });
-    }
-    Ok(out)
+    if len > limit { Err(WireError::TooLong { len, limit }) } else { Ok(len) }
 }
 
 /// Returns the encoding of an enum's variant that contains one value, from the encoding of this value. `place` is the
@@ -119,6 +126,14 @@ mod tests {
         let value = (7u64, String::from("seven"), vec![1u32, 2, 3]);
         let bytes = encode(&value, 100).unwrap();
         assert_eq!(decode::<(u64, String, Vec<u32>)>(&bytes, 100).unwrap(), value);
+    }
+
+    #[test]
+    fn an_appended_encoding_is_the_same_and_only_it_counts_for_the_limit() {
+        let (alone, mut buffer) = (encode(&"seven", 7).unwrap(), vec![9; 20]);
+        assert_eq!(encode_into(&"seven", &mut buffer, 7), Ok(alone.len()));
+        assert_eq!(buffer[20..], alone);
+        assert_eq!(encode_into(&"seven", &mut buffer, 6), Err(WireError::TooLong { len: 7, limit: 6 }));
     }
 
     #[test]

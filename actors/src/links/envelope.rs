@@ -55,7 +55,15 @@ pub(super) enum Body {
 
 impl Envelope {
     pub(super) fn encode(&self) -> Vec<u8> {
-        wire::encode(self, MAX_ENVELOPE).expect("a piece and its header fit into an envelope")
+        let content = match &self.body {
+            Body::Whole { bytes, .. } | Body::Piece { bytes, .. } => bytes.len(),
+            // The length of a message takes up to three bytes.
+            Body::Bundle(messages) => messages.iter().map(|bytes| bytes.len() + 3).sum(),
+            Body::Credit(_) | Body::Bye => 0,
+        };
+        let mut frame = Vec::with_capacity(content + MAX_ENVELOPE - MAX_PIECE);
+        wire::encode_into(self, &mut frame, MAX_ENVELOPE).expect("a piece and its header fit into an envelope");
+        frame
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, wire::WireError> {

@@ -125,7 +125,8 @@ impl Batch {
                 commands.push(command);
             }
         }
-        let mut payload = wire::encode(&commands, wire::MAX_ENCODED).expect("the size was checked when it was taken");
+        let mut payload = Vec::with_capacity(taken + COMMAND_BYTES);
+        wire::encode_into(&commands, &mut payload, wire::MAX_ENCODED).expect("the size was checked when it was taken");
         // The log keeps the payload for a while, so the unused capacity is released.
         payload.shrink_to_fit();
         Taken { payload: Bytes::from(payload), commands: commands.len(), proposed }

@@ -151,12 +151,15 @@ impl PackedTask {
     fn of(record: &Record) -> Self {
         let once = record.spec().once_key.as_ref().map_or(0, String::len);
         let once = u16::try_from(once).expect("keys are bounded") | (record.state().stage() as u16) << STAGE_SHIFT;
-        let (body, once) = match &record.options {
-            options if options.is_empty() => (wire::encode(record, wire::MAX_MESSAGE), once),
-            options => (wire::encode(&(record, options), wire::MAX_MESSAGE), once | HAS_OPTIONS),
+        let once = if record.options.is_empty() { once } else { once | HAS_OPTIONS };
+        let mut bytes = Vec::with_capacity(record.spec().size() + record.content_bytes() + 2 * RECORD_BYTES as usize);
+        bytes.extend(record.digest().to_le_bytes().into_iter().chain(once.to_le_bytes()));
+        let encoded = match &record.options {
+            options if options.is_empty() => wire::encode_into(record, &mut bytes, wire::MAX_MESSAGE),
+            options => wire::encode_into(&(record, options), &mut bytes, wire::MAX_MESSAGE),
         };
-        let body = body.expect("what is packed is far smaller than a message");
-        Self([&record.digest().to_le_bytes()[..], &once.to_le_bytes(), &body].concat().into())
+        encoded.expect("what is packed is far smaller than a message");
+        Self(bytes.into())
     }
 
     fn unpack(&self) -> Record {
