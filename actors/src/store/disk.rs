@@ -86,7 +86,12 @@ impl DiskStore {
         if beginning.is_closed {
             mend_journal(&folder, beginning.node)?;
         }
-        let journal = beginning.journal(reopen_journal(&folder.file(JOURNAL))?, folder.file(JOURNAL))?;
+        let (file, name) = (reopen_journal(&folder.file(JOURNAL))?, folder.file(JOURNAL));
+        let journal = if exists {
+            beginning.journal(file, name)?
+        } else {
+            (Journal::unread(file, name, beginning.node, beginning.round), Vec::new())
+        };
         folder.watch([FILE, JOURNAL])?;
         Self::enter(engine, path, beginning, journal, Some(folder))
     }
@@ -483,7 +488,9 @@ fn mend_journal(folder: &Folder, node: NodeId) -> Result<(), StoreError> {
 fn create(folder: &Folder, path: &Path, fresh: NodeId) -> Result<Engine, StoreError> {
     let (journal, draft) = (folder.file(JOURNAL), folder.file(DRAFT));
     let create_journal = || {
-        Journal::create(&JournalFile(create_file(&journal)?), &journal, fresh)?;
+        let file = JournalFile(create_file(&journal)?);
+        Journal::create(&file, &journal, fresh)?;
+        file.drop_cache();
         folder.sync()?;
         folder.sync_ancestors()
     };

@@ -30,6 +30,7 @@ use protocol::NodeId;
 use protocol::durable::{Entry, Persist};
 use protocol::wire::{self, WireError};
 use redb::StorageBackend;
+use serde::Serialize;
 
 use super::mutants::{Bug, is_on};
 use super::tables::FORMAT;
@@ -87,12 +88,17 @@ impl Journal {
         round: u64,
     ) -> Result<(Self, Vec<Persist>), StoreError> {
         let batches = read(&*file, &path, Key { node, round })?;
-        Ok((Self { file, path, key: Key { node, round }, end: FRONT }, batches))
+        Ok((Self::unread(file, path, node, round), batches))
+    }
+
+    /// Opens a journal without reading it, because this process has just created it.
+    pub(super) fn unread(file: Box<dyn StorageBackend>, path: PathBuf, node: NodeId, round: u64) -> Self {
+        Self { file, path, key: Key { node, round }, end: FRONT }
     }
 
     /// Returns the records of `round` in the content of a damaged journal, up to the first one that cannot be read.
     pub(super) fn readable(image: &[u8], node: NodeId, round: u64) -> &[u8] {
-        let key = Key { node, round };
+        let (key, image) = (Key { node, round }, &image[..image.len().min(LEN)]);
         let mut end = FRONT;
         while let Some(body) = key.body(image, end).filter(|body| decode(body, &mut Vec::new()).is_ok()) {
             end += padded(HEADER + body.len());
@@ -102,10 +108,11 @@ impl Journal {
 
     /// Returns the content of a new journal with these records, which come from [`Journal::readable`].
     pub(super) fn image(node: NodeId, records: &[u8]) -> Vec<u8> {
-        let mut image = Key { node, round: HEAD_ROUND }.record(0, Vec::new());
-        image.resize(FRONT, 0);
-        image.extend_from_slice(records);
-        image.resize(LEN, 0);
+        let head = Key { node, round: HEAD_ROUND }.record(0, Vec::new());
+        // Zeros that come from the allocator take no memory.
+        let mut image = vec![0; LEN];
+        image[..head.len()].copy_from_slice(&head);
+        image[FRONT..FRONT + records.len()].copy_from_slice(records);
         image
     }
 
@@ -165,7 +172,8 @@ impl Key {
     /// Returns the record of `body` for this place.
     fn record(self, at: usize, body: Vec<u8>) -> Vec<u8> {
         let tag = self.tag(at);
-        let mut record = Vec::with_capacity(padded(HEADER + body.len()));
+        // The writer fills the rest of the page.
+        let mut record = Vec::with_capacity((at + HEADER + body.len()).next_multiple_of(PAGE) - at);
         let len = u32::try_from(body.len()).expect("a record is shorter than a journal");
         for word in [tag, len, checksum(tag, &body)] {
             record.extend_from_slice(&word.to_le_bytes());
@@ -237,22 +245,26 @@ type Head = (Persist, u32);
 
 /// Encodes the batches of a commit. Each is a head and its entries, and each of these parts begins with its length.
 fn encode(batches: &[&Persist]) -> Result<Vec<u8>, WireError> {
-    let mut body = Vec::new();
-    let mut put = |piece: Vec<u8>| {
-        let len = u32::try_from(piece.len()).expect("no longer than a message");
-        body.extend_from_slice(&len.to_le_bytes());
-        body.extend_from_slice(&piece);
-    };
+    let mut body = Vec::with_capacity(batches.iter().map(|batch| payload_bytes(batch) + BATCH_BYTES).sum());
     for batch in batches {
         let count = u32::try_from(batch.append.len()).expect("a batch has fewer entries than that");
         let (genesis, install) = (batch.genesis.clone(), batch.install.clone());
         let head: Head = (Persist { genesis, install, append: Vec::new(), ..**batch }, count);
-        put(wire::encode(&head, wire::MAX_ENCODED)?);
+        put(&head, &mut body)?;
         for entry in &batch.append {
-            put(wire::encode(entry, wire::MAX_ENCODED)?);
+            put(entry, &mut body)?;
         }
     }
     Ok(body)
+}
+
+/// Appends a part with its length.
+fn put(part: &impl Serialize, body: &mut Vec<u8>) -> Result<(), WireError> {
+    let at = body.len();
+    body.extend_from_slice(&[0; 4]);
+    let len = u32::try_from(wire::encode_into(part, body, wire::MAX_ENCODED)?).expect("no longer than a message");
+    body[at..at + 4].copy_from_slice(&len.to_le_bytes());
+    Ok(())
 }
 
 /// Decodes the body that [`encode`] made.
@@ -299,6 +311,9 @@ const HEAD_ROUND: u64 = 0;
 
 /// The largest commit that is written to the journal, in bytes.
 const RECORD_MAX: usize = LEN / 4;
+
+/// The usual size of a batch without its commands, in bytes, rounded up.
+const BATCH_BYTES: usize = 128;
 
 /// Records begin at multiples of this, in bytes.
 const ALIGN: usize = 8;

@@ -15,6 +15,13 @@ use redb::StorageBackend;
 #[derive(Debug)]
 pub(super) struct JournalFile(pub(super) File);
 
+impl JournalFile {
+    /// Drops the synced data from the page cache. If the kernel ignores this advice, commits are slow but correct.
+    pub(super) fn drop_cache(&self) {
+        platform::system().drop_cache(&self.0);
+    }
+}
+
 impl StorageBackend for JournalFile {
     fn len(&self) -> io::Result<u64> {
         self.0.metadata().map(|data| data.len())
@@ -22,8 +29,7 @@ impl StorageBackend for JournalFile {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.0.read_exact_at(out, offset)?;
-        // Data that is not synced yet stays in memory. If the kernel ignores this advice, commits are slow but correct.
-        platform::system().drop_cache(&self.0);
+        self.drop_cache();
         Ok(())
     }
 
