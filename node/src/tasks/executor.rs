@@ -175,10 +175,15 @@ impl Handlers {
                 AttemptSpan::default()
             };
             let cx = TaskCx::new(&run, &cluster, ending, client).reporting_to(reports).in_trace(span.exported());
-            let work = span.around(attend(work, &cx, run.grant.payload, run.grant.timeout, at_once));
-            let end = match owner {
-                Some((session, attachments)) => attachments.run((session, cx.task()), cx.cancelled(), work).await,
-                None => Some(work.await),
+            let end = {
+                // Each future that takes the work by value would make this task larger by the size of the work.
+                let work = pin!(attend(work, &cx, run.grant.payload, run.grant.timeout, at_once));
+                match owner {
+                    Some((session, attachments)) => {
+                        Box::pin(attachments.run((session, cx.task()), cx.cancelled(), span.around(work))).await
+                    }
+                    None => Some(span.around(work).await),
+                }
             };
             drop(entry);
             // The log is complete when the cluster learns of the end.
