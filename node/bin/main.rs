@@ -54,12 +54,15 @@ mod sources;
     disable_help_subcommand = true,
     max_term_width = 110
 )]
-struct Cli {
+struct CommandLine<V: Subcommand> {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
-    verb: Verb,
+    verb: V,
 }
+
+/// The command line with all verbs.
+type Cli = CommandLine<Verb>;
 
 /// Flags that every verb understands.
 #[derive(Debug, clap::Args)]
@@ -99,8 +102,8 @@ enum Verb {
     Dev(dev::Args),
     /// Run a command for every input line, spread over the cluster
     Map(map::Args),
-    /// Run a node, or change which nodes vote
-    Node(Box<node::Args>),
+    #[command(flatten)]
+    Node(NodeVerb),
     /// Show the settings of a node, or print an example of its configuration file
     #[command(subcommand)]
     Config(config::Verb),
@@ -230,6 +233,13 @@ enum Verb {
     Hold(bench::primitives::Holder),
 }
 
+// Building all verbs takes a tenth of a node's start, so this one can be built alone.
+#[derive(Debug, Subcommand)]
+enum NodeVerb {
+    /// Run a node, or change which nodes vote
+    Node(Box<node::Args>),
+}
+
 /// Runs the binary: parses the arguments, runs the verb and returns its exit code.
 fn main() -> ExitCode {
     // The process that started this one may have left signals blocked.
@@ -242,7 +252,8 @@ fn main() -> ExitCode {
     if let Some(code) = helpers::run() {
         return code;
     }
-    let mut command = words::forgiving(Cli::command());
+    let is_node = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
+    let mut command = words::forgiving(if is_node { CommandLine::<NodeVerb>::command() } else { Cli::command() });
     let mut words = words::arguments(&command, std::env::args_os());
     let settings = config::Settings::load(&command, &words);
     if let Ok(settings) = &settings {
@@ -359,7 +370,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         Verb::Demo(args) => demo::run(args, frame).await,
         Verb::Dev(args) => dev::run(args, frame).await,
         Verb::Map(args) => map::run(args, frame).await,
-        Verb::Node(args) => node::run(*args, sources, frame).await,
+        Verb::Node(NodeVerb::Node(args)) => node::run(*args, sources, frame).await,
         Verb::Master(verb) => roster::master(verb, frame).await,
         Verb::Status(args) => status::run(args, frame).await,
         Verb::Top => top::run(frame).await,
@@ -457,6 +468,12 @@ mod tests {
         ] {
             assert_eq!(read(words), words);
         }
+    }
+
+    #[test]
+    fn the_verb_of_a_node_is_the_same_when_it_is_built_alone() {
+        let help = |command: clap::Command| command.try_get_matches_from(["tenure", "node", "--help"]).unwrap_err();
+        assert_eq!(help(CommandLine::<NodeVerb>::command()).to_string(), help(Cli::command()).to_string());
     }
 
     #[test]
