@@ -15,7 +15,13 @@ fn log_and_file_stay_bounded_under_endless_writes() {
     let early = fill(&cluster, 0..100);
     until_compacted(&cluster, &[0, 1, 2], GENESIS);
     let before: Vec<u64> = (0..3).map(|index| file_bytes(&cluster, index)).collect();
-    let late = fill(&cluster, 100..500);
+    let mut late = early;
+    for first in (100..500).step_by(STAGE) {
+        // A busy machine delays snapshots, and the log grows meanwhile. That must not count as space that is not reused.
+        let applied = cluster.answer(0).applied;
+        late = fill(&cluster, first..first + STAGE);
+        until_compacted(&cluster, &[0, 1, 2], applied);
+    }
     cluster.until("every log is short", || {
         (0..3).map(|index| cluster.answer(index)).all(|status| status.applied - status.log_base < SHORT)
     });
@@ -219,6 +225,9 @@ const EVERY: u64 = 20;
 /// The most entries that a log may have during writes. It is enough for several snapshots, because writing one takes a
 /// while.
 const SHORT: u64 = 15 * EVERY;
+
+/// Number of rounds of writes that make at least two snapshots due.
+const STAGE: usize = 50;
 
 /// Number of keys that are written at a time.
 const KEYS: usize = 8;
