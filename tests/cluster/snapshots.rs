@@ -15,6 +15,8 @@ fn log_and_file_stay_bounded_under_endless_writes() {
     let early = fill(&cluster, 0..100);
     until_compacted(&cluster, &[0, 1, 2], GENESIS);
     let before: Vec<u64> = (0..3).map(|index| file_bytes(&cluster, index)).collect();
+    // Small writes go on during the waits below, so a node that compacts its log only at rest fails.
+    let writer = Writer::start(&cluster);
     let mut late = early;
     for first in (100..500).step_by(STAGE) {
         // A busy machine delays snapshots, and the log grows meanwhile. That must not count as space that is not reused.
@@ -22,6 +24,7 @@ fn log_and_file_stay_bounded_under_endless_writes() {
         late = fill(&cluster, first..first + STAGE);
         until_compacted(&cluster, &[0, 1, 2], applied);
     }
+    writer.finish(&cluster);
     cluster.until("every log is short", || {
         (0..3).map(|index| cluster.answer(index)).all(|status| status.applied - status.log_base < SHORT)
     });
