@@ -61,9 +61,13 @@ fn a_million_submits_at_once_are_refused_or_done_and_cost_no_memory() {
     after.check_with(&before, QUOTA / 1024);
     // A fast cluster records hundreds of thousands, so the time limit is for progress, and not for all of them.
     let unfinished = || cluster.status(0).and_then(|status| status.tasks).map(|tasks| tasks.pending + tasks.assigned);
-    while !cluster.is_idle() {
-        let goal = unfinished().unwrap_or_default().saturating_sub(10_000);
-        cluster.until("the recorded tasks end", || unfinished().is_some_and(|left| left <= goal));
+    let mut left = u64::MAX;
+    while left > 0 {
+        let goal = left.saturating_sub(10_000);
+        cluster.until("the recorded tasks end", || {
+            left = unfinished().unwrap_or(left);
+            left <= goal
+        });
     }
 }
 
