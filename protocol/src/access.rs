@@ -25,9 +25,10 @@ use crate::client::{RequestBody, Work};
 use crate::state::encodings::schedule_of;
 pub use crate::state::encodings::{ATTACHED, attached_to};
 use crate::state::{
-    Add, Caller, ClientEnd, Condition, CounterOperation, KeyOperation, Life, OpenSession, Operation, Options,
-    PauseOperation, Put, Query, RightOperation, RosterChange, Schedule, ScheduleOperation, Submission, TaskEffect,
-    TaskLimits, TaskSpec, TokenOperation, Transaction, TreeOperation, TreeStep,
+    ActorAction, ActorOperation, ActorQuery, Add, Caller, ClientEnd, Condition, CounterOperation, HostReport,
+    KeyOperation, Life, OpenSession, Operation, Options, PauseOperation, Put, Query, RightOperation, RosterChange,
+    Schedule, ScheduleOperation, Submission, TaskEffect, TaskLimits, TaskSpec, TokenOperation, Transaction,
+    TreeOperation, TreeStep, TurnEffect,
 };
 use crate::types::{SessionId, TaskId};
 
@@ -63,8 +64,8 @@ pub enum ClientRole {
 pub struct Access {
     /// The role.
     pub role: ClientRole,
-    /// The beginning of all names that the client may use: of keys, kinds of task, once keys, limits, rights and
-    /// counters. If it is empty, the client may use all names.
+    /// The beginning of all names that the client may use: of keys, kinds of task, once keys, limits, rights, sets of
+    /// shards, kinds of actor and counters. If it is empty, the client may use all names.
     pub prefix: String,
 }
 
@@ -277,6 +278,11 @@ impl Judge<'_> {
                 // The other operations need a claim that the session has already.
                 if let RightOperation::Claim(claim) = operation { self.session(claim.session) } else { Ok(()) }
             }
+            Operation::Shards(operation) => {
+                self.need(Submitter, Scope::Name(&operation.set.name))?;
+                self.session(operation.session)
+            }
+            Operation::Actors(operation) => self.actors(operation),
             Operation::Counter(CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) => {
                 self.need(Submitter, Scope::Name(counter))
             }
@@ -355,6 +361,14 @@ impl Judge<'_> {
             | Query::Claim { right, .. }
             | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),
             Query::Rights { .. } => self.need(Observer, Scope::Everything),
+            Query::Shards(query) => self.need(Observer, Scope::Name(query.name())),
+            // Like the inputs of tasks, the messages are for clients that may send them.
+            Query::Actors(query @ (ActorQuery::Mail(_) | ActorQuery::Reply(..) | ActorQuery::DeadLetters { .. })) => {
+                self.need(ClientRole::Submitter, Scope::Name(query.name()))
+            }
+            Query::Actors(query @ (ActorQuery::Actor(_) | ActorQuery::Actors { .. } | ActorQuery::Kinds(_))) => {
+                self.need(Observer, Scope::Name(query.name()))
+            }
             Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
             Query::Nodes
             | Query::AwaitNodes { .. }
@@ -367,12 +381,31 @@ impl Judge<'_> {
             | Query::Pauses
             | Query::Room
             | Query::Calendar
+            | Query::Version
             | Query::OutsideWorkers { .. }
             | Query::OutsideAttempts(_)
             // The hash proves that its sender knows the token.
             | Query::Tokens { with: Some(_) } => self.need(Observer, Scope::Common),
             Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::Tokens { with: None } => {
                 self.need(Admin, Scope::Everything)
+            }
+        }
+    }
+
+    fn actors(&mut self, ActorOperation { kind, action }: &ActorOperation) -> Result<(), Forbidden> {
+        match action {
+            ActorAction::Send { .. } => self.need(ClientRole::Submitter, Scope::Name(&kind.name)),
+            ActorAction::Report { session, reports } => {
+                self.need(ClientRole::Submitter, Scope::Name(&kind.name))?;
+                self.session(*session)?;
+                reports.iter().flat_map(HostReport::effects).try_for_each(|effect| match effect {
+                    TurnEffect::Send(to, _) => self.need(ClientRole::Submitter, Scope::Name(&to.kind.name)),
+                    TurnEffect::Submit(task) => self.task_spec(task),
+                    TurnEffect::SetTimer { .. } | TurnEffect::CancelTimer(_) | TurnEffect::CancelTimers => Ok(()),
+                })
+            }
+            ActorAction::Remove(_) | ActorAction::RetryDead(_) | ActorAction::RemoveDead(_) => {
+                self.need(ClientRole::Operator, Scope::Name(&kind.name))
             }
         }
     }

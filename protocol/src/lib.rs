@@ -18,6 +18,7 @@ pub mod events;
 pub mod forms;
 pub mod founding;
 pub mod gate;
+pub mod hosting;
 pub mod image;
 pub mod linearizability;
 pub mod master;

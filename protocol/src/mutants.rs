@@ -241,4 +241,28 @@ deliberate_bugs! {
     DropsDatesSilently,
     /// Skips missed dates while a task of the schedule runs, although the schedule makes up for all (D11).
     SkipsMissedDates,
+    /// Grants a revoked shard to the next member before its holder has released it (H1).
+    GrantsRevokedShards,
+    /// Lets the host of a singleton release its grant before the instance has stopped (H1).
+    ReleasesBeforeTheStop,
+    /// Gives the larger shares to the members that have the fewest shards (H2).
+    MovesShardsInVain,
+    /// Accepts the report of a former host (H3).
+    CommitsWithoutFence,
+    /// Applies a repeated report of a host to the next messages (H4).
+    IgnoresStamps,
+    /// Lets a host go on after the failure of a message without a caller, which is then lost (H5).
+    SkipsFailedMessages,
+    /// Stores the state of a turn whose effects were refused (H6).
+    KeepsHalfATurn,
+    /// Drops a message that always fails, instead of setting it aside (H7).
+    DropsDeadLetters,
+    /// Delivers the message of a timer that was cancelled after it had fired (H8).
+    DeliversCancelledTimers,
+    /// Stores no reply with a turn (H9).
+    ForgetsActorReplies,
+    /// Appends a message although an earlier one has its once key (H9).
+    IgnoresOnceOfCalls,
+    /// Passes messages to a singleton before the log has taken them out of the mailbox (H10).
+    PassesBeforeTaking,
 }

@@ -109,6 +109,12 @@ newtype! {
 display!(ClaimId, "c{}");
 
 newtype! {
+    /// The identity of a message to an actor: the revision at which it was appended to the mailbox. Shown as `m42`.
+    MessageId
+}
+display!(MessageId, "m{}");
+
+newtype! {
     /// The number of a request within one client session, counted from one without gaps.
     Seq
 }

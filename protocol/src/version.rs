@@ -42,8 +42,11 @@ impl Version {
     /// Tasks keep the state of their trace, and all nodes know the home folders of commands.
     pub const V5: Self = Self(5);
 
+    /// The first version with shards, singletons and durable actors.
+    pub const V6: Self = Self(6);
+
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 
     /// Returns the next version.
     #[must_use]
@@ -77,6 +80,7 @@ impl Command {
     pub fn since(&self) -> Version {
         match self {
             Self::Raise { version } => *version,
+            Self::Client { operation: Operation::Shards(_) | Operation::Actors(_), .. } => Version::V6,
             Self::Client { operation: Operation::SubmitWith { options, .. }, .. }
                 if options.values().any(|options| options.trace_state().is_some()) =>
             {

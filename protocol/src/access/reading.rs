@@ -2,7 +2,7 @@
 //!
 //! A replica knows no tokens, so the node that has the client's token asks for it, perhaps several times:
 //!
-//! * Keys are asked for with the client's prefix.
+//! * Keys, sets of shards and kinds of actor are asked for with the client's prefix.
 //! * Lists in the order of names begin at the prefix, and end behind it.
 //! * Tasks and sessions are in the order of their ids, so those of others are read and left out.
 //!
@@ -13,7 +13,7 @@
 //! * A wait for a change of the nodes does not end with a change that the client cannot see.
 
 use super::{Access, ClientRole, Forbidden, Request, Unnamed, judge};
-use crate::state::{Answer, NodeView, Query, RightId, RightKind};
+use crate::state::{ActorQuery, Answer, NodeView, Query, RightId, RightKind, ShardQuery};
 
 /// One read of a client. The caller sends [`Reading::query`] to the cluster, and passes the answer to
 /// [`Reading::take`], until that returns the answer for the client.
@@ -110,6 +110,11 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
     match query {
         Query::List(list) if prefix.starts_with(&*list.prefix) => list.prefix = prefix.into(),
         Query::Watch(watch) if prefix.starts_with(&*watch.prefix) => watch.prefix = prefix.into(),
+        Query::Shards(ShardQuery::Sets(range)) | Query::Actors(ActorQuery::Kinds(range))
+            if prefix.starts_with(&range.prefix) =>
+        {
+            range.prefix = prefix.into();
+        }
         Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return page(limit),
         Query::Schedules { after, limit } | Query::Limits { after, limit } | Query::Kinds { after, limit } => {
             *after = after.take().max(Some(just_before(prefix)));

@@ -54,6 +54,8 @@ impl Access {
             | Answer::Tokens(_)
             | Answer::Progress(_)
             | Answer::Runners(_)
+            | Answer::Shards(_)
+            | Answer::Actors(_)
             | Answer::Refused(_)
             // These have only ids, numbers and nodes.
             | Answer::Ok
@@ -62,6 +64,7 @@ impl Access {
             | Answer::Submitted(_)
             | Answer::Plan(_)
             | Answer::Calendar(_)
+            | Answer::Version(_)
             | Answer::Skips(_)
             | Answer::Stopping(_)
             | Answer::OutsideAttempts(_)

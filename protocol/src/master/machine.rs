@@ -351,7 +351,10 @@ impl Master {
             ClusterChange::NodeEnded { session, .. } => self.on_node_ended(now, session),
             ClusterChange::ClientEnded { .. } | ClusterChange::Key(_) | ClusterChange::Tree(_) => {}
             ClusterChange::Released { host } => drop(self.releasing.remove(&host)),
-            ClusterChange::Right(_) => {}
+            ClusterChange::Right(_)
+            | ClusterChange::Shards(_)
+            | ClusterChange::Mail { .. }
+            | ClusterChange::Replied(_) => {}
             ClusterChange::NextExpiry(time) => {
                 self.next_expiry = time;
                 self.expire_after = now;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 
 use super::batch::Waiter;
 use crate::client::Origin;
-use crate::state::{Query, RightId};
-use crate::types::{ClaimId, Nanos, NodeId, SessionId, TaskId};
+use crate::state::{Query, RightId, SetId};
+use crate::types::{ClaimId, MessageId, Nanos, NodeId, SessionId, TaskId};
 
 /// All waiting queries, by subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -40,6 +40,12 @@ pub(super) enum Subject {
     Claim(ClaimId),
     /// A change of a right.
     Right(RightId),
+    /// A change of a set of shards.
+    Shards(SetId),
+    /// A change of the shards of this session, or mail for an actor that it hosts.
+    Member(SessionId),
+    /// The reply to a call of an actor.
+    Reply(MessageId),
 }
 
 /// A waiting query.
@@ -115,8 +121,8 @@ impl BlockingQueries {
         watched
     }
 
-    /// Returns true if a query waits for the end of a task, or for a change of a key, claim or right. Such a query
-    /// should learn of commits at once.
+    /// Returns true if a query waits for the end of a task, or for a change of a key, claim, right, shard or actor.
+    /// Such a query should learn of commits at once.
     pub(super) fn wants_commits(&self) -> bool {
         let first_of = |least| self.queries.range(least..).next().map(|(subject, _)| subject);
         matches!(first_of(Subject::Task(TaskId(0))), Some(Subject::Task(_)))

@@ -192,6 +192,18 @@ impl Replica {
                     }
                     self.answer_waiting(&Subject::Right(change.right.clone()), effects);
                 }
+                ClusterChange::Shards(change) => {
+                    for &member in &change.members {
+                        self.answer_waiting(&Subject::Member(member), effects);
+                    }
+                    self.answer_waiting(&Subject::Shards(change.set.clone()), effects);
+                }
+                ClusterChange::Mail { kind, shard } => {
+                    if let Some(host) = self.state.holder_of(kind, *shard) {
+                        self.answer_waiting(&Subject::Member(host), effects);
+                    }
+                }
+                ClusterChange::Replied(id) => self.answer_waiting(&Subject::Reply(*id), effects),
                 _ => {}
             }
         }

@@ -183,6 +183,9 @@ impl Monitor {
                 }
                 ClusterChange::Right(change) => self.on_right(at, change, effects),
                 ClusterChange::Judged { recorded: false, .. }
+                | ClusterChange::Shards(_)
+                | ClusterChange::Mail { .. }
+                | ClusterChange::Replied(_)
                 | ClusterChange::Tree(_)
                 | ClusterChange::Submitted(_)
                 | ClusterChange::Void { .. }

@@ -17,7 +17,10 @@ use crate::events::EventsAfter;
 use crate::master;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::{MAX_RENEWED, check_parts, check_query};
-use crate::state::{Answer, ClaimState, ClientEnd, Command, NodeView, Operation, Query, Refused};
+use crate::state::{
+    ActorAnswer, ActorQuery, Answer, ClaimState, ClientEnd, Command, NodeView, Operation, Query, Refused, ReplyState,
+    ShardAnswer, ShardQuery,
+};
 use crate::types::{Nanos, NodeId, SessionId};
 
 /// A read that consensus has not confirmed yet.
@@ -288,6 +291,19 @@ fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
         (Query::AwaitEnd { session, .. }, Answer::Ended(ended)) if ended.is_empty() => Some(Subject::Claims(*session)),
         (Query::AwaitRight { right, after }, Answer::Right(view)) if view.revision == *after => {
             Some(Subject::Right(right.clone()))
+        }
+        (Query::Shards(ShardQuery::Set { set, known }), Answer::Shards(ShardAnswer::Set(view))) => {
+            (Some(view.revision) == *known).then(|| Subject::Shards(set.clone()))
+        }
+        (
+            Query::Shards(ShardQuery::Holding { session, known, .. }),
+            Answer::Shards(ShardAnswer::Holding(Some(held))),
+        ) => (held.revision == *known).then_some(Subject::Member(*session)),
+        (Query::Actors(ActorQuery::Mail(fetch)), Answer::Actors(ActorAnswer::Mail(Some(mail)))) => {
+            (mail.holding.revision == fetch.known && mail.batches.is_empty()).then_some(Subject::Member(fetch.session))
+        }
+        (Query::Actors(ActorQuery::Reply(_, id)), Answer::Actors(ActorAnswer::Reply(ReplyState::Pending))) => {
+            Some(Subject::Reply(*id))
         }
         _ => None,
     }

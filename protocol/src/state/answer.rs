@@ -13,12 +13,13 @@ use super::Offer;
 use super::bounds::Quota;
 use crate::events::EventPage;
 use crate::state::{
-    Agenda, Calendar, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState, JoinedWorker,
-    KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress,
-    RightLine, RightView, Roster, Runner, ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView,
-    TokenView, Transacted, TreeResults, Value,
+    ActorAnswer, Agenda, Calendar, Changes, ClaimState, Claimed, Connection, Counted, Description, FrozenState,
+    JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView,
+    Progress, RightLine, RightView, Roster, Runner, ScheduleView, SessionView, ShardAnswer, Skips, StoppingAttempt,
+    Submitted, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::version::Version;
 
 /// The answer to an operation or a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -156,6 +157,12 @@ pub enum Answer {
     OutsideAttempts(Option<OutsideAttempts>),
     /// The live attempts of some tasks that have reported their progress.
     Progress(Vec<(Attempt, Progress)>),
+    /// An answer about shards.
+    Shards(ShardAnswer),
+    /// An answer about actors.
+    Actors(ActorAnswer),
+    /// The version of the cluster.
+    Version(Version),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -11,8 +11,8 @@ use super::tasks::effects::Metadata;
 use super::tasks::schedules::{Schedules, Submitter};
 use super::{
     About, Answer, Begun, ClientEnd, ClusterChange, Command, Host, MasterCommand, OpenSession, Operation, Outcome,
-    Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, State, Step, Submission, Submitted,
-    Ticket, TreeChange,
+    Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, SetPurpose, ShardOperation, State,
+    Step, Submission, Submitted, Ticket, TreeChange,
 };
 use crate::durable::ConfState;
 use crate::mutants::{Bug, is_on};
@@ -201,6 +201,8 @@ impl State {
                 }
                 self.rights.execute(operation, room, step)
             }
+            Operation::Shards(operation) => self.change_shards(operation, changes),
+            Operation::Actors(operation) => self.change_actors(operation, changes),
             Operation::Counter(operation) => self.counters.execute(operation, room, shares.marks, step),
             Operation::Roster(change) => {
                 self.change_roster(*change, changes)?;
@@ -290,6 +292,20 @@ impl State {
         })
     }
 
+    fn change_shards(
+        &mut self,
+        operation: &ShardOperation,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        self.clients.require(operation.session)?;
+        let room = match operation.set.purpose {
+            SetPurpose::Application => self.quota.left(self.bytes()),
+            SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(),
+        };
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.rights.shards.execute(operation, room, step).map(|()| Answer::Ok)
+    }
+
     /// Renews those of the sessions that exist, and returns the others.
     fn renew(&mut self, sessions: &[SessionId], changes: &mut Vec<ClusterChange>) -> Vec<SessionId> {
         let (mut renewed, mut ended) = (Vec::new(), Vec::new());
@@ -333,6 +349,7 @@ impl State {
         }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.keys.expire_one(time, step)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.actors.expire_one(time, step)).for_each(drop);
         // The next expiry is reported even if it has not changed. One step ends a limited number, so more may be due already.
         self.announce(changes);
         Ok(Answer::Ok)
@@ -376,8 +393,8 @@ impl State {
     }
 
     fn finish(&mut self, task: TaskId, fence: Fence, outcome: &Outcome, changes: &mut Vec<ClusterChange>) -> Answer {
-        let Self { time, revision, clients, tasks, schedules, keys, rights, counters, quota, .. } = self;
-        let others = tasks.bytes() + schedules.bytes() + rights.bytes();
+        let Self { time, revision, clients, tasks, schedules, keys, rights, counters, quota, actors, .. } = self;
+        let others = tasks.bytes() + schedules.bytes() + rights.bytes() + actors.bytes();
         let metadata = &mut Metadata { keys, counters, clients, rights, quota: *quota, others };
         tasks.finish((task, fence), outcome, metadata, &mut Step { time: *time, revision, changes })
     }
@@ -512,7 +529,7 @@ impl State {
         sessions
             .into_iter()
             .chain(records)
-            .chain([self.joins.next_expiry(), self.schedules.next_retry()])
+            .chain([self.joins.next_expiry(), self.schedules.next_retry(), self.actors.next_expiry()])
             .flatten()
             .min()
     }

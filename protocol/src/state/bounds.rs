@@ -12,6 +12,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use super::actors::bounds::{
+    MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_MAILBOX_FOR_ACTORS, MAX_TAKEOVERS,
+    MAX_TIMER_DELAY, MAX_TIMERS, MAX_TRIES, MAX_TURN_BYTES, MAX_TURN_EFFECTS,
+};
 use crate::state::{
     Delivery, MAX_TICKS, Offer, Operation, Query, Refused, ScheduleOperation, TaskSpec, TaskStage, TreeOperation,
 };
@@ -62,6 +66,12 @@ pub const MAX_KIND: usize = 256;
 pub const MAX_CLAIMS: usize = 16_384;
 /// The greatest number of queue items, or of dead tasks, that one step removes (F28).
 pub const MAX_FORGOTTEN: usize = 1_024;
+/// The greatest number of shards of one set.
+pub const MAX_SHARDS: u32 = 4_096;
+/// The greatest number of members of one set of shards. The whole set must fit into one message.
+pub const MAX_SHARD_MEMBERS: usize = 1_024;
+/// The greatest number of sets of shards that one session can join. All are balanced in the step in which it ends (F28).
+pub const MAX_JOINED_SETS: usize = 64;
 /// The greatest number of parties of a barrier.
 pub const MAX_PARTIES: u32 = 4_096;
 /// The greatest size of the value of a claim, in bytes.
@@ -174,6 +184,8 @@ pub(super) const MAX_CHILDREN_BYTES: usize = 256 * 1024;
 pub(super) const RIGHT_BYTES: u64 = 384;
 /// Memory of a claim in addition to its value, in bytes.
 pub(super) const CLAIM_BYTES: u64 = 320;
+/// Memory of the grant of a shard, in bytes.
+pub(super) const SHARD_BYTES: u64 = 32;
 /// Memory of a queue item in addition to its content, in bytes.
 pub(super) const ITEM_BYTES: u64 = 160;
 /// Memory of a counter in addition to its name, in bytes.
@@ -451,6 +463,7 @@ pub fn unit_of(limit: u64) -> &'static str {
     match usize::try_from(limit) {
         Ok(MAX_KEY) => "bytes of a key or name",
         Ok(MAX_KIND) => "bytes of a kind, name or label",
+        Ok(MAX_ACTOR_VALUE) => "bytes of a message, reply or state of an actor",
         Ok(MAX_PATH) => "bytes of a path",
         Ok(MAX_TRANSACTION_READ) => "bytes that a transaction reads",
         Ok(MAX_IMPORTED_PARENTS) => "bytes of the paths above the imported keys",
@@ -507,6 +520,8 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::AwaitClaim { right, .. }
         | Query::Claim { right, .. } => check_size(right.name.len(), MAX_KEY),
         Query::Rights { after, .. } => check_size(after.as_ref().map_or(0, |right| right.name.len()), MAX_KEY),
+        Query::Shards(query) => query.check(),
+        Query::Actors(query) => query.check(),
         Query::AwaitEnd { claims, .. } => check_claims(claims.len()),
         Query::Skips(names) => {
             check_size(names.len(), MAX_PAGE).and(names.iter().try_for_each(|name| check_size(name.len(), MAX_KIND)))
@@ -516,6 +531,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
             .and(check_size(filter.kind.as_ref().map_or(0, String::len), MAX_KIND)),
         Query::Task(_)
         | Query::Calendar
+        | Query::Version
         | Query::Unmet(_)
         | Query::Checkpoint(_)
         | Query::Runners(_)
@@ -570,6 +586,11 @@ pub fn check_offer(offer: &Offer) -> Result<(), Refused> {
 pub(super) fn check_batch(specs: &[TaskSpec]) -> Result<(), Refused> {
     check_size(specs.len(), MAX_BATCH)?;
     check_tasks(specs)
+}
+
+/// Returns the number of records on a page for which a client has given this limit.
+pub(super) fn page_len(limit: u32) -> usize {
+    MAX_PAGE.min(limit as usize)
 }
 
 /// Cuts a text to at most `limit` bytes, at a character boundary.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::state::{
-    ClientEnd, Host, KeyChange, Offer, Options, Outside, Refused, ReturnedTasks, RightChange, Setbacks,
-    StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks,
+    ClientEnd, Host, KeyChange, Offer, Options, Outside, Refused, ReturnedTasks, RightChange, SetId, Setbacks,
+    ShardChange, StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks,
 };
-use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, SessionId, TaskId};
+use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, MessageId, NodeId, SessionId, TaskId};
 
 /// The part of the state that the master works on. It is copied when the master's epoch begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -189,4 +189,15 @@ pub enum ClusterChange {
         /// The fence of the attempt.
         fence: Fence,
     },
+    /// A set of shards changed. This is for its members and for watching clients, not for the master.
+    Shards(Box<ShardChange>),
+    /// A mailbox became ready. This is for its host, not for the master.
+    Mail {
+        /// The kind of the actor.
+        kind: SetId,
+        /// The shard of the actor.
+        shard: u32,
+    },
+    /// The reply to a message was stored. This is for its caller, not for the master.
+    Replied(MessageId),
 }

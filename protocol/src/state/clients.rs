@@ -22,7 +22,7 @@ use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::sessions::{Session, Sessions};
 use crate::mutants::{Bug, is_on};
-use crate::state::{About, Answer, Host, OpenSession, Refused, SessionView};
+use crate::state::{About, ActorAnswer, Answer, Host, OpenSession, Refused, Sent, SessionView};
 use crate::types::{ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId};
 
 /// The live client sessions.
@@ -296,6 +296,8 @@ fn weight(answer: &Answer) -> u64 {
         Answer::Sequenced { key, .. } => REPLY_BYTES + key.len() as u64,
         Answer::Transacted(transacted) => REPLY_BYTES + transacted.bytes(),
         Answer::TreeChanged(results) => REPLY_BYTES + results.bytes(),
+        Answer::Actors(ActorAnswer::Sent(Sent::Accepted(ids))) => REPLY_BYTES + 8 * ids.len() as u64,
+        Answer::Actors(ActorAnswer::Judged(verdicts)) => REPLY_BYTES + verdicts.len() as u64,
         Answer::Task(view) => REPLY_BYTES + TASK_BYTES + LINE_BYTES * view.history.len() as u64,
         _ => REPLY_BYTES,
     }

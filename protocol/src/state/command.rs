@@ -16,9 +16,10 @@ use super::bounds::{MAX_BEGUN, MAX_KIND, Quota, cut};
 use super::{Answer, Refused};
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    AttemptReport, CounterOperation, Delete, DueDates, Host, Join, LimitOperation, NewJoinToken, OpenSession, Options,
-    Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation, ScheduleOperation, Submission,
-    TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
+    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, Host, Join, LimitOperation, NewJoinToken,
+    OpenSession, Options, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, RightOperation,
+    ScheduleOperation, ShardOperation, Submission, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction,
+    TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -186,6 +187,10 @@ pub enum Operation {
         /// The options, by the same places.
         options: BTreeMap<u32, Options>,
     },
+    /// Joins or leaves a set of shards, or releases some. Since [`Version::V6`].
+    Shards(ShardOperation),
+    /// Sends messages to an actor, or changes actors for a host or an operator. Since [`Version::V6`].
+    Actors(ActorOperation),
 }
 
 impl Operation {
@@ -228,6 +233,8 @@ impl Operation {
             Self::Limit(operation) => 50 + operation.name().len(),
             Self::Pause(operation) => operation.size(),
             Self::Tree(operation) => operation.size(),
+            Self::Shards(operation) => operation.size(),
+            Self::Actors(operation) => operation.size(),
             Self::Report { report, .. } => 20 + report.size(),
             Self::Close | Self::EndSession { .. } | Self::Roster(_) | Self::SetQuota(_) => 0,
         }

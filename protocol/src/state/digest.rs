@@ -135,6 +135,20 @@ pub(super) enum Tag {
     Options,
     /// The checkpoint or the progress of a task.
     Report,
+    /// A set of shards.
+    Shards,
+    /// The state of a durable actor.
+    ActorState,
+    /// A message in a mailbox.
+    Letter,
+    /// The progress of a mailbox.
+    Mailbox,
+    /// The reply of an actor.
+    ActorReply,
+    /// A timer of an actor.
+    Timer,
+    /// A message that was set aside.
+    DeadLetter,
 }
 
 /// Returns the hash of the canonical encoding of a value.

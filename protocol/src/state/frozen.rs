@@ -37,7 +37,7 @@ pub struct Contents {
     pub summary: Summary,
     /// The number of counters.
     pub counters: u64,
-    /// The hash of all keys, tasks and counters. A cluster that is restored from a backup begins with the same one,
+    /// The hash of all keys, tasks, counters and actors. A cluster that is restored from a backup begins with the same one,
     /// although its sessions, voters and revisions differ.
     pub digest: u64,
 }
@@ -55,7 +55,7 @@ impl State {
     /// Returns counts and hashes of the content. Takes constant time.
     #[must_use]
     pub fn contents(&self) -> Contents {
-        let parts = [self.keys.digest(), self.tasks.lasting_digest(), self.counters.digest()];
+        let parts = [self.keys.digest(), self.tasks.lasting_digest(), self.counters.digest(), self.actors.digest()];
         Contents {
             summary: self.summary(),
             counters: self.counters.len() as u64,

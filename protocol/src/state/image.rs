@@ -8,13 +8,14 @@
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, the date, the plans, undo records, unmet needs,
 //!    runners and reports of tasks, limits, the tasks that name limits, the date of the tree, and keys;
-//! 5. rights, each with its items and claims;
+//! 5. rights, each with its items and claims, and then the sets of shards;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
 //! 8. tokens of clients, and their dates;
 //! 9. schedules, each with its tally;
 //! 10. paused kinds of task, and drained workers;
-//! 11. passwords of sessions.
+//! 11. passwords of sessions;
+//! 12. the records of actors.
 //!
 //! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
 //! because they are computed from the records. The digest in the head shows whether the restored state is correct.
@@ -32,6 +33,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::State;
+use super::actors::ActorItem;
 use super::bounds::{MAX_KIND, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_size};
 use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
@@ -45,8 +47,8 @@ use super::tree::Password;
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
 use crate::state::{
-    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Options, Outside, Progress, Roster, Runner,
-    StoppingAttempt, TaskSpec, TokenHash, Value,
+    About, Answer, Calendar, KindPause, Limit, MAX_VOTERS, Offer, Options, Outside, Progress, Roster, Runner, SetId,
+    ShardSet, StoppingAttempt, TaskSpec, TokenHash, Value,
 };
 use crate::types::{Attempt, ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
 use crate::version::Version;
@@ -78,6 +80,7 @@ impl State {
             schedules,
             pauses,
             passwords,
+            actors,
             ..
         } = self.clone();
         let head = Head { time, revision, totals: tasks.totals(), digest: self.digest() };
@@ -96,7 +99,8 @@ impl State {
             .chain(tokens.into_items())
             .chain(schedules.into_items())
             .chain(pauses.into_items())
-            .chain(passwords.into_items());
+            .chain(passwords.into_items())
+            .chain(actors.into_items());
         before_tasks.map(Entry::Item).chain(tasks.into_entries()).chain(after_tasks.map(Entry::Item))
     }
 }
@@ -238,6 +242,10 @@ pub(super) enum Item {
     Checkpoint(TaskId, Revision, Bytes),
     /// The progress of the live attempt of a task. The tasks come before.
     Progress(TaskId, Progress),
+    /// A set of shards.
+    Shards(SetId, Arc<ShardSet>),
+    /// A record of an actor.
+    Actor(ActorItem),
 }
 
 /// A record on its way into an image.
@@ -284,6 +292,9 @@ impl Restore {
         let head = self.head.ok_or(ImageError::Misplaced("no head"))?;
         if self.payload.is_some() {
             return Err(ImageError::Misplaced("an input without its task"));
+        }
+        if !self.state.actors.is_complete() {
+            return Err(ImageError::Misplaced("a message without its mailbox"));
         }
         self.state.review_offers();
         self.state.next_expiry = self.state.upcoming();
@@ -407,6 +418,11 @@ impl Restore {
                 state.pauses.restore_kind(&kind, pause)
             }
             Item::DrainedWorker(node) => state.pauses.restore_worker(node),
+            Item::Shards(id, set) => {
+                set.members.iter().all(|member| state.clients.require(member.session).is_ok())
+                    && state.rights.shards.restore(&id, set)
+            }
+            Item::Actor(item) => state.actors.restore(item, state.revision),
         };
         if !is_placed || state.bytes() > CONTENT_MAX {
             return Err(ImageError::Misplaced("an invalid or misplaced record"));

@@ -1,4 +1,4 @@
-//! The replicated state: sessions, tasks, keys, rights and counters, and the commands that change them.
+//! The replicated state: sessions, tasks, keys, rights, counters and actors, and the commands that change them.
 //!
 //! Every replica applies the same commands in the same order and reaches the same state. The state holds everything
 //! that is needed to judge a command, for example whether a fence is current and whether a request was executed before.
@@ -13,6 +13,7 @@
 //! * Equal content has an equal digest. Each part stores its hash, counts and indexes beside its records and updates them together.
 //! * `bounds` has a bound for everything that clients and nodes can make grow.
 
+mod actors;
 mod answer;
 mod apply;
 pub mod bounds;
@@ -37,6 +38,7 @@ mod roster;
 mod sessions;
 mod stats;
 mod succession;
+mod table;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -47,6 +49,12 @@ mod version;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+pub(crate) use actors::result_size;
+pub use actors::{
+    ActorAction, ActorAnswer, ActorCounts, ActorFailure, ActorId, ActorKindView, ActorLine, ActorMessage,
+    ActorOperation, ActorQuery, ActorState, ActorView, DeadLetter, Fetch, HostReport, HostWork, Mail, MessageBatch,
+    NewMessage, ReplyState, Sent, StateChange, TurnEffect, TurnResult, Turns,
+};
 pub use answer::*;
 pub use calendar::Calendar;
 pub use change::*;
@@ -58,6 +66,10 @@ pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, 
 pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
 pub use owners::{About, Host, OpenSession, SessionView};
 pub use query::Query;
+pub use rights::shards::{
+    Holding, SetId, SetLine, SetPurpose, SetRange, ShardAction, ShardAnswer, ShardChange, ShardGrant, ShardMember,
+    ShardOperation, ShardQuery, ShardSet, shard_of,
+};
 pub use rights::{
     Claim, ClaimState, Claimed, Grant, Holder, Item, Mode, RightChange, RightId, RightKind, RightLine, RightOperation,
     RightView,
@@ -78,6 +90,7 @@ pub use tree::{
     TreeOperation, TreeResult, TreeResults, TreeStep, is_name, is_own, is_path, parent_of,
 };
 
+use self::actors::Actors;
 use self::bounds::{MAX_OWNED, Quota};
 use self::clients::Clients;
 use self::counters::Counters;
@@ -127,6 +140,7 @@ pub struct State {
     schedules: Schedules,
     pauses: Pauses,
     passwords: Passwords,
+    actors: Actors,
     /// The expiry time that the master was told last. It can be computed from the other fields.
     next_expiry: Option<ClusterTime>,
 }
@@ -235,6 +249,9 @@ impl State {
             Query::Skips(names) => Answer::Skips(names.iter().map(|name| self.schedules.skips(name)).collect()),
             Query::Unmet(task) => Answer::Plan(self.tasks.unmet_of(*task)),
             Query::Stopping(task) => Answer::Stopping(self.tasks.stopping_of(*task)),
+            Query::Shards(query) => Answer::Shards(self.rights.shards.query(query)),
+            Query::Actors(query) => Answer::Actors(self.query_actors(query)),
+            Query::Version => Answer::Version(self.version),
         }
     }
 
@@ -343,11 +360,11 @@ impl State {
         self.revision
     }
 
-    /// Returns the approximate size of all tasks, schedules, keys, rights and counters in memory, in bytes.
+    /// Returns the approximate size of all tasks, schedules, keys, rights, counters and actors in memory, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let lasting = self.schedules.bytes() + self.keys.bytes() + self.rights.bytes() + self.counters.bytes();
-        self.tasks.bytes() + lasting
+        self.tasks.bytes() + self.actors.bytes() + lasting
     }
 
     /// Returns the approximate size of a snapshot image of them, in bytes.
@@ -409,6 +426,7 @@ impl State {
             self.pauses.digest(),
             self.passwords.digest(),
             self.calendar.digest(),
+            self.actors.digest(),
         ]
         .into_iter()
         .fold(0, u64::wrapping_add)

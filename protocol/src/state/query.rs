@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 #[cfg(doc)]
 use super::{Answer, NodeView, Refused};
 use crate::events::EventsAfter;
-use crate::state::{FrozenId, List, ReadPath, RightId, TaskFilter, TaskRange, TokenHash, Watch};
+use crate::state::{
+    ActorQuery, FrozenId, List, ReadPath, RightId, ShardQuery, TaskFilter, TaskRange, TokenHash, Watch,
+};
 use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
 #[cfg(doc)]
 use crate::version::Version;
@@ -219,6 +221,12 @@ pub enum Query {
     Checkpoint(TaskId),
     /// The progress of these tasks. Answered with [`Answer::Progress`]. Since [`Version::V4`].
     Progress(Vec<TaskId>),
+    /// Sets of shards. Answered with [`Answer::Shards`]. Since [`Version::V6`].
+    Shards(ShardQuery),
+    /// Durable actors and singletons. Answered with [`Answer::Actors`]. Since [`Version::V6`].
+    Actors(ActorQuery),
+    /// The version of the cluster. Answered with [`Answer::Version`] by every build that speaks [`Version::V6`].
+    Version,
 }
 
 impl Query {
@@ -228,5 +236,7 @@ impl Query {
     pub fn waits(&self) -> bool {
         use Query::{Await, AwaitClaim, AwaitEnd, AwaitNodes, AwaitRight};
         matches!(self, Await(_) | AwaitNodes { .. } | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
+            || matches!(self, Self::Shards(ShardQuery::Set { known: Some(_), .. } | ShardQuery::Holding { .. }))
+            || matches!(self, Self::Actors(ActorQuery::Reply(..) | ActorQuery::Mail(_)))
     }
 }

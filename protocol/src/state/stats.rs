@@ -2,7 +2,7 @@
 //!
 //! Reading them takes the same time and memory, however many tasks, kinds and limits there are.
 
-use super::{KindView, LimitView, Room, State, Summary};
+use super::{ActorKindView, KindView, LimitView, Room, SetLine, SetPurpose, SetRange, State, Summary};
 use crate::types::{ClusterTime, TaskId};
 
 /// Numbers of the whole state.
@@ -18,6 +18,12 @@ pub struct StateStats {
     pub kinds: Vec<KindView>,
     /// The first [`StateStats::LIMITS_MAX`] limits, by name.
     pub limits: Vec<LimitView>,
+    /// The first [`StateStats::KINDS_MAX`] kinds of durable actor, by name.
+    pub actors: Vec<ActorKindView>,
+    /// As many singletons, by name.
+    pub singletons: Vec<ActorKindView>,
+    /// As many sets of shards of applications, by name.
+    pub shards: Vec<SetLine>,
 }
 
 impl StateStats {
@@ -32,12 +38,16 @@ impl State {
     /// Returns the numbers that operators watch.
     #[must_use]
     pub fn stats(&self) -> StateStats {
+        let first = |purpose| SetRange::new(purpose, "", StateStats::KINDS_MAX);
         StateStats {
             summary: self.summary(),
             cancelled: self.tasks.cancelled(),
             room: self.room(),
             kinds: self.tasks.kinds(&self.pauses, None, StateStats::KINDS_MAX),
             limits: self.tasks.limits(None, StateStats::LIMITS_MAX, self.time),
+            actors: self.actor_kinds(&first(SetPurpose::Actors)),
+            singletons: self.actor_kinds(&first(SetPurpose::Singleton)),
+            shards: self.rights.shards.lines(&first(SetPurpose::Application)),
         }
     }
 

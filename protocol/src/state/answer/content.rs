@@ -5,12 +5,14 @@ use bytes::Bytes;
 use super::{Answer, NodeView, Room, RosterView, Summary};
 use crate::events::EventPage;
 use crate::state::{
-    Agenda, Calendar, Changes, ClaimState, Claimed, Counted, Description, FrozenState, JoinedWorker, KeyPage, KindView,
-    LimitView, LimitWait, OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, RightLine, RightView,
-    Runner, ScheduleView, SessionView, Skips, StoppingAttempt, Submitted, TaskView, TokenView, Transacted, TreeResults,
-    Value,
+    ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Changes, ClaimState, Claimed, Counted,
+    DeadLetter, Description, FrozenState, Holding, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, Mail,
+    OutsideAttempts, OutsidePage, PathView, PauseView, PlanView, Progress, ReplyState, RightLine, RightView, Runner,
+    ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, StoppingAttempt, Submitted, TaskView,
+    TokenView, Transacted, TreeResults, Value,
 };
 use crate::types::{Attempt, ClaimId, Revision, SessionId};
+use crate::version::Version;
 
 /// An answer that does not fit its request. The cluster is newer than the client, or there is a bug.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,8 +84,22 @@ contents! {
     RightView: Answer::Right(right) => *right,
     Vec<RightLine>: Answer::Rights(rights) => rights,
     Counted: Answer::Counted(counted) => counted,
+    ShardSet: Answer::Shards(ShardAnswer::Set(set)) => set,
+    Option<Holding>: Answer::Shards(ShardAnswer::Holding(holding)) => holding,
+    Vec<SetLine>: Answer::Shards(ShardAnswer::Sets(sets)) => sets,
+
+    // Actors
+    Sent: Answer::Actors(ActorAnswer::Sent(sent)) => sent,
+    Vec<bool>: Answer::Actors(ActorAnswer::Judged(verdicts)) => verdicts,
+    ReplyState: Answer::Actors(ActorAnswer::Reply(reply)) => reply,
+    Option<Mail>: Answer::Actors(ActorAnswer::Mail(mail)) => mail,
+    ActorView: Answer::Actors(ActorAnswer::Actor(actor)) => *actor,
+    Vec<ActorLine>: Answer::Actors(ActorAnswer::Actors(actors)) => actors,
+    Vec<ActorKindView>: Answer::Actors(ActorAnswer::Kinds(kinds)) => kinds,
+    Vec<DeadLetter>: Answer::Actors(ActorAnswer::DeadLetters(letters)) => letters,
 
     // Cluster
+    Version: Answer::Version(version) => version,
     Summary: Answer::Summary(summary) => summary,
     Vec<NodeView>: Answer::Nodes(nodes) => nodes,
     RosterView: Answer::Roster(roster) => *roster,

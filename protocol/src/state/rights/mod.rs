@@ -2,7 +2,8 @@
 //!
 //! All kinds follow the same steps. A session claims a right, waits, and is granted the right under a fence. The claim
 //! ends when the session releases it or ends. The kinds differ in the claims that can hold the right together
-//! (`record`), and in the further operations of a holder.
+//! (`record`), and in the further operations of a holder. Shards are not claimed one by one, but granted to the
+//! members of their set (`shards`).
 //!
 //! # Invariants
 //!
@@ -13,6 +14,7 @@
 //! * Only the session that owns a claim can release, settle or change it.
 
 mod record;
+pub(super) mod shards;
 mod types;
 
 use std::collections::BTreeMap;
@@ -26,6 +28,7 @@ pub use self::types::*;
 
 pub(super) use self::record::{Head, ItemKey, Standing};
 use self::record::{Held, Record, item_weight};
+use self::shards::Shards;
 use super::Step;
 use super::bounds::{
     MAX_CLAIM_VALUE, MAX_CLAIMS, MAX_FORGOTTEN, MAX_OUTCOME, MAX_OWNED, MAX_PAGE, MAX_PARTIES, check_key, check_size,
@@ -45,6 +48,7 @@ pub(super) struct Rights {
     /// The claims of each session.
     owned: OrdMap<SessionId, OrdMap<ClaimId, RightId>>,
     totals: Totals,
+    pub(super) shards: Shards,
 }
 
 /// Total size and hash of all records.
@@ -88,9 +92,9 @@ impl Rights {
         claims.iter().copied().filter(|claim| owned.is_none_or(|owned| !owned.contains_key(claim))).collect()
     }
 
-    /// Returns the number of claims of this session.
+    /// Returns the number of claims of this session. Each set of shards that it has joined counts as one.
     pub(super) fn owned_by(&self, session: SessionId) -> u32 {
-        self.owned.get(&session).map_or(0, |owned| owned.len() as u32)
+        (self.owned.get(&session).map_or(0, OrdMap::len) + self.shards.joined_by(session)) as u32
     }
 
     /// Ends all claims of a session under the newest revision, which is that of the session's end. Then grants the free
@@ -99,7 +103,7 @@ impl Rights {
         if is_on(Bug::ClaimsOutliveSessions) {
             return;
         }
-        let Some(owned) = self.owned.remove(&session) else { return };
+        let owned = self.owned.remove(&session).unwrap_or_default();
         let mut ended: BTreeMap<RightId, Vec<(ClaimId, SessionId)>> = BTreeMap::new();
         for (claim, right) in owned {
             ended.entry(right).or_default().push((claim, session));
@@ -114,11 +118,13 @@ impl Rights {
         for (right, claims) in ended {
             self.advance(right, claims, step);
         }
+        self.shards.end_session(session, step);
     }
 
     /// Ends the claims of a session, and gives its grants to new claims of another one. Grants and reports nothing, so it
     /// must be called for all sessions.
     pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: &mut Revision) {
+        self.shards.transfer(from, to, *revision);
         for (old, right) in self.owned.remove(&from).unwrap_or_default() {
             *revision = revision.next();
             let mut record = self.open(&right);
@@ -382,7 +388,7 @@ impl Rights {
     /// Returns true if a grant is live. Transactions use this as a condition for writes that must happen only under the grant.
     pub(super) fn is_held(&self, right: &RightId, fence: Fence) -> bool {
         let is_held = |record: &Arc<Record>| record.is_held(fence) || is_on(Bug::HeldByAnybody);
-        self.records.get(right).is_some_and(is_held)
+        self.records.get(right).is_some_and(is_held) || self.shards.is_held(right, fence)
     }
 
     /// Returns the number of rights that are in use.
@@ -392,12 +398,12 @@ impl Rights {
 
     /// Returns the size of all rights, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.totals.bytes
+        self.totals.bytes + self.shards.sets().bytes()
     }
 
     /// Returns the hash of all rights.
     pub(super) fn digest(&self) -> u64 {
-        self.totals.digest.value()
+        self.totals.digest.value().wrapping_add(self.shards.sets().digest())
     }
 
     /// Returns the grant of this claim, if the claim belongs to this session and holds the right.
@@ -412,12 +418,13 @@ impl Rights {
 
     /// Returns all rights as records of a snapshot image: each right, then its items, then its claims.
     pub(super) fn into_items(self) -> impl Iterator<Item = Part> {
-        self.records.into_iter().flat_map(|(right, record)| {
+        let rights = self.records.into_iter().flat_map(|(right, record)| {
             let items = record.items().map(|(key, value)| Part::Queued(key, value.clone()));
             let claims = record.claims().map(|(id, claim)| Part::Claim(id, claim.clone()));
             let parts: Vec<Part> = items.chain(claims).collect();
             std::iter::once(Part::Right(right, record.head.clone())).chain(parts)
-        })
+        });
+        rights.chain(self.shards.into_items())
     }
 
     /// Adds a right from a snapshot image. Returns false if it is invalid or a duplicate.
@@ -525,12 +532,13 @@ impl Rights {
             if let Part::Right(id, _) = &part {
                 *right = Some(id.clone());
             }
-            Some((right.clone().expect("a right comes first"), part))
+            Some((right.clone(), part))
         }) {
             let is_sound = match part {
                 (_, Part::Right(right, head)) => fresh.restore(right, head),
-                (right, Part::Queued(key, value)) => fresh.restore_item(&right, key, value),
-                (right, Part::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
+                (Some(right), Part::Queued(key, value)) => fresh.restore_item(&right, key, value),
+                (_, Part::Shards(id, set)) => fresh.shards.restore(&id, set),
+                (Some(right), Part::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
                 (_, other) => panic!("no part of a right: {other:?}"),
             };
             assert!(is_sound, "a record cannot be restored");

@@ -234,6 +234,8 @@ impl Naive {
             | Operation::Limit(_)
             | Operation::Pause(_)
             | Operation::Report { .. }
+            | Operation::Shards(_)
+            | Operation::Actors(_)
             | Operation::RemoveEnded(_)
             | Operation::Tree(_) => {
                 panic!("these have tests of their own")

@@ -331,6 +331,7 @@ impl Oracle {
     fn follow_tasks(&mut self, command: &Command, answer: &Answer, changes: &[ClusterChange]) -> Result<(), String> {
         for change in changes {
             match change {
+                ClusterChange::Shards(_) | ClusterChange::Mail { .. } | ClusterChange::Replied(_) => {}
                 &ClusterChange::Submitted(id) => {
                     let (place, spec) = match submitted(command, answer, id) {
                         Some(submitted) => submitted,

@@ -1,0 +1,338 @@
+//! The host of a singleton, or of the durable actors of one kind, for the life of one session.
+//!
+//! The host fetches batches, has them run, and reports the turns. Reports that are ready at the same time share a write.
+//!
+//! # Invariants
+//!
+//! * A batch runs at most once under one grant.
+//! * A singleton gets a message only after the log has taken it out of the mailbox (H10 in `docs/internals/rules.md`).
+//! * A grant is released only after its work has stopped, and all its reports are answered (H1).
+//! * The numbers of batches and of writes in flight are bounded.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::{GrantEvent, Grants};
+use crate::mutants::{Bug, is_on};
+use crate::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
+use crate::state::{
+    ActorAction, ActorFailure, ActorOperation, Fetch, HostReport, HostWork, Mail, MessageBatch, SetId, SetPurpose,
+    ShardAction, ShardOperation, TurnResult, Turns,
+};
+use crate::types::{Fence, MessageId, Revision, SessionId};
+
+/// The host. Its driver passes all waiting inputs to [`ActorHost::step`], and then takes all orders. It drops the host
+/// and all its work when the session ends, or is no member any more.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ActorHost {
+    kind: SetId,
+    session: SessionId,
+    seen: Grants,
+    grants: BTreeMap<Fence, Grant>,
+    /// The batches in progress.
+    batches: BTreeMap<BatchId, Batch>,
+    /// The suspect ones among them. Only the first has begun, so that the end of this process blames no other.
+    suspects: VecDeque<BatchId>,
+    unsent: VecDeque<HostReport>,
+    /// The batches of the reports in flight, by the numbers of their writes.
+    sent: BTreeMap<u64, Vec<BatchId>>,
+    writes: u64,
+    is_fetching: bool,
+    /// The fence of the singleton that is starting.
+    starting: Option<Fence>,
+    orders: VecDeque<HostOrder>,
+}
+
+/// Inputs of the host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum HostInput {
+    /// The answer to [`HostOrder::Fetch`].
+    Mail(Mail),
+    /// The singleton with this fence has started. No message is taken before, so a failed start loses none.
+    Started(Fence),
+    /// The end of [`HostOrder::Run`].
+    Ran {
+        /// The fence of the batch.
+        fence: Fence,
+        /// The stamp of the batch.
+        stamp: Revision,
+        /// The turns of a durable actor. `None` for a singleton.
+        turns: Option<Turns>,
+    },
+    /// The singleton with this fence has answered a call.
+    Reply(Fence, MessageId, TurnResult),
+    /// The answer to the [`HostOrder::Report`] with this number.
+    Judged(u64, Vec<bool>),
+    /// The singleton with this fence has stopped, after [`HostOrder::Stop`] or by itself.
+    Stopped(Fence),
+}
+
+/// Orders of the host. The driver repeats each request until it is answered.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum HostOrder {
+    /// Sends a linearizable query for mail.
+    Fetch(Fetch),
+    /// Starts the singleton under this fence.
+    Start(Fence),
+    /// Runs a batch of a durable actor, or passes it to the singleton.
+    Run(MessageBatch),
+    /// Writes reports, under this number.
+    Report(u64, ActorOperation),
+    /// Stops the singleton with this fence.
+    Stop(Fence),
+    /// Releases grants. The host needs no answer.
+    Release(ShardOperation),
+}
+
+/// The fence and the stamp of a batch.
+type BatchId = (Fence, Revision);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Batch {
+    /// The batch runs when the log has accepted its announcement.
+    Announced(MessageBatch),
+    /// The handler of the actor with this key runs.
+    Running(Arc<str>),
+    Reported,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Grant {
+    /// The stamp of the newest batch.
+    newest: Revision,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Stage {
+    Working,
+    /// The last batches are in progress.
+    Revoked,
+    /// The singleton was told to stop.
+    Stopping,
+    /// The last reports are in flight.
+    Stopped,
+    Released,
+}
+
+impl ActorHost {
+    /// Returns the host for a session that has joined the set of this kind.
+    #[must_use]
+    pub fn new(kind: SetId, session: SessionId) -> Self {
+        Self {
+            kind,
+            session,
+            seen: Grants::default(),
+            grants: BTreeMap::new(),
+            batches: BTreeMap::new(),
+            suspects: VecDeque::new(),
+            unsent: VecDeque::new(),
+            sent: BTreeMap::new(),
+            writes: 0,
+            is_fetching: false,
+            starting: None,
+            orders: VecDeque::new(),
+        }
+    }
+
+    /// Handles one input.
+    pub fn step(&mut self, input: HostInput) {
+        match input {
+            HostInput::Mail(Mail { holding, batches }) => {
+                self.is_fetching = false;
+                self.seen.update(&holding).into_iter().for_each(|event| self.on_grant(event));
+                batches.into_iter().for_each(|batch| self.on_batch(batch));
+            }
+            HostInput::Started(fence) => {
+                self.starting.take_if(|starting| *starting == fence);
+                if let Some((&id, _)) = self.batches.first_key_value() {
+                    self.announce(id);
+                }
+            }
+            HostInput::Ran { fence, stamp, turns } => self.on_ran((fence, stamp), turns),
+            HostInput::Reply(fence, id, result) => {
+                let work = HostWork::Reply(id, storable(result));
+                self.unsent.push_back(HostReport { key: "".into(), fence, stamp: Revision(0), work });
+            }
+            HostInput::Judged(number, verdicts) => {
+                for (id, is_accepted) in self.sent.remove(&number).into_iter().flatten().zip(verdicts) {
+                    self.on_verdict(id, is_accepted);
+                }
+            }
+            HostInput::Stopped(fence) => {
+                self.batches.retain(|(of, _), _| *of != fence);
+                self.grants.entry(fence).and_modify(|grant| grant.stage = Stage::Stopped);
+            }
+        }
+    }
+
+    /// Returns the orders that follow from the inputs so far.
+    pub fn take_orders(&mut self) -> impl Iterator<Item = HostOrder> + use<> {
+        while !self.unsent.is_empty() && self.sent.len() < WRITES_MAX {
+            self.send_reports();
+        }
+        self.wind_down();
+        self.fetch();
+        std::mem::take(&mut self.orders).into_iter()
+    }
+
+    /// Returns the number of batches in progress.
+    #[must_use]
+    pub fn batches(&self) -> usize {
+        self.batches.len()
+    }
+
+    fn is_singleton(&self) -> bool {
+        self.kind.purpose == SetPurpose::Singleton
+    }
+
+    fn on_grant(&mut self, event: GrantEvent) {
+        match event {
+            GrantEvent::Granted(grant) => {
+                let stage = if grant.is_revoked { Stage::Stopped } else { Stage::Working };
+                self.grants.insert(grant.fence, Grant { newest: Revision(0), stage });
+                if self.is_singleton() && stage == Stage::Working {
+                    self.starting = Some(grant.fence);
+                    self.orders.push_back(HostOrder::Start(grant.fence));
+                }
+            }
+            GrantEvent::Revoked(grant) => {
+                if let Some(Grant { stage: stage @ Stage::Working, .. }) = self.grants.get_mut(&grant.fence) {
+                    *stage = Stage::Revoked;
+                }
+            }
+            GrantEvent::Ended(grant) => {
+                let stage = self.grants.remove(&grant.fence).map(|grant| grant.stage);
+                // Another client has released the grant in the name of this session.
+                if self.is_singleton() && matches!(stage, Some(Stage::Working | Stage::Revoked)) {
+                    self.orders.push_back(HostOrder::Stop(grant.fence));
+                }
+            }
+        }
+    }
+
+    fn on_batch(&mut self, batch: MessageBatch) {
+        let id @ (fence, stamp) = (batch.fence, batch.stamp);
+        let Some(grant) = self.grants.get_mut(&fence).filter(|grant| stamp > grant.newest) else { return };
+        grant.newest = stamp;
+        if grant.stage != Stage::Working {
+            return;
+        }
+        // A batch that became ready after the grant has had no other host.
+        if !self.is_singleton() && Fence::from(stamp) > fence {
+            return self.run(batch);
+        }
+        let must_wait = self.starting == Some(fence) || (batch.is_suspect && !self.suspects.is_empty());
+        self.suspects.extend(batch.is_suspect.then_some(id));
+        self.batches.insert(id, Batch::Announced(batch));
+        if !must_wait {
+            self.announce(id);
+        }
+    }
+
+    fn announce(&mut self, id @ (fence, stamp): BatchId) {
+        let Some(Batch::Announced(batch)) = self.batches.get(&id) else { return };
+        let last = batch.messages.last().filter(|_| self.is_singleton());
+        let work = last.map_or(HostWork::Begin, |last| HostWork::Take(last.id));
+        self.unsent.push_back(HostReport { key: batch.key.clone(), fence, stamp, work });
+        if self.is_singleton() && is_on(Bug::PassesBeforeTaking) {
+            self.run(batch.clone());
+        }
+    }
+
+    fn run(&mut self, batch: MessageBatch) {
+        self.batches.insert((batch.fence, batch.stamp), Batch::Running(batch.key.clone()));
+        self.orders.push_back(HostOrder::Run(batch));
+    }
+
+    fn on_ran(&mut self, id @ (fence, stamp): BatchId, turns: Option<Turns>) {
+        if let (Some(Batch::Running(key)), Some(turns)) = (self.batches.remove(&id), turns) {
+            self.batches.insert(id, Batch::Reported);
+            self.unsent.push_back(HostReport { key, fence, stamp, work: HostWork::Turns(turns) });
+        }
+    }
+
+    fn on_verdict(&mut self, id: BatchId, is_accepted: bool) {
+        if let Some(Batch::Announced(batch)) = self.batches.remove(&id).filter(|_| is_accepted) {
+            self.run(batch);
+        } else if self.suspects.pop_front_if(|first| *first == id).is_some()
+            && let Some(&next) = self.suspects.front()
+        {
+            self.announce(next);
+        }
+    }
+
+    /// Writes the oldest reports that fit into one operation.
+    fn send_reports(&mut self) {
+        let (mut bytes, mut steps) = (0, 0);
+        let fitting = self.unsent.iter().take_while(|report| {
+            (bytes, steps) = (bytes + report.size(), steps + report.steps());
+            bytes <= WRITE_BYTES && steps <= MAX_ACTOR_STEPS / 4
+        });
+        let reports: Vec<_> = self.unsent.drain(..fitting.count().max(1)).collect();
+        self.writes += 1;
+        self.sent.insert(self.writes, reports.iter().map(|report| (report.fence, report.stamp)).collect());
+        let action = ActorAction::Report { session: self.session, reports };
+        self.orders.push_back(HostOrder::Report(self.writes, ActorOperation { kind: self.kind.clone(), action }));
+    }
+
+    /// Takes the next steps for the revoked grants that have no batch in progress.
+    fn wind_down(&mut self) {
+        let (is_singleton, mut released) = (self.is_singleton(), Vec::new());
+        let has_replies = is_singleton && !self.sent.is_empty();
+        for (&fence, Grant { stage, .. }) in &mut self.grants {
+            let is_idle = || self.batches.range((fence, Revision(0))..(fence.next(), Revision(0))).next().is_none();
+            if *stage == Stage::Revoked && is_idle() {
+                self.orders.extend(is_singleton.then_some(HostOrder::Stop(fence)));
+                *stage =
+                    if is_singleton && !is_on(Bug::ReleasesBeforeTheStop) { Stage::Stopping } else { Stage::Stopped };
+            }
+            if *stage == Stage::Stopped && !has_replies {
+                *stage = Stage::Released;
+                released.push(fence);
+            }
+        }
+        if !released.is_empty() {
+            let (set, session, action) = (self.kind.clone(), self.session, ShardAction::Release(released));
+            self.orders.push_back(HostOrder::Release(ShardOperation { set, session, action }));
+        }
+    }
+
+    /// Asks for as many batches as there is room for. A singleton gets one at a time, so the others stay in the log.
+    fn fetch(&mut self) {
+        let room = if self.is_singleton() { 1 } else { BATCHES_MAX }.saturating_sub(self.batches.len());
+        if self.is_fetching || room == 0 {
+            return;
+        }
+        self.is_fetching = true;
+        self.orders.push_back(HostOrder::Fetch(Fetch {
+            kind: self.kind.clone(),
+            session: self.session,
+            known: self.seen.revision(),
+            after: self.grants.iter().map(|(fence, grant)| (*fence, grant.newest)).collect(),
+            limit: room.min(FETCH_MAX) as u32,
+        }));
+    }
+}
+
+/// Returns the result of a singleton in a size that can be reported.
+fn storable(result: TurnResult) -> TurnResult {
+    match result {
+        Ok(reply) if reply.len() > MAX_ACTOR_VALUE => {
+            Err(ActorFailure::Refused(format!("{} bytes of reply exceed the limit of {MAX_ACTOR_VALUE}", reply.len())))
+        }
+        result => result.map_err(ActorFailure::shortened),
+    }
+}
+
+/// The number of durable actors of one kind that a host runs at the same time.
+const BATCHES_MAX: usize = 4_096;
+
+/// The number of batches in one answer.
+const FETCH_MAX: usize = 256;
+
+/// The number of writes in flight. Further reports wait, and then share one.
+const WRITES_MAX: usize = 4;
+
+/// The size of a write with several reports, in bytes. All writes in flight fit into the window of a link.
+const WRITE_BYTES: usize = 96 * 1024;

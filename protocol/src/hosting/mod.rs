@@ -1,0 +1,12 @@
+//! The decisions of a process that holds shards, runs a singleton, or hosts durable actors.
+//!
+//! The replicated state decides which process holds a shard and which reports count. These machines decide what the
+//! process does next. They talk to the cluster through a client, and need no clock.
+
+mod grants;
+mod host;
+mod run;
+
+pub use grants::{GrantEvent, Grants};
+pub use host::{ActorHost, HostInput, HostOrder};
+pub use run::{Handled, Run};

@@ -1,0 +1,124 @@
+//! The way of a message into a mailbox and out of it, and the timers that send messages.
+//!
+//! # Invariants
+//!
+//! * An actor has a mailbox exactly if it has letters. Their ids give their order (H5 in `docs/internals/rules.md`).
+//! * A mailbox gets a new stamp whenever its first letter or the state of its actor may have changed (H4).
+
+use std::sync::Arc;
+
+use super::bounds::{FIRST_PAUSE, MAX_TRIES};
+use super::records::{Actors, Content, Due, Letter, Mailbox, Phase, Reply, Timer};
+use super::{ActorFailure, ActorId, DeadLetter, NewMessage};
+use crate::mutants::{Bug, is_on};
+use crate::state::{ClusterChange, Step};
+use crate::types::{ClusterTime, MessageId};
+
+impl Actors {
+    /// Appends a letter to a mailbox.
+    pub(super) fn append(&mut self, actor: &ActorId, letter: Letter, step: &mut Step<'_>) -> MessageId {
+        let id = MessageId(step.grant().0);
+        self.add_letter(actor, id, letter);
+        let mailbox = self.mailboxes.get(actor).copied().unwrap_or_else(|| Mailbox::new(stamp(actor, step)));
+        self.set_mailbox(actor, Mailbox { len: mailbox.len + 1, ..mailbox });
+        id
+    }
+
+    /// Takes one of the first letters out of a mailbox for each of `contents`, which becomes its reply.
+    pub(super) fn complete(&mut self, actor: &ActorId, contents: impl Iterator<Item = Content>, step: &mut Step<'_>) {
+        let Some(&Mailbox { len, phase, singly_through, .. }) = self.mailboxes.get(actor) else { return };
+        let done: Vec<_> = self.letters_of(actor).map(|(id, _)| id).zip(contents).collect();
+        let len = len - done.len() as u32;
+        for (id, content) in done {
+            self.answer(actor, id, content, step);
+        }
+        let phase = if len > 0 { stamp(actor, step) } else { phase };
+        self.set_mailbox(actor, Mailbox { len, singly_through, ..Mailbox::new(phase) });
+    }
+
+    /// Replaces a letter by its reply, if a client may ask for one.
+    fn answer(&mut self, actor: &ActorId, id: MessageId, content: Content, step: &mut Step<'_>) {
+        let Letter { message, timer } = self.take_letter(actor, id).expect("the caller has found it");
+        if let Some(name) = timer {
+            self.take_timer(actor, &name);
+        }
+        let NewMessage { is_call, once, keep, .. } = message;
+        if (is_call || once.is_some()) && !is_on(Bug::ForgetsActorReplies) {
+            self.add_reply(id, Reply { actor: actor.clone(), once, content, until: step.time + keep });
+            step.changes.push(ClusterChange::Replied(id));
+        }
+    }
+
+    /// Records a failed turn of the first letter. Without a caller, it is tried again after a pause (H7).
+    pub(super) fn fail_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
+        let Some(&Mailbox { len, failures, singly_through, .. }) = self.mailboxes.get(actor) else { return };
+        let is_call = self.letters_of(actor).next().is_some_and(|(_, letter)| letter.message.is_call);
+        if is_call || failures + 1 >= MAX_TRIES {
+            return self.give_up_first(actor, failure, step);
+        }
+        let paused = Mailbox::new(Phase::Paused(step.time + FIRST_PAUSE * (1 << failures)));
+        self.set_mailbox(actor, Mailbox { len, failures: failures + 1, singly_through, ..paused });
+    }
+
+    /// Takes the first letter out of its mailbox. A call gets the failure as its reply, and any other is set aside.
+    pub(super) fn give_up_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
+        let failure = failure.shortened();
+        let one_way = self.letters_of(actor).next().filter(|(_, letter)| !letter.message.is_call);
+        if let Some((id, letter)) = one_way.filter(|_| !is_on(Bug::DropsDeadLetters)) {
+            let (key, body, failure) = (actor.key.clone(), letter.message.body.clone(), failure.clone());
+            self.add_dead(&actor.kind, DeadLetter { id, key, body, failure });
+        }
+        self.complete(actor, std::iter::once(Content::Done(Err(failure))), step);
+    }
+
+    /// Removes a timer. If it has fired, its letter is removed, too (H8).
+    pub(super) fn cancel_timer(&mut self, actor: &ActorId, name: &Arc<str>) {
+        if let Some(Timer::Fired(id)) = self.take_timer(actor, name)
+            && !is_on(Bug::DeliversCancelledTimers)
+            && self.take_letter(actor, id).is_some()
+        {
+            let mailbox = self.mailboxes[actor];
+            self.set_mailbox(actor, Mailbox { len: mailbox.len - 1, ..mailbox });
+        }
+    }
+
+    pub(super) fn cancel_timers(&mut self, actor: &ActorId) {
+        let names: Vec<_> = self.timers_of(actor).map(|(name, _)| name.clone()).collect();
+        names.iter().for_each(|name| self.cancel_timer(actor, name));
+    }
+
+    /// Handles the record with the earliest deadline. Returns false if none is due at `time`.
+    pub(in crate::state) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
+        let Some((_, due)) = self.deadlines.get_min().filter(|(at, _)| *at <= time).cloned() else { return false };
+        match due {
+            Due::Reply(id) => drop(self.take_reply(id)),
+            Due::Mailbox(actor) => {
+                self.set_mailbox(&actor, Mailbox { phase: stamp(&actor, step), ..self.mailboxes[&actor] });
+            }
+            Due::Timer(actor, name) => {
+                if let Some(Timer::Set(_, body)) = self.take_timer(&actor, &name) {
+                    let id = self.append(&actor, Letter { timer: Some(name.clone()), ..Letter::one_way(body) }, step);
+                    self.add_timer(&actor, &name, Timer::Fired(id));
+                }
+            }
+        }
+        true
+    }
+
+    /// Returns the earliest deadline of a reply, a pause or a timer.
+    pub(in crate::state) fn next_expiry(&self) -> Option<ClusterTime> {
+        self.deadlines.get_min().map(|(at, _)| *at)
+    }
+}
+
+impl Mailbox {
+    fn new(phase: Phase) -> Self {
+        Self { len: 0, phase, failures: 0, takeovers: Default::default(), singly_through: MessageId(0) }
+    }
+}
+
+/// Takes a new stamp for the mailbox of an actor, and wakes its host.
+pub(super) fn stamp(actor: &ActorId, step: &mut Step<'_>) -> Phase {
+    step.changes.push(ClusterChange::Mail { kind: actor.kind.clone(), shard: actor.shard() });
+    Phase::Ready(step.grant())
+}

@@ -1,0 +1,232 @@
+//! The reports of hosts: which of them count, and what they change.
+//!
+//! # Invariants
+//!
+//! * A report counts only under a live grant of its session (H3 in `docs/internals/rules.md`), and only for the present
+//!   stamp of the mailbox (H4). So a late or repeated one changes nothing.
+//! * Turns are checked as a whole before anything changes (H6).
+//! * Turns that count always end the stamp, also if they are refused. So their host gets the next batch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::bounds::{
+    MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX_FOR_ACTORS, MAX_TAKEOVERS, MAX_TIMERS, check_count,
+};
+use super::mailbox::stamp;
+use super::records::{Actors, Content, Letter, Mailbox, Phase, Reply, Timer, weight};
+use super::{ActorFailure, ActorId, ActorState, HostReport, HostWork, StateChange, TurnEffect, TurnResult, Turns};
+use crate::mutants::{Bug, is_on};
+use crate::state::bounds::{Shares, check_size, full};
+use crate::state::{ClusterChange, Refused, SetId, SetPurpose, State, Step, Submission, TaskSpec};
+use crate::types::{Fence, MessageId, SessionId};
+
+impl State {
+    /// Applies one report of the host with this session. Returns true if it was accepted.
+    pub(super) fn judge_report(
+        &mut self,
+        (kind, session): (&SetId, SessionId),
+        report: &HostReport,
+        changes: &mut Vec<ClusterChange>,
+    ) -> bool {
+        let (actor, fence) = (&ActorId { kind: kind.clone(), key: report.key.clone() }, report.fence);
+        let Some((host, grant)) = self.rights.shards.holder(kind, actor.shard()) else { return false };
+        if (host.session, grant.fence) != (session, fence) && !is_on(Bug::CommitsWithoutFence) {
+            return false;
+        }
+        let is_current = |mailbox: &Mailbox| mailbox.phase == Phase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
+        let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
+        let (version, room) = (host.version, self.room_for_hosts());
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        match (kind.purpose, &report.work, mailbox) {
+            (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => self.actors.begin(actor, mailbox, fence, step),
+            (SetPurpose::Actors, HostWork::Turns(turns), Some(_)) => self.record_turns(actor, version, turns, changes),
+            (SetPurpose::Singleton, HostWork::Take(last), Some(_)) => {
+                let taken = self.actors.letters_of(actor).take(MAX_BATCH_MESSAGES).filter(|(id, _)| id <= last).count();
+                self.actors.complete(actor, std::iter::repeat_n(Content::Owed(fence), taken), step);
+                true
+            }
+            (SetPurpose::Singleton, HostWork::Reply(id, result), _) => {
+                self.actors.reply(*id, fence, result, room, step)
+            }
+            _ => false,
+        }
+    }
+
+    /// Records turns, or their refusal. Returns true if they were recorded.
+    fn record_turns(&mut self, actor: &ActorId, version: u32, turns: &Turns, changes: &mut Vec<ClusterChange>) -> bool {
+        let checked = self.actors.check_turns(actor, version, turns, self.room_for_hosts());
+        // The submission comes last, because nothing may be refused after it.
+        let accepted = checked.and_then(|()| self.submit_tasks_of(turns, changes));
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        let Err(why) = accepted else {
+            self.actors.apply_turns(actor, version, turns, step);
+            return true;
+        };
+        if is_on(Bug::KeepsHalfATurn) {
+            self.actors.change_state(actor, version, &turns.state, step);
+        }
+        self.actors.refuse_turns(actor, turns.results.len(), &self.quota.named_in(why), step);
+        false
+    }
+
+    fn submit_tasks_of(&mut self, turns: &Turns, changes: &mut Vec<ClusterChange>) -> Result<(), Refused> {
+        let task = |effect: &TurnEffect| if let TurnEffect::Submit(task) = effect { Some(*task.clone()) } else { None };
+        let tasks: Vec<TaskSpec> = turns.effects.iter().filter_map(task).collect();
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        let (submission, room) = (Submission { tasks: &tasks, ..Submission::NONE }, self.room_for_hosts());
+        self.pauses.check_submission(&tasks, &self.tasks)?;
+        if !self.tasks.has_room(submission, self.quota) {
+            return Err(full());
+        }
+        let share = Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks;
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.tasks.submit(submission, room, share, step).map(drop)
+    }
+}
+
+impl Actors {
+    /// Counts a host that takes over the first letter. Returns false if too many have done so, and fails the letter (H7).
+    fn begin(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
+        match mailbox.takeovers {
+            (_, last) if last == fence => {}
+            (MAX_TAKEOVERS.., _) => {
+                self.give_up_first(actor, ActorFailure::KillsHosts, step);
+                return false;
+            }
+            (0, _) => self.set_mailbox(actor, Mailbox { takeovers: (1, fence), ..mailbox }),
+            (count, _) => {
+                let singly_through = self.last_of_first(actor, MAX_BATCH_MESSAGES);
+                self.set_mailbox(actor, Mailbox { takeovers: (count + 1, fence), singly_through, ..mailbox });
+            }
+        }
+        true
+    }
+
+    /// Stores the reply of a singleton. Returns false unless the instance with this fence owes it.
+    fn reply(&mut self, id: MessageId, fence: Fence, result: &TurnResult, room: u64, step: &mut Step<'_>) -> bool {
+        if self.replies.get(&id).is_none_or(|reply| reply.content != Content::Owed(fence)) {
+            return false;
+        }
+        let len = result.as_ref().map_or(0, |reply| reply.len());
+        let content = match check_size(len, MAX_ACTOR_VALUE).and_then(|()| check_room(len as u64, room)) {
+            Ok(()) => done(result),
+            Err(why) => done(&Err(ActorFailure::Refused(why.to_string()))),
+        };
+        let owed = self.take_reply(id).expect("found above");
+        self.add_reply(id, Reply { content, ..owed });
+        step.changes.push(ClusterChange::Replied(id));
+        true
+    }
+
+    fn check_turns(&self, actor: &ActorId, version: u32, turns: &Turns, room: u64) -> Result<(), Refused> {
+        let Turns { results, state, effects } = turns;
+        let stored = self.states.get(actor);
+        let ends_run = |(result, (_, letter)): (&TurnResult, (_, &Letter))| result.is_err() && !letter.message.is_call;
+        let end = results.iter().zip(self.letters_of(actor)).position(ends_run);
+        if !(1..=end.map_or(self.waiting(actor) as usize, |end| end + 1)).contains(&results.len()) {
+            return Err(Refused::Invalid("the turns do not fit the mailbox".into()));
+        }
+        if let Some(newer) = stored.filter(|stored| stored.version > version && *state != StateChange::Keep) {
+            return Err(Refused::Invalid(format!("the state has version {}, and the host {version}", newer.version)));
+        }
+        let state = if let StateChange::Set(state) = state { Some(state) } else { None };
+        results.iter().flatten().chain(state).try_for_each(|value| check_size(value.len(), MAX_ACTOR_VALUE))?;
+        effects.iter().try_for_each(TurnEffect::check)?;
+        self.check_receivers(effects)?;
+        self.check_timers(actor, effects)?;
+
+        let old = stored.map_or(0, |stored| weight(actor, stored.value.len()));
+        let state = state.map_or(0, |state| weight(actor, state.len()).saturating_sub(old));
+        let replies = results.iter().flatten().map(|reply| reply.len() as u64);
+        check_room(state + replies.chain(effects.iter().map(|effect| weight(actor, effect.size()))).sum::<u64>(), room)
+    }
+
+    /// Refuses effects that send more messages to an actor than its mailbox takes.
+    fn check_receivers(&self, effects: &[TurnEffect]) -> Result<(), Refused> {
+        let mut waiting = BTreeMap::new();
+        for effect in effects {
+            let TurnEffect::Send(to, _) = effect else { continue };
+            let len = waiting.entry(to).or_insert_with(|| self.waiting(to));
+            *len += 1;
+            check_count(*len as usize, MAX_MAILBOX_FOR_ACTORS as usize, "messages in the mailbox of a receiver")?;
+        }
+        Ok(())
+    }
+
+    /// Refuses effects after which the actor has too many timers.
+    fn check_timers(&self, actor: &ActorId, effects: &[TurnEffect]) -> Result<(), Refused> {
+        if !effects.iter().any(|effect| matches!(effect, TurnEffect::SetTimer { .. })) {
+            return Ok(());
+        }
+        let firing = self.letters_of(actor).next().and_then(|(_, letter)| letter.timer.as_ref());
+        let mut names: BTreeSet<_> = self.timers_of(actor).map(|(name, _)| name).collect();
+        names.retain(|name| Some(*name) != firing);
+        for effect in effects {
+            match effect {
+                TurnEffect::SetTimer { name, .. } => drop(names.insert(name)),
+                TurnEffect::CancelTimer(name) => drop(names.remove(name)),
+                TurnEffect::CancelTimers => names.clear(),
+                TurnEffect::Send(..) | TurnEffect::Submit(_) => {}
+            }
+        }
+        check_count(names.len(), MAX_TIMERS, "timers of one actor")
+    }
+
+    fn apply_turns(&mut self, actor: &ActorId, version: u32, turns: &Turns, step: &mut Step<'_>) {
+        match turns.results.as_slice() {
+            [Err(failure)] => return self.fail_first(actor, failure.clone(), step),
+            [earlier @ .., Err(failure)] => {
+                self.complete(actor, earlier.iter().map(done), step);
+                self.fail_first(actor, failure.clone(), step);
+            }
+            all => self.complete(actor, all.iter().map(done), step),
+        }
+        self.change_state(actor, version, &turns.state, step);
+        for effect in &turns.effects {
+            match effect {
+                TurnEffect::Send(to, body) => drop(self.append(to, Letter::one_way(body.clone()), step)),
+                TurnEffect::SetTimer { name, after, body } => {
+                    self.cancel_timer(actor, name);
+                    self.add_timer(actor, name, Timer::Set(step.time + *after, body.clone()));
+                }
+                TurnEffect::CancelTimer(name) => self.cancel_timer(actor, name),
+                TurnEffect::CancelTimers => self.cancel_timers(actor),
+                TurnEffect::Submit(_) => {}
+            }
+        }
+    }
+
+    fn change_state(&mut self, actor: &ActorId, version: u32, change: &StateChange, step: &mut Step<'_>) {
+        match change {
+            StateChange::Keep => {}
+            StateChange::Set(value) => {
+                self.set_state(actor, ActorState { value: value.clone(), version, modified: step.grant() });
+            }
+            StateChange::Delete => self.take_state(actor),
+        }
+    }
+
+    /// Fails a single turn. Several turns run again one by one, so that only the one at fault fails.
+    fn refuse_turns(&mut self, actor: &ActorId, count: usize, why: &Refused, step: &mut Step<'_>) {
+        if count <= 1 {
+            return self.fail_first(actor, ActorFailure::Refused(why.to_string()), step);
+        }
+        let (phase, singly_through) = (stamp(actor, step), self.last_of_first(actor, count));
+        self.set_mailbox(actor, Mailbox { phase, singly_through, ..self.mailboxes[actor] });
+    }
+
+    /// Returns the id of the last of the first `count` letters.
+    fn last_of_first(&self, actor: &ActorId, count: usize) -> MessageId {
+        self.letters_of(actor).take(count).last().map(|(id, _)| id).unwrap_or_default()
+    }
+}
+
+fn done(result: &TurnResult) -> Content {
+    Content::Done(result.clone().map_err(ActorFailure::shortened))
+}
+
+fn check_room(bytes: u64, room: u64) -> Result<(), Refused> {
+    if bytes > room { Err(full()) } else { Ok(()) }
+}
