@@ -39,6 +39,9 @@
 //! | [groups](Group) | [`client.group`](Client::group) | a list of the processes that are present |
 //! | [queues](Queue) | [`client.queue`](Client::queue) | items that have one consumer at a time |
 //! | [one-time work](Once) | [`client.once`](Client::once) | one recorded success in the whole cluster |
+//! | [shards](Shards) | [`client.shards`](Client::shards) | a fixed number of parts, spread over the processes that are present |
+//! | [durable actors](actor::DurableActor) | [`client.actor`](Client::actor) | one actor for each key, with stored state |
+//! | singletons | `client.singleton` | a ractor actor that runs once in the cluster |
 //! | [counters](Counter) | [`client.counter`](Client::counter) | numbers that all clients can add to |
 //! | [keys](Kv) | [`client.kv`](Client::kv) | small values, with preconditions and transactions |
 //! | [watches](kv::Watch) | [`client.kv().watch`](Kv::watch) | changes of keys, as a stream |
@@ -54,6 +57,8 @@
 //!
 //! The feature `cli` is on by default. It adds the command line `tenure`, which an application does not need. To leave
 //! it out, set `default-features = false`.
+//!
+//! The feature `ractor-0-16` is on by default, too. It adds singletons, whose interface has types of that version of ractor.
 //!
 //! The feature `otel` makes one OpenTelemetry trace of each task, from its submission to its result: see `Builder::traces`.
 //!
@@ -140,9 +145,9 @@ pub use protocol::events::{ClusterEvent, EventId, EventPage};
 pub use protocol::profile::Profile;
 pub use protocol::state::bounds::Quota;
 pub use protocol::state::{
-    Delivery, Expect, KindPause, KindView, Limit, LimitView, Missed, NodeView, Offer, Overlap, PauseView, Rate,
-    ReleaseCause, RightId, RightKind, RightLine, Room, Schedule, ScheduleView, SessionView, Submitted, TaskLimits,
-    TaskPlan, TaskSpec, TaskState, TaskView, Timing, TokenView, When,
+    Delivery, Expect, Holding, KindPause, KindView, Limit, LimitView, Missed, NodeView, Offer, Overlap, PauseView,
+    Rate, ReleaseCause, RightId, RightKind, RightLine, Room, Schedule, ScheduleView, SessionView, SetLine, ShardGrant,
+    ShardMember, ShardSet, Submitted, TaskLimits, TaskPlan, TaskSpec, TaskState, TaskView, Timing, TokenView, When,
 };
 pub use protocol::{Attempt, Epoch, Fence, Incarnation, NodeId, Revision, SessionId, TaskId, UnixTime};
 pub use sdk::client::Client;
@@ -150,6 +155,7 @@ pub use sdk::cluster::nodes::{NodeEvent, NodeSessions};
 #[doc(inline)]
 pub use sdk::coordination::fenced;
 pub use sdk::coordination::session::{Lost, Opening, Session};
+pub use sdk::coordination::shards::{Shard, ShardMembership, Shards};
 pub use sdk::coordination::{
     Acquire, Addition, Barrier, Counter, Election, Group, GroupMember, Guard, Leader, Leadership, LockGuard,
     Membership, Once, OnceError, Pass, Permit, Push, Queue, Semaphore, Taken,
@@ -178,6 +184,13 @@ pub use self::node::builder::SNAPSHOT_EVERY_MIN;
 #[doc(inline)]
 pub use self::tasks::builtin;
 pub use self::zookeeper::ZooKeeperPort;
+
+/// Durable actors: one actor for each key, whose state the cluster stores. Begin with [`DurableActor`](actor::DurableActor).
+pub mod actor {
+    pub use protocol::MessageId;
+    pub use protocol::state::{ActorCounts, ActorFailure, ActorKindView, ActorLine, ActorState, ActorView, DeadLetter};
+    pub use sdk::actors::{ActorError, ActorKind, Address, Call, DurableActor, Turn};
+}
 
 /// The types that most programs need.
 pub mod prelude {

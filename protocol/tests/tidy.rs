@@ -74,7 +74,7 @@ fn a_crate_uses_only_the_layers_below_it() {
 fn a_large_library_is_known_only_where_it_belongs() {
     for (library, owners) in [
         ("foca", &["membership"][..]),
-        ("ractor", &["actors"]),
+        ("ractor", &["actors", "node/sdk"]),
         ("ractor_cluster", &["actors"]),
         ("redb", &["actors"]),
         ("tokio-rustls", &["security"]),
@@ -88,6 +88,7 @@ fn a_large_library_is_known_only_where_it_belongs() {
         assert_eq!(users, NONE, "{library} belongs to {owners:?}");
     }
     assert_eq!(lines_with(&["actors/src"], &["ractor_cluster"], &["/links/"]), NONE, "only the links know it");
+    assert_eq!(lines_with(&["node/sdk/src"], &["ractor::"], &["/singleton/"]), NONE, "only singletons know it");
     assert_eq!(lines_with(&["node/src"], &["clap::"], &[]), NONE, "the library has no flags");
 }
 

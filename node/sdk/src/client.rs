@@ -14,6 +14,7 @@
 mod internals;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use actors::KeptSession;
@@ -30,6 +31,7 @@ use protocol::{Profile, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 pub use self::internals::ClientInternals;
+use crate::actors::Received;
 use crate::coordination::session::Session;
 use crate::error::{self, Error};
 use crate::handler::slot::Slot;
@@ -66,6 +68,17 @@ pub struct Client {
     ways: Arc<Semaphore>,
     /// The slot of the attempt that has got this client.
     pub(crate) slot: Slot,
+    memo: Arc<Memo>,
+}
+
+/// The data about actors that all clients of one backend share.
+#[derive(Default)]
+struct Memo {
+    /// True if the cluster is known to have the version of shards and actors.
+    has_shards: AtomicBool,
+    received: Received,
+    #[cfg(feature = "ractor-0-16")]
+    proxies: crate::actors::singleton::Proxies,
 }
 
 /// Transport of calls to the client state machine, which may run in this process or behind a connection.
@@ -111,6 +124,7 @@ impl Client {
             consistency: Consistency::Linearizable,
             ways,
             slot: Slot::default(),
+            memo: Arc::default(),
         }
     }
 
@@ -278,6 +292,15 @@ impl Client {
         Arc::clone(&self.ways).acquire_owned().await.expect("nobody closes it")
     }
 
+    pub(crate) fn received(&self) -> &Received {
+        &self.memo.received
+    }
+
+    #[cfg(feature = "ractor-0-16")]
+    pub(crate) fn proxies(&self) -> &crate::actors::singleton::Proxies {
+        &self.memo.proxies
+    }
+
     pub(crate) fn shared(&self) -> &Mutex<Option<Session>> {
         &self.shared
     }
@@ -308,6 +331,16 @@ pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
         match patient.read(query.clone()).await {
             // This error may come at once if the client has stopped.
             Err(Error::NoQuorum { .. }) => tokio::time::sleep(PAUSE).await,
+            answered => return answered,
+        }
+    }
+}
+
+/// Repeats a request until the cluster answers it. A repetition must do no harm. Cancellation safe.
+pub(crate) async fn until_answered(client: &Client, work: Work) -> Result<Answer, Error> {
+    loop {
+        match client.call(work.clone(), LONG).await {
+            Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
             answered => return answered,
         }
     }

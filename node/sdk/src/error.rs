@@ -10,8 +10,8 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic, RETRY_AFTER};
 use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
 use protocol::replica::WAITING_MAX;
-use protocol::state::bounds::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_REPLY_BYTES, unit_of};
-use protocol::state::{Refused, Room, Submitted, UnexpectedAnswer};
+use protocol::state::bounds::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_MAILBOX, MAX_REPLY_BYTES, unit_of};
+use protocol::state::{ActorFailure, Refused, Room, Submitted, UnexpectedAnswer};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
@@ -88,7 +88,7 @@ pub enum Error {
     /// The `Once` is settled: its outcome is recorded and will not change.
     #[error("the outcome is recorded already")]
     Settled,
-    /// Too many calls are in progress, or too many tasks have not ended. Wait for some of them.
+    /// Too many calls are in progress, too many tasks have not ended, or the mailbox of an actor is full.
     /// [`Client::explain`](crate::client::Client::explain) says how many there are.
     #[error("too many calls or tasks are in progress: {}", limits_of_calls())]
     Busy,
@@ -124,6 +124,21 @@ pub enum Error {
     /// The client may not do this. The text says which role is needed, or which names are allowed.
     #[error("{}", abridged(.0, MAX_REFUSAL))]
     Denied(String),
+    /// The actor did not handle the message. A durable actor has changed nothing.
+    #[error("{0}")]
+    Actor(ActorFailure),
+    /// No node hosts the kind of actor with this name. The message was not sent.
+    #[error("no node hosts actors of the kind `{}`", .0.escape_debug())]
+    NoHost(String),
+    /// The message is stored, but its reply did not come in time. The actor has handled it, or will.
+    #[error("the message is stored, but there was no reply within {waited:.1?}")]
+    NoReply {
+        /// The time that the client waited.
+        waited: Duration,
+    },
+    /// The actor has handled the message, but this code cannot decode the reply.
+    #[error("the actor has handled the message, but its reply cannot be read: {}", abridged(.0, MAX_REFUSAL))]
+    UnreadableReply(String),
 }
 
 /// The way in which a task ended without a result.
@@ -175,6 +190,7 @@ impl Error {
         match self {
             Self::NoQuorum { maybe_applied, .. } | Self::SessionExpired { maybe_applied } => *maybe_applied,
             Self::Partly { why, .. } => why.maybe_applied(),
+            Self::NoReply { .. } | Self::UnreadableReply(_) => true,
             _ => false,
         }
     }
@@ -182,7 +198,10 @@ impl Error {
     /// Returns true if the same call may succeed later.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::NoQuorum { .. } | Self::SessionExpired { .. } | Self::Busy)
+        matches!(
+            self,
+            Self::NoQuorum { .. } | Self::SessionExpired { .. } | Self::Busy | Self::NoHost(_) | Self::NoReply { .. }
+        )
     }
 
     /// Returns the time to wait before a retry. Returns `None` if a retry cannot help or could execute the call twice.
@@ -284,9 +303,11 @@ impl From<Error> for Diagnostic {
             Error::Settled => Code::Settled,
             Error::Busy => Code::Busy,
             Error::TooLarge { .. } => Code::TooLarge,
-            Error::Invalid(_) | Error::Codec(_) => Code::Invalid,
+            Error::Invalid(_) | Error::Codec(_) | Error::UnreadableReply(_) => Code::Invalid,
             Error::Quota(_) => Code::Quota,
-            Error::Task(_) => Code::TaskFailed,
+            Error::Task(_) | Error::Actor(_) => Code::TaskFailed,
+            Error::NoHost(_) => Code::UnknownKind,
+            Error::NoReply { .. } => Code::Deadline,
             Error::Partly { why, .. } => Self::from((**why).clone()).code,
             Error::Denied(_) => Code::Forbidden,
         };
@@ -307,6 +328,10 @@ impl From<Error> for Diagnostic {
             }
             Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
             Error::NoSession(_) => diagnostic.hint("its keys and rights ended with it; open a new session"),
+            Error::NoHost(_) => {
+                diagnostic.hint("check the name, and start a node of the application that has this kind")
+            }
+            Error::NoReply { .. } => diagnostic.hint("repeat the call only with the same once key or Idempotency-Key"),
             Error::Busy => diagnostic.hint("try again when some of them have ended"),
             Error::Conflict { current } if current.0 == 0 => {
                 diagnostic.hint("revision 0 means that there is no such key")
@@ -322,7 +347,9 @@ fn limits_of_calls() -> String {
     let (calls, writes, replies) = (grouped(CALLS_MAX as u64), WAITING_MAX >> 20, MAX_REPLY_BYTES >> 20);
     format!(
         "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that find no room; the master takes \
-         {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them"
+         {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them; the mailbox \
+         of an actor takes {} messages",
+        grouped(MAX_MAILBOX.into())
     )
 }
 

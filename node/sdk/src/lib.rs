@@ -5,6 +5,7 @@
 //! change in any release. Read the documentation there: the links to `Node`, `Builder` and `#[task]` are relative to it.
 
 pub mod access;
+pub mod actors;
 pub mod client;
 pub mod cluster;
 pub mod coordination;

@@ -18,6 +18,7 @@ use protocol::replica::Compaction;
 use protocol::state::Offer;
 use protocol::version::Build;
 use protocol::{ClusterId, Profile};
+use sdk::actors::host::{Hosted, Hosts};
 use sdk::client::Client;
 use sdk::error::StartError;
 use sdk::handler::task::RawHandler;
@@ -63,6 +64,7 @@ pub(crate) struct Plan {
     pub(crate) offer: Offer,
     pub(crate) profile: Profile,
     pub(crate) handlers: BTreeMap<String, Arc<dyn RawHandler>>,
+    pub(crate) hosted: Vec<Hosted>,
     pub(crate) keyring: Option<Arc<Keyring>>,
     pub(crate) join_token: Option<PathBuf>,
     pub(crate) is_insecure: bool,
@@ -273,7 +275,8 @@ impl Node {
             Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
             None => None,
         };
-        Ok(Self { inside, node_runtime, server, zookeeper, fatal, _service_thread: service_thread })
+        let hosts = Hosts::start(&inside.client, &inside.identity.name, plan.hosted);
+        Ok(Self { hosts, inside, node_runtime, server, zookeeper, fatal, _service_thread: service_thread })
     }
 }
 

@@ -47,6 +47,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::replica::Status;
 use protocol::{ClusterId, Incarnation, NodeId};
+use sdk::actors::host::Hosts;
 use sdk::client::Client;
 use sdk::os::service_thread::ServiceThread;
 use security::audit;
@@ -75,6 +76,7 @@ use crate::zookeeper;
 /// # }
 /// ```
 pub struct Node {
+    hosts: Hosts,
     inside: Arc<Inside>,
     node_runtime: NodeRuntime,
     server: Option<Server>,
@@ -226,7 +228,7 @@ impl Node {
     }
 
     /// Shuts the node down gracefully: it accepts no more work, waits at most `drain` for running attempts, stops the
-    /// others, and leaves the cluster.
+    /// others, and leaves the cluster. Its durable actors and singletons move to other nodes first, within the same time.
     ///
     /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
     /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
@@ -247,10 +249,13 @@ impl Node {
     }
 
     async fn end(self, drain: Duration) {
-        let Self { inside, node_runtime, server, zookeeper, .. } = self;
+        let Self { hosts, inside, node_runtime, server, zookeeper, .. } = self;
         // These clients take their sessions to other nodes.
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
+        let began = std::time::Instant::now();
+        hosts.drain(tokio::time::timeout(drain, inside.is_last())).await;
+        let drain = drain.saturating_sub(began.elapsed());
         let last_answers = async {
             if let Some(server) = server {
                 server.stop().await;

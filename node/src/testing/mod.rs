@@ -26,6 +26,10 @@ use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::state::Offer;
 use protocol::{NodeId, Profile};
 use recorder::{Recorded, Recorder};
+use sdk::actors::host::{Hosted, Hosts};
+#[cfg(feature = "ractor-0-16")]
+use sdk::actors::singleton;
+use sdk::actors::{DurableActor, durable};
 use sdk::client::Client;
 use sdk::error::{Error, StartError};
 use sdk::handler::task::{RawHandler, TaskHandler, Typed};
@@ -76,9 +80,11 @@ pub struct Builder {
     slots: u32,
     profile: Profile,
     handlers: BTreeMap<String, Arc<dyn RawHandler>>,
+    hosted: Vec<Hosted>,
 }
 
 struct Member {
+    hosts: Hosts,
     state: State,
     node: NodeId,
     clock: Clock,
@@ -99,7 +105,7 @@ impl TestCluster {
     /// Returns the settings of a cluster. The defaults are three nodes with four slots each, and the timers of
     /// `Profile::DEV`.
     pub fn builder() -> Builder {
-        Builder { nodes: 3, slots: 4, profile: Profile::DEV, handlers: BTreeMap::new() }
+        Builder { nodes: 3, slots: 4, profile: Profile::DEV, handlers: BTreeMap::new(), hosted: Vec::new() }
     }
 
     /// Returns a client that sends its calls through this node. A restarted node has a new client.
@@ -129,6 +135,7 @@ impl TestCluster {
     pub fn kill(&mut self, index: usize) {
         let member = &mut self.members[index];
         self.hub.kill(member.node);
+        member.hosts = Hosts::default();
         let state = std::mem::replace(&mut member.state, State::Down(None));
         let ended = match state {
             State::Up(node_runtime) | State::Paused { node_runtime, .. } => {
@@ -139,7 +146,19 @@ impl TestCluster {
         self.members[index].state = State::Down(ended);
     }
 
-    /// Restarts a killed node.
+    /// Shuts a node down gracefully, like [`Node::shutdown`](crate::Node::shutdown). A paused node is resumed for that.
+    pub async fn shutdown(&mut self, index: usize, drain: Duration) {
+        self.resume(index);
+        let member = &mut self.members[index];
+        std::mem::take(&mut member.hosts).drain(tokio::time::sleep(drain)).await;
+        match std::mem::replace(&mut member.state, State::Down(None)) {
+            State::Up(node_runtime) => node_runtime.shutdown(drain, std::future::pending(), async {}).await,
+            down => member.state = down,
+        }
+        self.kill(index);
+    }
+
+    /// Restarts a node that was killed or shut down.
     ///
     /// # Errors
     ///
@@ -244,15 +263,12 @@ impl TestCluster {
     }
 
     async fn member(&self, index: usize) -> Result<Member, StartError> {
-        let Builder { nodes, slots, profile, handlers } = &self.settings;
+        let Builder { nodes, slots, profile, handlers, hosted } = &self.settings;
         let address = |index: usize| SocketAddr::from(([127, 0, 0, 1], FIRST_PORT + index as u16));
         let join = (0..*nodes).map(|index| address(index).to_string());
-        let offer = Offer {
-            label: format!("n{}", index + 1),
-            slots: *slots,
-            kinds: handlers.keys().cloned().collect(),
-            ..Offer::default()
-        };
+        let name = format!("n{}", index + 1);
+        let offer =
+            Offer { label: name.clone(), slots: *slots, kinds: handlers.keys().cloned().collect(), ..Offer::default() };
         let clock = Clock::rated();
         let settings = Settings {
             cluster: NAME.to_owned(),
@@ -280,7 +296,8 @@ impl TestCluster {
         tokio::spawn(self.recorder.clone().follow(index, node_runtime.mastership()));
         let client = Client::new(Arc::new(Recorded::new(Local::of(&node_runtime), index, &self.recorder)), *profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
-        Ok(Member { node: node_runtime.node(), clock, client, state: State::Up(node_runtime) })
+        let hosts = Hosts::start(&client, &name, hosted.clone());
+        Ok(Member { hosts, node: node_runtime.node(), clock, client, state: State::Up(node_runtime) })
     }
 }
 
@@ -314,6 +331,23 @@ impl Builder {
         self
     }
 
+    /// Hosts durable actors of this kind on every node.
+    pub fn actor<A: DurableActor>(mut self, actor: A) -> Self {
+        self.hosted.push(durable(actor));
+        self
+    }
+
+    /// Offers to run this [singleton](crate::Builder::singleton) on every node.
+    #[cfg(feature = "ractor-0-16")]
+    pub fn singleton<A: singleton::ractor::Actor>(
+        mut self,
+        name: &str,
+        make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self {
+        self.hosted.push(singleton::hosted(name, make));
+        self
+    }
+
     /// Starts the nodes, and waits until one is master.
     ///
     /// # Errors
@@ -324,6 +358,7 @@ impl Builder {
             let why = format!("a test cluster has 1 to {NODES_MAX} nodes, not {}", self.nodes);
             return Err(StartError::new(Diagnostic::new(Code::Config, why)));
         }
+        Hosted::check(&self.hosted).map_err(StartError::new)?;
         let folder = tempfile::tempdir().map_err(start_errors::thread)?;
         let (hub, members, recorder) = (Hub::new(), Vec::new(), Arc::default());
         let mut cluster = TestCluster { settings: self, hub, members, folder, recorder };

@@ -1,6 +1,8 @@
 //! The methods of [`Client`] that the node and the command line need, and applications do not.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
@@ -50,6 +52,12 @@ pub trait ClientInternals {
     /// Returns an error if the cluster does not understand the requests of this version. A node of an earlier release
     /// would drop them without an answer.
     async fn require(&self, version: Version) -> Result<(), Error>;
+
+    /// Does the same as [`Self::require`] for shards and actors, but gives a new cluster the time to raise its version.
+    async fn require_shards(&self) -> Result<(), Error>;
+
+    /// Returns a new client of the same cluster, whose backend passes its calls on to this one.
+    fn behind(&self, backend: Arc<dyn Backend>) -> Client;
 
     /// Returns the report about too many calls, with the number of calls that this process makes.
     fn busy(&self) -> Diagnostic;
@@ -147,13 +155,9 @@ impl ClientInternals for Client {
             Some(reached) => reached >= version,
             // A process without the log knows only the builds of the nodes. If all of them are new enough and the
             // version has not risen yet, the leader refuses what it must.
-            None => self.nodes().await?.iter().all(|node| Build::of(&node.offer).speaks >= version),
+            None => all_speak(self, version).await?,
         };
-        if is_understood {
-            return Ok(());
-        }
-        let why = format!("this needs cluster version {version}; the version rises when all nodes run this release");
-        Err(Error::Invalid(why))
+        if is_understood { Ok(()) } else { Err(too_early(version)) }
     }
 
     async fn speaks(&self, version: Version) -> Result<bool, Error> {
@@ -161,6 +165,27 @@ impl ClientInternals for Client {
             Err(Error::Invalid(_)) => Ok(false),
             required => required.map(|()| true),
         }
+    }
+
+    async fn require_shards(&self) -> Result<(), Error> {
+        let began = Instant::now();
+        while !self.memo.has_shards.load(Ordering::Relaxed) && !self.has_reached(Version::V6).await {
+            // A node of an earlier release would not answer the query for the version.
+            let is_new = all_speak(self, Version::V6).await?;
+            if is_new && Version::try_from(self.read(Query::Version).await?)? >= Version::V6 {
+                break;
+            }
+            if !is_new || began.elapsed() >= self.timeout {
+                return Err(too_early(Version::V6));
+            }
+            tokio::time::sleep(VERSION_POLL).await;
+        }
+        self.memo.has_shards.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn behind(&self, backend: Arc<dyn Backend>) -> Client {
+        Client { memo: self.memo.clone(), ..Client::new(backend, self.profile) }
     }
 
     fn busy(&self) -> Diagnostic {
@@ -282,3 +307,15 @@ impl ClientInternals for Client {
         result
     }
 }
+
+/// Returns true if the builds of all nodes with a session speak this version.
+async fn all_speak(client: &Client, version: Version) -> Result<bool, Error> {
+    Ok(client.nodes().await?.iter().all(|node| Build::of(&node.offer).speaks >= version))
+}
+
+fn too_early(version: Version) -> Error {
+    Error::Invalid(format!("this needs cluster version {version}; the version rises when all nodes run this release"))
+}
+
+/// Interval between two checks while a new cluster raises its version.
+const VERSION_POLL: Duration = Duration::from_millis(20);

@@ -69,14 +69,18 @@ pub trait Guard: Send + Sync {
         F::Output: Send;
 }
 
-/// Runs `work` until the right has ended.
-async fn run_under<F: Future>(held: &HeldRight, work: F) -> Result<F::Output, Lost> {
+/// Runs `work` until a right has ended. `check` decides before every step, and `over` waits for the end.
+pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
+    check: impl Fn() -> Result<Duration, Lost>,
+    over: impl Fn() -> O,
+    work: F,
+) -> Result<F::Output, Lost> {
     let mut work = pin!(work);
     loop {
-        let mut turn = pin!(tokio::time::timeout(held.step()?, held.over()));
+        let mut turn = pin!(tokio::time::timeout(check()?, over()));
         let step = std::future::poll_fn(|cx| {
             // This check comes before every poll, because the process may have been paused in between.
-            if let Err(why) = held.step() {
+            if let Err(why) = check() {
                 return Poll::Ready(Err(why));
             }
             if let Poll::Ready(output) = work.as_mut().poll(cx) {
@@ -112,7 +116,7 @@ impl Guard for HeldRight {
         F: Future + Send,
         F::Output: Send,
     {
-        run_under(self, work).await
+        run_under(|| self.step(), || self.over(), work).await
     }
 }
 

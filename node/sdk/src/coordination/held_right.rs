@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::Revision;
-use protocol::client::{GuardPolicy, Validity};
+use protocol::client::Validity;
 use protocol::state::{Grant, Mode, RightId};
 use tokio::time::Instant;
 
@@ -38,8 +38,7 @@ impl HeldRight {
     /// Checks if the next step of work may begin. Returns the time until the next check, or the reason why the right
     /// has ended. It is called before every step, and again after the returned time.
     pub(super) fn step(&self) -> Result<Duration, Lost> {
-        let clock = self.session.clock();
-        GuardPolicy::WORK.step(self.validity(), clock.now()).map(|look| clock.until(look))
+        self.session.step(self.watched.is_over())
     }
 
     /// Waits until the right has ended, and returns the reason.

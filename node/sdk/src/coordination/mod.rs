@@ -1,4 +1,4 @@
-//! Rights for applications: locks, elections, semaphores, barriers, groups, queues, one-time work, and counters.
+//! Rights for applications: locks, elections, semaphores, barriers, groups, queues, shards, one-time work, and counters.
 //!
 //! Each file contains one of them. A right that can be lost is a [`Guard`]: it has a fence, knows until when it is
 //! valid, and stops the work under it before the cluster grants the right to another session. Claims are granted in
@@ -11,13 +11,14 @@ mod counter;
 mod election;
 pub mod fenced;
 mod group;
-mod guard;
+pub(crate) mod guard;
 mod held_right;
 mod lock;
 mod once;
 mod queue;
 mod semaphore;
 pub mod session;
+pub mod shards;
 pub mod watch;
 
 pub use barrier::{Barrier, Pass};

@@ -287,6 +287,12 @@ impl Session {
         *self.inside.validity.borrow()
     }
 
+    /// Checks if the next step of work under a right of this session may begin, and returns the time until the next check.
+    pub(crate) fn step(&self, has_right_ended: bool) -> Result<Duration, Lost> {
+        let (validity, clock) = (self.validity().of_claim(has_right_ended), self.clock());
+        GuardPolicy::WORK.step(validity, clock.now()).map(|look| clock.until(look))
+    }
+
     /// Returns the clock that measures the session's end.
     pub(crate) fn clock(&self) -> &Clock {
         &self.inside.clock

@@ -117,8 +117,7 @@ pub(crate) fn limited(client: Client) -> Client {
         Ok(Permission::Token(holder)) => Some(holder),
         Err(_) => None,
     };
-    let profile = client.profile();
-    Client::new(Arc::new(Limited::new(client, holder)), profile)
+    client.behind(Arc::new(Limited::new(client.clone(), holder)))
 }
 
 /// Returns an error if the current request may not do this at the node.

@@ -11,6 +11,7 @@ use api::parse::NAME_MAX;
 use api::{parse, paths, secret_files};
 use protocol::state::Offer;
 use protocol::state::bounds::{MAX_KIND, MAX_KINDS, MAX_LABELS};
+use sdk::actors::host::Hosted;
 use sdk::handler::exec;
 use sdk::handler::exec::ExecHandler;
 use sdk::start;
@@ -65,6 +66,7 @@ impl Builder {
             offer,
             profile: self.profile,
             handlers: self.handlers,
+            hosted: self.hosted,
             keyring,
             join_token: self.join_token,
             is_insecure: self.is_insecure,
@@ -104,6 +106,7 @@ impl Builder {
 
     fn check_limits(&self) -> Result<(), Diagnostic> {
         parse::cluster(&self.cluster).map_err(wrong)?;
+        Hosted::check(&self.hosted)?;
         if self.slots > SLOTS_MAX {
             return Err(wrong(format!("{} slots are more than the {SLOTS_MAX} allowed", self.slots)));
         }

@@ -15,6 +15,10 @@ use api::parse;
 use protocol::Profile;
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::version::{Build, Version};
+use sdk::actors::host::Hosted;
+#[cfg(feature = "ractor-0-16")]
+use sdk::actors::singleton;
+use sdk::actors::{DurableActor, durable};
 use sdk::error::StartError;
 use sdk::handler::task::{RawHandler, TaskHandler, Typed};
 use sdk::handler::task_logs;
@@ -59,6 +63,7 @@ pub struct Builder {
     slots: u32,
     profile: Profile,
     handlers: BTreeMap<String, Arc<dyn RawHandler>>,
+    hosted: Vec<Hosted>,
     exec: Option<Wrapping>,
     secret: Option<PathBuf>,
     certificates: Option<TlsFiles>,
@@ -109,6 +114,7 @@ impl Builder {
             slots,
             profile: Profile::LAN,
             handlers: builtin.collect(),
+            hosted: Vec::new(),
             exec: None,
             secret: None,
             certificates: None,
@@ -436,6 +442,24 @@ impl Builder {
     /// the log, also while it does not vote. [`ZooKeeperPort`] has further settings.
     pub fn zookeeper(mut self, port: impl Into<ZooKeeperPort>) -> Self {
         self.zookeeper = Some(port.into());
+        self
+    }
+
+    /// Hosts durable actors of this kind. They are spread over all nodes that do so.
+    pub fn actor<A: DurableActor>(mut self, actor: A) -> Self {
+        self.hosted.push(durable(actor));
+        self
+    }
+
+    /// Offers to run a ractor actor that exists once in the cluster. `make` is called whenever it starts on this node,
+    /// with a greater fence than all earlier instances had. [`Client::singleton`](crate::Client::singleton) reaches it.
+    #[cfg(feature = "ractor-0-16")]
+    pub fn singleton<A: singleton::ractor::Actor>(
+        mut self,
+        name: &str,
+        make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self {
+        self.hosted.push(singleton::hosted(name, make));
         self
     }
 

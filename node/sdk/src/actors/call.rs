@@ -1,0 +1,183 @@
+//! A message of a client on its way to an actor, and the wait for the reply.
+//!
+//! # Invariants
+//!
+//! * After the cluster has accepted a message, every error but the actor's own says that it may have been executed.
+
+use std::collections::HashMap;
+use std::future::IntoFuture;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::MessageId;
+use protocol::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
+use protocol::state::{
+    ActorAction, ActorId, ActorOperation, ActorQuery, NewMessage, Operation, Query, ReplyState, Sent, SetId,
+};
+use tokio::time::Instant;
+
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+
+/// A message for a durable actor. Await it to send the message.
+///
+/// The message takes effect once, also across a failover. If the future is dropped, or the error has
+/// [`maybe_applied`](Error::maybe_applied), it takes effect at most once, and perhaps later. With [`once`](Self::once), it
+/// can be sent again then.
+///
+/// # Errors
+///
+/// When awaited: [`Error::Actor`] if the turn failed, [`Error::Busy`] if the mailbox is full, and after the timeout of
+/// the client [`Error::NoHost`] or [`Error::NoReply`]; see [`Error`].
+#[must_use = "nothing is sent until this is awaited"]
+#[derive(Debug)]
+pub struct Call<R> {
+    client: Client,
+    actor: ActorId,
+    body: Result<Bytes, Error>,
+    once: Option<Arc<str>>,
+    keep: Duration,
+    result: Outcome<R>,
+}
+
+/// The source of the result of a [`Call`].
+#[derive(Debug)]
+pub(super) enum Outcome<R> {
+    Reply(fn(Bytes) -> Result<R, Error>),
+    Accepted(fn(MessageId) -> R),
+}
+
+/// The calls whose replies this process has. The next message to their kind tells the cluster, which then deletes the
+/// replies before they expire.
+#[derive(Debug, Default)]
+pub(crate) struct Received(Mutex<HashMap<SetId, Vec<MessageId>>>);
+
+impl<R> Call<R> {
+    pub(super) fn new(client: &Client, actor: ActorId, body: Result<Bytes, Error>, result: Outcome<R>) -> Self {
+        Self { client: client.clone(), actor, body, once: None, keep: KEEP, result }
+    }
+
+    /// Sets a key that makes a repetition safe, also from another process. A second message to this actor with the same
+    /// key is not handled, even if it differs. It gets the reply or the failure of the first one.
+    pub fn once(self, key: impl AsRef<str>) -> Self {
+        Self { once: Some(key.as_ref().into()), ..self }
+    }
+
+    /// Sets the time for which the key of [`once`](Self::once) is stored after the turn. The default is an hour, and the
+    /// limit 30 days.
+    pub fn keep(self, keep: Duration) -> Self {
+        Self { keep, ..self }
+    }
+
+    /// Sets the time limit, instead of the client's timeout.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { client: self.client.timeout(timeout), ..self }
+    }
+}
+
+impl<R: 'static> IntoFuture for Call<R> {
+    type Output = Result<R, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Self { client, actor, body, once, keep, result } = self;
+        async move {
+            let exchange = Exchange::begin(client, actor);
+            let keep = exchange.keep().max(if once.is_some() { keep } else { Duration::ZERO });
+            let message =
+                NewMessage { body: checked(body?)?, is_call: matches!(result, Outcome::Reply(_)), once, keep };
+            let id = exchange.send(vec![message]).await?.pop().unwrap_or_default();
+            match result {
+                Outcome::Reply(decode) => decode(exchange.reply(id).await?),
+                Outcome::Accepted(convert) => Ok(convert(id)),
+            }
+        }
+        .boxed()
+    }
+}
+
+/// Requests for one actor, which share the timeout of their client.
+pub(super) struct Exchange {
+    client: Client,
+    actor: ActorId,
+    began: Instant,
+}
+
+impl Exchange {
+    pub(super) fn begin(client: Client, actor: ActorId) -> Self {
+        Self { client, actor, began: Instant::now() }
+    }
+
+    /// Returns the time for which a reply must be stored, so that this caller finds it.
+    pub(super) fn keep(&self) -> Duration {
+        self.client.call_timeout().min(KEEP)
+    }
+
+    /// Appends messages to the mailbox. Waits while the kind has no host, because the nodes may be starting.
+    pub(super) async fn send(&self, messages: Vec<NewMessage>) -> Result<Vec<MessageId>, Error> {
+        let ActorId { kind, key } = &self.actor;
+        self.client.require_shards().await?;
+        let mut pause = PAUSE_MIN;
+        loop {
+            let received = self.client.received().take(kind);
+            let action = ActorAction::Send { key: key.clone(), messages: messages.clone(), received };
+            let operation = Operation::Actors(ActorOperation { kind: kind.clone(), action });
+            match self.client.clone().timeout(self.left()).write(operation).await?.try_into()? {
+                Sent::Accepted(ids) => return Ok(ids),
+                Sent::MailboxFull => return Err(Error::Busy),
+                // A last try without time for its answer would leave the outcome unknown.
+                Sent::NoHost if self.left() < pause + self.client.call_timeout() / 4 => {
+                    return Err(Error::NoHost(kind.name.to_string()));
+                }
+                Sent::NoHost => tokio::time::sleep(pause).await,
+            }
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    /// Waits for the reply to a call that the cluster has accepted.
+    pub(super) async fn reply(&self, id: MessageId) -> Result<Bytes, Error> {
+        loop {
+            let query = Query::Actors(ActorQuery::Reply(self.actor.clone(), id));
+            match self.client.clone().timeout(self.left()).read(query).await.map(ReplyState::try_from) {
+                Ok(Ok(ReplyState::Done(result))) => {
+                    self.client.received().lock().entry(self.actor.kind.clone()).or_default().push(id);
+                    return result.map_err(Error::Actor);
+                }
+                Err(Error::Busy) if self.left() > PAUSE_MAX => tokio::time::sleep(PAUSE_MAX).await,
+                _ => return Err(Error::NoReply { waited: self.began.elapsed() }),
+            }
+        }
+    }
+
+    fn left(&self) -> Duration {
+        self.client.call_timeout().saturating_sub(self.began.elapsed())
+    }
+}
+
+impl Received {
+    fn take(&self, kind: &SetId) -> Vec<MessageId> {
+        let mut all = self.lock();
+        all.get_mut(kind).map(|ids| ids.split_off(ids.len().saturating_sub(MAX_ACTOR_STEPS))).unwrap_or_default()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<SetId, Vec<MessageId>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Refuses a message that is too large, before it takes room in the log.
+pub(super) fn checked(body: Bytes) -> Result<Bytes, Error> {
+    let (len, limit) = (body.len() as u64, MAX_ACTOR_VALUE as u64);
+    if len > limit { Err(Error::TooLarge { len, limit }) } else { Ok(body) }
+}
+
+/// The default time for which a once key is stored, and the longest time for a reply without one.
+const KEEP: Duration = Duration::from_secs(3600);
+
+/// The first and the longest pause between two tries.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(500);

@@ -1,0 +1,114 @@
+//! The trait of durable actors, and the error of their handlers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::state::ActorFailure;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Turn;
+
+/// A kind of actor with one instance for each key, whose state the cluster stores.
+///
+/// ```
+/// use tenure::actor::{ActorError, DurableActor, Turn};
+///
+/// struct Visits;
+///
+/// impl DurableActor for Visits {
+///     const KIND: &'static str = "visits";
+///     type State = u64;
+///     type Message = u64;
+///     type Reply = u64;
+///
+///     async fn handle(&self, _: &mut Turn<Self>, more: u64, count: &mut u64) -> Result<u64, ActorError> {
+///         *count += more;
+///         Ok(*count)
+///     }
+/// }
+///
+/// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = tenure::Node::builder("shop").ephemeral().actor(Visits).start().await?;
+/// assert_eq!(node.client().actor::<Visits>("home").call(2).await?, 2);
+/// # Ok(()) }
+/// ```
+///
+/// States, messages and replies are stored as JSON, with at most 128 KiB each.
+pub trait DurableActor: Sized + Send + Sync + 'static {
+    /// The name of the kind, unique in the cluster.
+    const KIND: &'static str;
+    /// The version of the state. Raise it when older code must not touch the state any more. While a node with a higher
+    /// version runs, no node with a lower one hosts the kind.
+    const VERSION: u32 = 1;
+    /// The time after which a handler is dropped, and its turn fails.
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// The state of one actor. An actor without a stored state has the default.
+    type State: Default + Serialize + DeserializeOwned + Send;
+    /// The messages that it handles.
+    type Message: Serialize + DeserializeOwned + Send;
+    /// Its reply to a call.
+    type Reply: Serialize + DeserializeOwned + Send;
+
+    /// Handles one message. The changes of `state` and `turn` are recorded together, and only if it returns `Ok`.
+    ///
+    /// After a fault, the handler may run again for the same message, and only one run counts. So effects outside the
+    /// cluster belong in [a task](Turn::submit), or need [the id of the message](Turn::id).
+    fn handle(
+        &self,
+        turn: &mut Turn<Self>,
+        message: Self::Message,
+        state: &mut Self::State,
+    ) -> impl Future<Output = Result<Self::Reply, ActorError>> + Send;
+
+    /// Reads a state that code with a lower [`VERSION`](Self::VERSION) has stored. By default, it is read like a new one.
+    ///
+    /// # Errors
+    ///
+    /// If the state cannot be read. It then stays as it is, and the messages of its actor fail.
+    fn upgrade(version: u32, json: &[u8]) -> Result<Self::State, ActorError> {
+        let _ = version;
+        Ok(serde_json::from_slice(json)?)
+    }
+}
+
+/// The failure of a handler. The turn changes nothing, and a caller gets the text.
+///
+/// Any error type converts into it, so `?` works in handlers. For that, it does not implement `Error` itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ActorError {
+    pub(super) message: String,
+}
+
+impl ActorError {
+    /// Creates a failure with this text.
+    #[must_use]
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into() }
+    }
+}
+
+impl<E: std::error::Error> From<E> for ActorError {
+    fn from(error: E) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+impl std::fmt::Display for ActorError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+/// Reads a state that code of this version has stored.
+pub(super) fn decode_state<A: DurableActor>(json: &[u8], version: u32) -> Result<A::State, ActorFailure> {
+    let decoded =
+        if version < A::VERSION { A::upgrade(version, json) } else { serde_json::from_slice(json).map_err(Into::into) };
+    decoded.map_err(|error| ActorFailure::UnreadableState(error.message))
+}
+
+/// Returns a value as JSON. `name` stands for it in the error.
+pub(super) fn encode(name: &str, value: &impl Serialize) -> Result<Bytes, String> {
+    serde_json::to_vec(value).map(Bytes::from).map_err(|error| format!("cannot convert the {name} to JSON: {error}"))
+}

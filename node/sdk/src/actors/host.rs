@@ -1,0 +1,240 @@
+//! The tasks with which a node hosts the actors of its application. Each drives one [`ActorHost`] at a time.
+//!
+//! # Invariants
+//!
+//! * Handlers run on the runtime of the application, never on the thread of the control plane.
+//! * All work of a host is dropped when its session ends. The node then joins again with a new one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use protocol::Fence;
+use protocol::client::{Consistency, Work};
+use protocol::hosting::{ActorHost, HostInput, HostOrder};
+use protocol::state::{
+    ActorQuery, Answer, Mail, MessageBatch, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation,
+    UnexpectedAnswer,
+};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::client::{Client, ClientInternals as _, until_answered};
+use crate::coordination::session::Session;
+use crate::error::Error;
+
+/// A kind of durable actor, or a singleton, with its code.
+#[derive(Clone)]
+pub struct Hosted {
+    /// The name.
+    pub kind: SetId,
+    version: u32,
+    runner: Arc<NewRunner>,
+}
+
+type NewRunner = dyn Fn(Member) -> Box<dyn Runner> + Send + Sync;
+
+/// The code of the application, for the life of one session. It carries out the [`HostOrder`]s of the same names.
+pub(super) trait Runner: Send {
+    fn start(&mut self, _: Fence, _: &mut Jobs) {}
+
+    fn run(&mut self, batch: MessageBatch, jobs: &mut Jobs);
+
+    fn stop(&mut self, _: Fence) {}
+}
+
+/// The requests and handlers in progress. An error ends the host.
+pub(super) type Jobs = JoinSet<Result<(), Error>>;
+
+/// The results of the jobs. Their number is bounded by the orders of the host.
+type Inputs = mpsc::UnboundedReceiver<HostInput>;
+
+/// A session in the set of hosts of one kind.
+#[derive(Clone)]
+pub(super) struct Member {
+    client: Client,
+    pub(super) kind: SetId,
+    pub(super) session: Session,
+    inputs: mpsc::UnboundedSender<HostInput>,
+}
+
+/// The hosts of one node. Dropping this stops them at once.
+#[derive(Debug, Default)]
+pub struct Hosts {
+    tasks: JoinSet<()>,
+    leaving: CancellationToken,
+}
+
+impl Hosts {
+    /// Begins to host these kinds on the current runtime, for the node with this name.
+    pub fn start(client: &Client, node: &str, kinds: impl IntoIterator<Item = Hosted>) -> Self {
+        let mut hosts = Self::default();
+        for hosted in kinds {
+            hosts.tasks.spawn(hosted.keep(client.clone(), node.into(), hosts.leaving.clone()));
+        }
+        hosts
+    }
+
+    /// Completes the batches in progress, and passes all actors on to other nodes. Stops at once when `limit` resolves.
+    pub async fn drain(mut self, limit: impl Future) {
+        self.leaving.cancel();
+        tokio::select! {
+            () = async { while self.tasks.join_next().await.is_some() {} } => {}
+            _ = limit => {}
+        }
+        self.tasks.shutdown().await;
+    }
+}
+
+impl Hosted {
+    pub(super) fn new(
+        kind: SetId,
+        version: u32,
+        runner: impl Fn(Member) -> Box<dyn Runner> + Send + Sync + 'static,
+    ) -> Self {
+        Self { kind, version, runner: Arc::new(runner) }
+    }
+
+    /// Refuses the kinds of a node if a name is invalid, or is used twice.
+    pub fn check(all: &[Self]) -> Result<(), Diagnostic> {
+        for (index, Self { kind, .. }) in all.iter().enumerate() {
+            let refusal = |why: &str| Diagnostic::new(Code::Config, format!("cannot host {kind}: {why}"));
+            kind.check().map_err(|why| refusal(&why.to_string()))?;
+            if all[..index].iter().any(|earlier| earlier.kind == *kind) {
+                return Err(refusal("the name is used twice"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Hosts the kind until the node leaves, with one session after the other.
+    async fn keep(self, client: Client, node: Arc<str>, leaving: CancellationToken) {
+        let mut pause = PAUSE_MIN;
+        loop {
+            let began = Instant::now();
+            let why = match leaving.run_until_cancelled(self.join(&client, &node)).await {
+                Some(Ok((member, inputs))) => self.serve(member, inputs, &leaving).await,
+                Some(Err(why)) => why,
+                None => return,
+            };
+            if why != Error::NotFound && !leaving.is_cancelled() {
+                tracing::warn!(%why, "this node does not host {} at the moment", self.kind);
+            }
+            pause = if began.elapsed() > PAUSE_MAX { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
+            leaving.run_until_cancelled(tokio::time::sleep(pause)).await;
+        }
+    }
+
+    async fn join(&self, client: &Client, node: &Arc<str>) -> Result<(Member, Inputs), Error> {
+        client.require_shards().await?;
+        let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
+        let session = if self.is_fenced() { opening.fast_release() } else { opening }.await?;
+        let (sender, inputs) = mpsc::unbounded_channel();
+        let member = Member { client: client.clone(), kind: self.kind.clone(), session, inputs: sender };
+        let count = self.kind.purpose.count().unwrap_or(1);
+        member.change(ShardAction::Join { count, value: node.clone(), version: self.version }).await?;
+        Ok((member, inputs))
+    }
+
+    /// Returns true if the log refuses all that a former host does. Its session may then end early.
+    fn is_fenced(&self) -> bool {
+        self.kind.purpose == SetPurpose::Actors
+    }
+
+    /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
+    async fn serve(&self, member: Member, inputs: Inputs, leaving: &CancellationToken) -> Error {
+        let mut jobs = Jobs::new();
+        let (draining, leaving, session) = (member.clone(), leaving.clone(), member.session.clone());
+        jobs.spawn(async move {
+            leaving.cancelled().await;
+            draining.change(ShardAction::Drain).await
+        });
+        jobs.spawn(async move {
+            session.lost().await;
+            Err(Error::SessionExpired { maybe_applied: false })
+        });
+        let why = member.drive((self.runner)(member.clone()), jobs, inputs).await;
+        if self.is_fenced() {
+            // After a time without a quorum, the session would live on in the cluster, and keep its shards.
+            member.client.backend().end(member.session.id());
+        }
+        why
+    }
+}
+
+impl Member {
+    pub(super) async fn change(&self, action: ShardAction) -> Result<(), Error> {
+        let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
+        self.request(Work::Write(Operation::Shards(operation))).await
+    }
+
+    /// Passes an input to the host, unless it has ended.
+    pub(super) fn tell(&self, input: HostInput) {
+        let _ = self.inputs.send(input);
+    }
+
+    /// Starts a job whose result is an input of the host.
+    pub(super) fn spawn(&self, jobs: &mut Jobs, job: impl Future<Output = Result<HostInput, Error>> + Send + 'static) {
+        let member = self.clone();
+        jobs.spawn(async move { job.await.map(|input| member.tell(input)) });
+    }
+
+    /// Runs the host until a job fails, and returns its error.
+    async fn drive(&self, mut runner: Box<dyn Runner>, mut jobs: Jobs, mut inputs: Inputs) -> Error {
+        let (mut host, mut arrived) = (ActorHost::new(self.kind.clone(), self.session.id()), Vec::new());
+        loop {
+            arrived.drain(..).for_each(|input| host.step(input));
+            host.take_orders().for_each(|order| self.carry_out(order, &mut *runner, &mut jobs));
+            tokio::select! {
+                biased;
+                Err(why) = join_all(&mut jobs) => return why,
+                _ = inputs.recv_many(&mut arrived, usize::MAX) => {}
+            }
+            // The other handlers of the same mail may be about to end. Their reports then share one write.
+            if matches!(arrived.last(), Some(HostInput::Ran { .. })) && host.batches() > arrived.len() {
+                tokio::task::yield_now().await;
+                arrived.extend(std::iter::from_fn(|| inputs.try_recv().ok()));
+            }
+        }
+    }
+
+    fn carry_out(&self, order: HostOrder, runner: &mut dyn Runner, jobs: &mut Jobs) {
+        match order {
+            HostOrder::Start(fence) => runner.start(fence, jobs),
+            HostOrder::Run(batch) => runner.run(batch, jobs),
+            HostOrder::Stop(fence) => runner.stop(fence),
+            HostOrder::Fetch(fetch) => {
+                let query = Query::Actors(ActorQuery::Mail(fetch));
+                let mail = self.request::<Option<Mail>>(Work::Read(query, Consistency::Linearizable));
+                self.spawn(jobs, async { mail.await?.map(HostInput::Mail).ok_or(Error::NotFound) });
+            }
+            HostOrder::Report(number, operation) => {
+                let verdicts = self.request(Work::Write(Operation::Actors(operation)));
+                self.spawn(jobs, async move { Ok(HostInput::Judged(number, verdicts.await?)) });
+            }
+            HostOrder::Release(operation) => drop(jobs.spawn(self.request(Work::Write(Operation::Shards(operation))))),
+        }
+    }
+
+    fn request<T>(&self, work: Work) -> impl Future<Output = Result<T, Error>> + use<T>
+    where
+        T: TryFrom<Answer, Error = UnexpectedAnswer>,
+    {
+        let client = self.client.clone();
+        async move { Ok(until_answered(&client, work).await?.try_into()?) }
+    }
+}
+
+/// Waits until all jobs have ended, or one has failed. Cancellation safe.
+async fn join_all(jobs: &mut Jobs) -> Result<(), Error> {
+    while let Some(ended) = jobs.join_next().await {
+        ended.map_err(|panic| Error::Invalid(panic.to_string()))??;
+    }
+    Ok(())
+}
+
+/// The shortest and the longest pause before a node joins again. It doubles while the sessions are short.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,61 @@
+//! An actor of the application, each of whose callbacks runs under the guard of a session.
+//!
+//! Killing an actor is not enough: after a pause of its process, it could run before the signal is sent.
+
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use tokio::sync::watch;
+
+use crate::actors::host::Member;
+use crate::coordination::guard::run_under;
+
+/// The actor. It keeps the session alive, so the next instance starts only after this one is dropped.
+pub(super) struct Guarded<A> {
+    pub(super) actor: A,
+    pub(super) member: Member,
+    /// The number of messages that the actor has handled.
+    pub(super) handled: watch::Sender<u64>,
+}
+
+type Outcome<T> = Result<T, ActorProcessingErr>;
+
+impl<A> Guarded<A> {
+    async fn guard<T>(&self, callback: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        let Member { kind, session, .. } = &self.member;
+        let outcome = run_under(|| session.step(false), || session.lost(), callback).await?;
+        outcome.inspect_err(|why| tracing::warn!(%why, "{kind} has failed"))
+    }
+}
+
+/// The blocks delay the calls, because a callback may do work before it returns its future.
+impl<A: Actor> Actor for Guarded<A> {
+    type Msg = A::Msg;
+    type State = A::State;
+    type Arguments = A::Arguments;
+
+    async fn pre_start(&self, myself: ActorRef<A::Msg>, arguments: A::Arguments) -> Outcome<A::State> {
+        self.guard(async { self.actor.pre_start(myself, arguments).await }).await
+    }
+
+    async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Outcome<()> {
+        self.guard(async { self.actor.post_start(myself, state).await }).await
+    }
+
+    async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Outcome<()> {
+        self.guard(async { self.actor.post_stop(myself, state).await }).await
+    }
+
+    async fn handle(&self, myself: ActorRef<A::Msg>, message: A::Msg, state: &mut A::State) -> Outcome<()> {
+        self.guard(async { self.actor.handle(myself, message, state).await }).await?;
+        self.handled.send_modify(|count| *count += 1);
+        Ok(())
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        myself: ActorRef<A::Msg>,
+        event: SupervisionEvent,
+        state: &mut A::State,
+    ) -> Outcome<()> {
+        self.guard(async { self.actor.handle_supervisor_evt(myself, event, state).await }).await
+    }
+}

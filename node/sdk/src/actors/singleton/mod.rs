@@ -1,0 +1,13 @@
+//! Singletons: ractor actors that run once in the cluster.
+//!
+//! A caller has a local actor, the `proxy`, which appends each message to the mailbox in the log. The node that holds the
+//! grant runs the `instance`, and passes the messages on to it.
+
+mod envelope;
+mod guarded;
+mod instance;
+mod proxy;
+
+pub use instance::hosted;
+pub(crate) use proxy::Proxies;
+pub use ractor;

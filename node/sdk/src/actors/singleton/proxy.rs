@@ -1,0 +1,153 @@
+//! The local actor that stands for a singleton.
+//!
+//! # Invariants
+//!
+//! * One write is in flight, so the messages keep their order. Those that arrive meanwhile share the next one.
+//! * A message is not sent again if it may have been stored.
+
+use std::collections::HashMap;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use protocol::state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
+use protocol::state::{ActorId, NewMessage};
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, Message};
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinHandle;
+
+use super::envelope::{self, Port};
+use crate::actors::call::Exchange;
+use crate::client::{Client, ClientInternals as _};
+use crate::coordination::shards::look;
+use crate::error::Error;
+
+/// The proxies of a client, by the names of their singletons.
+pub(crate) type Proxies = Mutex<HashMap<String, ActorCell>>;
+
+impl Client {
+    /// Returns a reference to the singleton with this name, for ractor's `call!` and `cast!`. It stays valid when the
+    /// singleton moves. Messages arrive in order and at most once. `M` must be serializable for `ractor_cluster`.
+    ///
+    /// The reference is a local actor, which all clones of this client share. Stopping it does not stop the singleton.
+    /// Its `drain_and_wait` returns when all its messages are sent.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoHost`] if no node offers the singleton within the timeout; see [`Error`].
+    pub async fn singleton<M: Message>(&self, name: &str) -> Result<ActorRef<M>, Error> {
+        if !M::serializable() {
+            let (found, remedy) = (std::any::type_name::<M>(), "derive `ractor_cluster::RactorClusterMessage` for it");
+            return Err(Error::Invalid(format!("`{found}` cannot be sent to another node; {remedy}")));
+        }
+        let singleton = ActorId::singleton(name);
+        let hosts = look(self, &singleton.kind, None).await?;
+        if hosts.members.is_empty() {
+            let offered = tokio::time::timeout(self.call_timeout(), look(self, &singleton.kind, Some(hosts.revision)));
+            offered.await.map_err(|_| Error::NoHost(name.to_owned()))??;
+        }
+        let mut proxies = self.proxies().lock().await;
+        let is_usable = |proxy: &&ActorCell| {
+            proxy.get_status() < ActorStatus::Draining && proxy.is_message_type_of::<M>() == Some(true)
+        };
+        if let Some(proxy) = proxies.get(name).filter(is_usable) {
+            return Ok(proxy.clone().into());
+        }
+        let proxy = Proxy { sender: Sender { client: self.unshared(), singleton }, message: PhantomData };
+        let (proxy, _) = Actor::spawn(None, proxy, ()).await.map_err(|why| Error::Invalid(why.to_string()))?;
+        proxies.insert(name.to_owned(), proxy.get_cell());
+        Ok(proxy)
+    }
+}
+
+struct Proxy<M> {
+    sender: Sender,
+    message: PhantomData<fn(M)>,
+}
+
+/// The task that writes the messages of a proxy.
+#[derive(Clone)]
+struct Sender {
+    client: Client,
+    singleton: ActorId,
+}
+
+type Outgoing = (NewMessage, Option<Port>);
+
+impl<M: Message> Actor for Proxy<M> {
+    type Msg = M;
+    type State = Option<(mpsc::Sender<Outgoing>, JoinHandle<()>)>;
+    type Arguments = ();
+
+    async fn pre_start(&self, _: ActorRef<M>, (): ()) -> Result<Self::State, ActorProcessingErr> {
+        let (queue, queued) = mpsc::channel(MAX_BATCH_MESSAGES);
+        Ok(Some((queue, tokio::spawn(self.sender.clone().run(queued)))))
+    }
+
+    async fn handle(&self, _: ActorRef<M>, message: M, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
+        let Some((queue, _)) = state else { return Ok(()) };
+        match envelope::seal(message) {
+            Ok((body, port)) => {
+                let keep = port.as_ref().and_then(Port::get_timeout).unwrap_or(REPLY_MAX).min(REPLY_MAX);
+                queue.send((NewMessage { body, is_call: port.is_some(), once: None, keep }, port)).await?;
+            }
+            Err(why) => self.sender.report_loss(1, &why),
+        }
+        Ok(())
+    }
+
+    async fn post_stop(&self, _: ActorRef<M>, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
+        let Some((queue, sender)) = state.take() else { return Ok(()) };
+        drop(queue);
+        Ok(sender.await?)
+    }
+}
+
+impl Sender {
+    async fn run(self, mut queued: mpsc::Receiver<Outgoing>) {
+        while let Some(first) = queued.recv().await {
+            let (mut bytes, mut batch) = (first.0.size(), vec![first]);
+            while bytes < MAX_ACTOR_VALUE
+                && batch.len() < MAX_BATCH_MESSAGES
+                && let Ok(next) = queued.try_recv()
+            {
+                bytes += next.0.size();
+                batch.push(next);
+            }
+            self.send(batch).await;
+        }
+    }
+
+    /// Stores messages, and waits for the replies in the background. A port that is dropped fails its call.
+    async fn send(&self, batch: Vec<Outgoing>) {
+        let messages: Vec<_> = batch.iter().map(|(message, _)| message.clone()).collect();
+        let ids = loop {
+            match self.exchange(SEND_MAX).send(messages.clone()).await {
+                Ok(ids) => break ids,
+                Err(Error::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
+                Err(why) => return self.report_loss(messages.len(), &why),
+            }
+        };
+        for (id, (message, port)) in ids.into_iter().zip(batch) {
+            let Some(port) = port else { continue };
+            let exchange = self.exchange(message.keep);
+            tokio::spawn(async move { exchange.reply(id).await.map(|reply| port.send(reply.into())) });
+        }
+    }
+
+    fn exchange(&self, timeout: Duration) -> Exchange {
+        Exchange::begin(self.client.clone().timeout(timeout), self.singleton.clone())
+    }
+
+    fn report_loss(&self, count: usize, why: &Error) {
+        tracing::warn!(count, ?why, "messages for {} are dropped", self.singleton.kind);
+    }
+}
+
+/// The time for which messages wait for a quorum, or for a node that offers the singleton.
+const SEND_MAX: Duration = Duration::from_secs(60);
+
+/// The longest wait for a reply.
+const REPLY_MAX: Duration = Duration::from_secs(3600);
+
+/// Pause before messages are sent to a full mailbox again.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);

@@ -1,0 +1,157 @@
+//! The membership of this process in a set of shards, and the task that follows its grants.
+//!
+//! # Invariants
+//!
+//! * A grant is released only when its [`Shard`] is dropped. Each one keeps the session alive.
+//! * A shard that is revoked before the application has taken it is released at once.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use protocol::Fence;
+use protocol::client::{Consistency, Work};
+use protocol::hosting::{GrantEvent, Grants};
+use protocol::state::bounds::MAX_SHARDS;
+use protocol::state::{Holding, Operation, Query, SetId, ShardAction, ShardOperation, ShardQuery};
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::shard::{Shard, Signals};
+use crate::client::{Client, until_answered};
+use crate::coordination::session::{Lost, Session};
+use crate::error::Error;
+
+/// The membership of this process in a set of shards, from [`Shards::join`](super::Shards::join). Dropping it does the
+/// same as [`leave`](Self::leave), in the background.
+#[must_use = "a process leaves the set when this is dropped"]
+#[derive(Debug)]
+pub struct ShardMembership {
+    news: Arc<News>,
+    _leaves: DropGuard,
+}
+
+/// The data that the task passes to the application.
+#[derive(Debug, Default)]
+struct News {
+    /// The shards that the application has not taken yet.
+    granted: Mutex<BTreeMap<Fence, Shard>>,
+    end: OnceLock<Lost>,
+    changed: Notify,
+}
+
+struct Follower {
+    client: Client,
+    set: SetId,
+    session: Session,
+    news: Arc<News>,
+}
+
+impl ShardMembership {
+    pub(super) fn new(client: Client, set: SetId, session: Session) -> Self {
+        let (news, leaving) = (Arc::<News>::default(), CancellationToken::new());
+        tokio::spawn(Follower { client, set, session, news: news.clone() }.run(leaving.clone()));
+        Self { news, _leaves: leaving.drop_guard() }
+    }
+
+    /// Waits until this member gets another shard. Cancellation safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the membership has ended, and all its shards with it. The process can join again.
+    pub async fn next(&mut self) -> Result<Shard, Lost> {
+        loop {
+            if let Some(why) = self.news.end.get() {
+                return Err(*why);
+            }
+            if let Some((_, shard)) = self.news.granted().pop_first() {
+                return Ok(shard);
+            }
+            self.news.changed.notified().await;
+        }
+    }
+
+    /// Revokes all shards of this member, and waits until they are dropped and released, or the session is lost.
+    pub async fn leave(self) {
+        let news = self.news.clone();
+        drop(self);
+        while news.end.get().is_none() {
+            news.changed.notified().await;
+        }
+    }
+}
+
+impl News {
+    fn granted(&self) -> MutexGuard<'_, BTreeMap<Fence, Shard>> {
+        self.granted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Follower {
+    async fn run(self, leaving: CancellationToken) {
+        let (releases, released) = mpsc::unbounded_channel();
+        let why = tokio::select! {
+            biased;
+            why = self.session.lost() => why,
+            _ = self.follow(releases) => Lost::Gone,
+            _ = self.write(released, leaving) => Lost::Gone,
+        };
+        self.news.end.get_or_init(|| why);
+        self.news.granted().clear();
+        self.news.changed.notify_one();
+    }
+
+    /// Passes on the changes of the grants, until the session is no member. All shards end with this future.
+    async fn follow(&self, releases: mpsc::UnboundedSender<Fence>) -> Result<(), Error> {
+        let (mut grants, mut held) = (Grants::default(), BTreeMap::new());
+        while let Some(holding) = self.next_holding(&grants).await? {
+            let mut granted = self.news.granted();
+            for event in grants.update(&holding) {
+                match event {
+                    GrantEvent::Granted(grant) => {
+                        let (set, session, signals) = (self.set.clone(), self.session.clone(), Signals::default());
+                        held.insert(grant.fence, (signals.revoked.clone(), signals.ended.clone().drop_guard()));
+                        granted.insert(grant.fence, Shard { set, grant, session, signals, releases: releases.clone() });
+                    }
+                    GrantEvent::Revoked(grant) => {
+                        granted.remove(&grant.fence);
+                        held.entry(grant.fence).and_modify(|(revoked, _)| revoked.cancel());
+                    }
+                    GrantEvent::Ended(grant) => {
+                        granted.remove(&grant.fence);
+                        held.remove(&grant.fence);
+                    }
+                }
+            }
+            self.news.changed.notify_one();
+        }
+        Ok(())
+    }
+
+    async fn next_holding(&self, grants: &Grants) -> Result<Option<Holding>, Error> {
+        let query = ShardQuery::Holding { set: self.set.clone(), session: self.session.id(), known: grants.revision() };
+        Ok(until_answered(&self.client, Work::Read(Query::Shards(query), Consistency::Linearizable))
+            .await?
+            .try_into()?)
+    }
+
+    /// Writes the drain and the releases. Shards that are dropped during one write share the next.
+    async fn write(
+        &self,
+        mut released: mpsc::UnboundedReceiver<Fence>,
+        leaving: CancellationToken,
+    ) -> Result<Infallible, Error> {
+        let mut is_draining = false;
+        loop {
+            let mut fences = Vec::new();
+            let action = tokio::select! {
+                biased;
+                () = leaving.cancelled(), if !is_draining => ShardAction::Drain,
+                _ = released.recv_many(&mut fences, MAX_SHARDS as usize) => ShardAction::Release(fences),
+            };
+            is_draining |= action == ShardAction::Drain;
+            let operation = ShardOperation { set: self.set.clone(), session: self.session.id(), action };
+            until_answered(&self.client, Work::Write(Operation::Shards(operation))).await?;
+        }
+    }
+}
