@@ -17,6 +17,7 @@ NODE = "http://127.0.0.1:7480/v1"
 # A claim gets 504 if its entry is not stored within `wait_ms`.
 WAITS = {"wait": "10ms", "wait_ms": 500}
 KIND = "fuzz"
+ACTOR = "demo.counter"
 TASK = {"kind": KIND, "queue": True}
 MODES: dict[str, dict[str, int]] = {
     "locks": {},
@@ -76,6 +77,15 @@ def create_objects(path: str) -> tuple[dict[str, Any], dict[str, Any]]:
             ids["claim"] = ask("POST", f"/{family}/{name}", {"session": session, **MODES[family]})["claim"]
         keys = dict.fromkeys(("key", "get", "delete", "set", "set_access", "check"), name)
         return ids, {"session": session, "held-by": session, **keys}
+    if family == "shards":
+        session = ask("POST", "/sessions", {"ttl_ms": 60_000})["session"]
+        [grant] = ask("PUT", f"/shards/{name}/members/{session}", {"count": 1})["grants"]
+        return {"name": name, "session": session}, {"fences": grant["fence"]}
+    if family in ("actors", "dead-letters"):
+        ask("POST", f"/actors/{ACTOR}/{name}/call", {"message": 1})
+        # The counter cannot read this message, so a later request finds it as a dead letter.
+        letter = ask("POST", f"/actors/{ACTOR}/{name}-dead/send", {"message": "text"})["id"]
+        return {"kind": ACTOR, "key": name}, {"ids": letter}
     if family == "limits":
         ask("PUT", f"/limits/{name}", {"at_once": 1})
     elif family == "counters":

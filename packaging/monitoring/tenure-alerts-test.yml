@@ -32,6 +32,16 @@ tests:
         values: "0+10x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="a", state="failed"}'
         values: "0+1x60"
+      - series: 'tenure_actor_dead_letters{cluster="photos", instance="a", kind="busy"}'
+        values: "0x60"
+      - series: 'tenure_actor_waiting_messages{cluster="photos", instance="a", kind="busy"}'
+        values: "9x60"
+      - series: 'tenure_actor_hosts{cluster="photos", instance="a", kind="busy"}'
+        values: "3x60"
+      - series: 'tenure_actor_waiting_messages{cluster="photos", instance="a", kind="retired"}'
+        values: "0x60"
+      - series: 'tenure_actor_hosts{cluster="photos", instance="a", kind="retired"}'
+        values: "0x60"
     promql_expr_test:
       - expr: count(ALERTS) or vector(0)
         eval_time: 50m
@@ -68,6 +78,16 @@ tests:
         values: "0+1x60"
       - series: 'tenure_task_ends_total{cluster="photos", instance="b", state="lost"}'
         values: "0+9x60"
+      - series: 'tenure_actor_dead_letters{cluster="photos", instance="b", kind="account"}'
+        values: "0 1x59"
+      - series: 'tenure_actor_waiting_messages{cluster="photos", instance="b", kind="account"}'
+        values: "9x60"
+      - series: 'tenure_actor_hosts{cluster="photos", instance="b", kind="account"}'
+        values: "0x60"
+      - series: 'tenure_singleton_waiting_messages{cluster="photos", instance="b", singleton="planner"}'
+        values: "1x60"
+      - series: 'tenure_singleton_hosts{cluster="photos", instance="b", singleton="planner"}'
+        values: "0x60"
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
@@ -88,3 +108,7 @@ tests:
             value: 1
           - labels: '{alertname="TenureTasksFail"}'
             value: 1
+          - labels: '{alertname="TenureDeadLetters"}'
+            value: 1
+          - labels: '{alertname="TenureMessagesWithoutHost"}'
+            value: 2

@@ -73,3 +73,22 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the tasks of {{ $labels.cluster }} fail"
           description: "`tenure task dead` lists them with their errors."
+
+      - alert: TenureDeadLetters
+        expr: max by (cluster, kind) (tenure_actor_dead_letters) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "actors of the kind {{ $labels.kind }} in {{ $labels.cluster }} have {{ $value }} dead letters"
+          description: "`GET /v1/dead-letters/KIND` lists them with their failures. The alert ends when they are retried or removed."
+
+      - alert: TenureMessagesWithoutHost
+        expr: |
+          max by (cluster, kind) (tenure_actor_waiting_messages and tenure_actor_hosts == 0) > 0
+            or max by (cluster, singleton) (tenure_singleton_waiting_messages and tenure_singleton_hosts == 0) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} messages wait for {{ $labels.kind }}{{ $labels.singleton }} in {{ $labels.cluster }}, which no node hosts"
+          description: "Start a node of the application that has this actor."

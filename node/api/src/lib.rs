@@ -11,6 +11,7 @@ pub mod pages;
 mod words;
 
 pub mod access;
+pub mod actors;
 pub mod address;
 pub mod client;
 pub mod cluster;

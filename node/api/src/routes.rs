@@ -1,8 +1,9 @@
 //! The list of all endpoints.
 
 use crate::access::{join_tokens, tokens};
+use crate::actors::{actor, dead_letters, messages, singletons};
 use crate::cluster::{events, monitoring, roster, status};
-use crate::coordination::{rights, sessions};
+use crate::coordination::{rights, sessions, shards};
 use crate::endpoint::Route;
 use crate::keys::{kv, tree};
 use crate::tasks::{dead_tasks, description, kinds, limits, schedules, task, workers};
@@ -25,6 +26,11 @@ const MODULES: &[&[Route]] = &[
     tree::ROUTES,
     sessions::ROUTES,
     rights::ROUTES,
+    shards::ROUTES,
+    actor::ROUTES,
+    messages::ROUTES,
+    dead_letters::ROUTES,
+    singletons::ROUTES,
     status::ROUTES,
     events::ROUTES,
     roster::ROUTES,

@@ -13,11 +13,17 @@
 
 pub use crate::access::join_tokens::*;
 pub use crate::access::tokens::*;
+pub use crate::actors::actor::*;
+pub use crate::actors::dead_letters::*;
+pub use crate::actors::json_text::JsonText;
+pub use crate::actors::messages::*;
+pub use crate::actors::singletons::*;
 pub use crate::cluster::events::*;
 pub use crate::cluster::roster::*;
 pub use crate::cluster::status::*;
 pub use crate::coordination::rights::*;
 pub use crate::coordination::sessions::*;
+pub use crate::coordination::shards::*;
 pub use crate::document::{BODY_MAX, Document, SCHEMA, Schema};
 pub use crate::encoding::{Encoded, Encoding, base64, coded, decoded, encoded, from_base64, given};
 pub use crate::endpoint::word_of;

@@ -28,6 +28,7 @@
 //!   encoding: `utf-8`, or `base64` for bytes that are not text.
 
 pub(crate) mod access;
+mod actors;
 mod cluster;
 mod coordination;
 mod keys;
@@ -178,8 +179,15 @@ impl Drop for Server {
 /// Returns the answers of a listener. If `is_guarded`, it answers only requests for a loopback host.
 fn router(state: HttpState, admission: Admission, is_guarded: bool) -> App {
     let mut routes = Routes::default();
-    for add in [tasks::routes, keys::routes, coordination::routes, cluster::routes, access::routes, monitoring::routes]
-    {
+    for add in [
+        tasks::routes,
+        keys::routes,
+        coordination::routes,
+        actors::routes,
+        cluster::routes,
+        access::routes,
+        monitoring::routes,
+    ] {
         add(&mut routes);
     }
     let router = routes.finish().fallback(no_route).method_not_allowed_fallback(no_method).with_state(state.clone());

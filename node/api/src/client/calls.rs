@@ -1,17 +1,19 @@
 //! Calls of endpoints, with the types of their declarations.
 
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use protocol::state::RightId;
+use protocol::state::bounds::MAX_KEEP;
 use serde::de::DeserializeOwned;
 
 use super::{Cluster, Request};
 use crate::coordination::rights::{self, RightQuery};
 use crate::diagnostic::Diagnostic;
-use crate::endpoint::{Endpoint, Fills, Input};
+use crate::endpoint::{Body, Endpoint, Fills, Input, Name};
 use crate::pages::{Page, Paged};
 use crate::tasks::task::{self, TaskQuery};
-use crate::types::{Document, Holder, Right, Task};
+use crate::types::{Document, Holder, NewMessage, Right, Task, millis};
 
 impl Cluster {
     /// Calls an endpoint with the parameters of its path, and its query or body.
@@ -50,7 +52,40 @@ impl Cluster {
     /// Returns the pages of a list, from the position in the query on. Together they have at most `limit` rows.
     #[must_use]
     pub fn pages<Q, A>(&self, endpoint: Endpoint<(), Q, A>, query: Q, limit: u32) -> Pages<'_, Q, A> {
-        Pages { cluster: self, endpoint, query, left: limit }
+        self.pages_of(endpoint, (), query, limit)
+    }
+
+    /// Like [`Cluster::pages`], for a list whose path has parameters.
+    #[must_use]
+    pub fn pages_of<P, Q, A>(
+        &self,
+        endpoint: Endpoint<P, Q, A>,
+        path: impl Fills<P>,
+        query: Q,
+        limit: u32,
+    ) -> Pages<'_, Q, A> {
+        Pages { cluster: self, request: endpoint.at(path).answering(), query, left: limit, page: PhantomData }
+    }
+
+    /// Delivers a message to the durable actor with this kind and key, through an endpoint of
+    /// [`messages`](crate::actors::messages). A message without a once key gets a random one, so that it takes effect
+    /// once even if several nodes are asked.
+    ///
+    /// # Errors
+    ///
+    /// See [`Cluster::send`]. `maybe_applied` is true if any of the nodes may have stored the message.
+    pub async fn deliver<A: DeserializeOwned>(
+        &self,
+        endpoint: Endpoint<(Name, Name), Body<NewMessage>, A>,
+        actor: (&str, &str),
+        mut message: NewMessage,
+    ) -> Result<A, Diagnostic> {
+        // A key must outlast the repetitions of this request. A random one is of no use after them.
+        let needed = millis(self.timeout.saturating_add(LATE_REQUEST).min(MAX_KEEP));
+        let wanted = message.once.is_some().then(|| message.keep_ms.unwrap_or(millis(KEEP)));
+        message.keep_ms = wanted.max(Some(needed));
+        message.once.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
+        self.send_once(endpoint.request(actor, &message)).await?.answer()
     }
 
     /// Waits until a task has ended, for as long as it takes, and returns it.
@@ -93,8 +128,10 @@ impl Cluster {
 /// A list that is read page by page.
 pub struct Pages<'a, Q, A> {
     cluster: &'a Cluster,
-    endpoint: Endpoint<(), Q, A>,
+    /// The request without its query.
+    request: Request,
     query: Q,
+    page: PhantomData<fn() -> A>,
     /// The number of rows that may follow. It is zero at the end of the list.
     left: u32,
 }
@@ -111,7 +148,7 @@ impl<Q: Input<Sent = Q> + Paged, A: Page + DeserializeOwned> Pages<'_, Q, A> {
             return Ok(None);
         }
         self.query.set_limit(limit);
-        let page = self.cluster.call(self.endpoint, (), &self.query).await?;
+        let page: A = self.cluster.fetch(Q::write(&self.query, self.request.clone()).answering()).await?;
         self.left = self.left.saturating_sub(u32::try_from(page.count()).unwrap_or(u32::MAX));
         match page.next(limit as usize) {
             Some(next) => self.query.move_to(next)?,
@@ -123,6 +160,12 @@ impl<Q: Input<Sent = Q> + Paged, A: Page + DeserializeOwned> Pages<'_, Q, A> {
 
 /// Time that one request for the end of a task waits at a node.
 const TURN: Duration = Duration::from_secs(2);
+
+/// The default time for which a node stores the once key of a message.
+const KEEP: Duration = Duration::from_secs(3600);
+
+/// Time for which a frozen node may hold a request that this client has given up, without handling it a second time.
+const LATE_REQUEST: Duration = Duration::from_secs(600);
 
 /// Number of rows that one request asks for. A node returns no more than this.
 const PAGE: u32 = 1_000;

@@ -23,6 +23,16 @@ pub(super) enum Failure {
     Unreached(Unreached),
 }
 
+impl Failure {
+    /// Returns true if the node may have carried out the request.
+    pub(super) fn maybe_applied(&self) -> bool {
+        match self {
+            Self::Final(why) | Self::Later(why) => why.maybe_applied,
+            Self::Unreached(why) => why.sent,
+        }
+    }
+}
+
 /// The reason for a missing answer.
 pub(super) struct Unreached {
     pub(super) why: String,

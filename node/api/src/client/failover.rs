@@ -17,11 +17,19 @@ impl Cluster {
     /// The last error that a node answered, or that no node was reached. `maybe_applied` is true if the request may
     /// have been carried out.
     pub async fn send<A>(&self, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
-        self.send_raw(request.answering()).await.map(Reply::answering)
+        self.send_raw(request.answering(), &mut false).await.map(Reply::answering)
     }
 
-    /// Does the work of [`Cluster::send`]. It has no type parameter, so it is compiled once.
-    async fn send_raw(&self, request: Request) -> Result<Reply, Diagnostic> {
+    /// Sends a write that has a once key. The refusal of a later try does not hide that an earlier one may have worked.
+    pub(super) async fn send_once<A>(&self, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
+        let mut maybe_applied = false;
+        let sent = self.send_raw(request.repeatable().answering(), &mut maybe_applied).await;
+        sent.map(Reply::answering).map_err(|error| error.maybe_applied(maybe_applied))
+    }
+
+    /// Does the work of [`Cluster::send`]. It has no type parameter, so it is compiled once. Sets `maybe_applied` if a
+    /// failed try may have been carried out.
+    async fn send_raw(&self, request: Request, maybe_applied: &mut bool) -> Result<Reply, Diagnostic> {
         let begin = Instant::now();
         let mut answered: Option<Diagnostic> = None;
         let mut failing_since = None;
@@ -34,7 +42,9 @@ impl Cluster {
                 if left.is_zero() {
                     break;
                 }
-                match self.ask_if_up(place, &request, left).await {
+                let answer = self.ask_if_up(place, &request, left).await;
+                *maybe_applied |= answer.as_ref().is_err_and(Failure::maybe_applied);
+                match answer {
                     Ok(reply) => {
                         self.preferred.store(place, Ordering::Relaxed);
                         self.is_preferred_up.store(true, Ordering::Relaxed);

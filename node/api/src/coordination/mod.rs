@@ -2,3 +2,4 @@
 
 pub mod rights;
 pub mod sessions;
+pub mod shards;

@@ -66,7 +66,7 @@ macro_rules! endpoints {
 
 /// One method of one path.
 ///
-/// * `P` is the parameters of the path: `()`, a [`Name`], or a right with or without a claim.
+/// * `P` is the parameters of the path: `()`, one or two [`Name`]s, or a right with or without a claim.
 /// * `I` is the rest of the request: `()`, a query struct, a [`Body`] or an [`Upload`].
 /// * `A` is the answer: a type of JSON, or [`Raw`](crate::client::Raw).
 pub struct Endpoint<P, I, A> {

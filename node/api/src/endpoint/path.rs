@@ -6,7 +6,7 @@ use protocol::state::{RightId, RightKind};
 
 use crate::request::escape;
 
-/// The only parameter of a path: a name, a key or an id.
+/// One parameter of a path: a name, a key or an id.
 pub type Name = String;
 
 /// The parameters of a path, as a handler gets them.
@@ -43,6 +43,19 @@ impl PathParameters for Name {
 impl<T: Display + ?Sized> Fills<Name> for &T {
     fn fill(self, path: &str) -> String {
         fill_first(path, &self.to_string())
+    }
+}
+
+/// Two names, such as the kind and the key of an actor.
+impl PathParameters for (Name, Name) {
+    fn read(kind: Option<RightKind>, values: &mut dyn Iterator<Item = &str>) -> Option<Self> {
+        Some((Name::read(kind, values)?, Name::read(kind, values)?))
+    }
+}
+
+impl<T: Display + ?Sized, U: Display + ?Sized> Fills<(Name, Name)> for (&T, &U) {
+    fn fill(self, path: &str) -> String {
+        fill_first(&fill_first(path, &self.0.to_string()), &self.1.to_string())
     }
 }
 

@@ -78,6 +78,11 @@ impl Default for Record {
 }
 
 impl Record {
+    /// Returns the time for which this node has seen the present master at work. Zero if it knows none.
+    pub(crate) fn steady_for(&self) -> Duration {
+        self.terms().back().filter(|last| !last.has_ended).map_or(Duration::ZERO, |last| last.begin.elapsed())
+    }
+
     /// Records the master that works now, if there is one.
     fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>) {
         let mut terms = self.terms();

@@ -3,10 +3,12 @@
 pub(crate) mod right_watch;
 pub(crate) mod rights;
 pub(crate) mod sessions;
+mod shards;
 
 use super::server::routes::Routes;
 
 pub(super) fn routes(routes: &mut Routes) {
     sessions::routes(routes);
     rights::routes(routes);
+    shards::routes(routes);
 }

@@ -36,6 +36,7 @@ use sdk::error::Error;
 use super::right_watch::{self, Form};
 use crate::http::HttpState;
 use crate::http::server::body;
+use crate::http::server::input::{number, parsed, session};
 use crate::http::server::routes::{Answer, Reply, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -306,12 +307,6 @@ fn mode(kind: RightKind, new: &NewClaim) -> Result<Mode, Diagnostic> {
     })
 }
 
-fn parsed<T: serde::de::DeserializeOwned>(body: Body<T>, example: &str) -> Result<T, Diagnostic> {
-    body::parsed(body, |error| {
-        Diagnostic::new(Code::Usage, format!("invalid request: {error}")).hint(format!("send {example}"))
-    })
-}
-
 /// Decodes a value of a request.
 fn bytes(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic> {
     given(text, encoding).map_err(|why| Diagnostic::new(Code::Usage, format!("`value`: {why}")))
@@ -326,23 +321,12 @@ fn owner(query: OwnerQuery) -> Result<SessionId, Diagnostic> {
     session(named)
 }
 
-fn session(text: &str) -> Result<SessionId, Diagnostic> {
-    number(text, 's').map(SessionId)
-}
-
 fn claim_id(text: &str) -> Result<ClaimId, Diagnostic> {
     number(text, 'c').map(ClaimId)
-}
-
-fn number(text: &str, letter: char) -> Result<u64, Diagnostic> {
-    text.trim_start_matches(letter).parse().map_err(|_| {
-        Diagnostic::new(Code::Usage, format!("`{}` is not an id", text.escape_debug()))
-            .hint(format!("an id looks like {letter}42"))
-    })
 }
 
 /// Default number of rights in one answer.
 const PAGE: u32 = 1_000;
 
 /// The longest wait that a request can ask for.
-const WAIT_MAX: Duration = Duration::from_secs(120);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);

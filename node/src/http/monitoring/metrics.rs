@@ -4,7 +4,7 @@
 //! needs a recorder. The binary installs one. An application may install its own and publish these metrics itself.
 //!
 //! The numbers of tasks, kinds and limits are counters of the replicated state, so no answer visits all tasks. The
-//! number of samples is bounded. A client whose token has a prefix gets the kinds and limits with this prefix.
+//! number of samples is bounded. A client whose token has a prefix gets the names with this prefix.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -15,7 +15,9 @@ use axum::response::IntoResponse as _;
 use protocol::effects::Part;
 use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{LimitView, Room, StateStats};
+use sdk::error::Error;
 
+use super::actor_metrics;
 use super::exposition::Page;
 use super::recorder::Recorder;
 use crate::cluster::node_access::{Member, Presence};
@@ -47,19 +49,37 @@ async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
         add_times(&mut page, &tasks);
         add_room(&mut page, &stats.room);
         add_limits(&mut page, &stats.limits);
+        actor_metrics::add(&mut page, &stats);
     }
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.finish()).into_response())
 }
 
-/// Returns the figures with the first kinds and limits that the request may see.
+/// Returns the figures with the first names of each sort that the request may see.
 async fn with_own_names(state: &HttpState, stats: StateStats) -> StateStats {
     if admission::name_prefix().is_empty() {
         return stats;
     }
     let client = admission::limited(state.node.client()).timeout(TIMEOUT).stale();
-    let (kinds, limits) =
-        tokio::join!(client.kinds(None, StateStats::KINDS_MAX), client.limits(None, StateStats::LIMITS_MAX));
-    StateStats { kinds: kinds.unwrap_or_default(), limits: limits.unwrap_or_default(), ..stats }
+    let (kinds, limits, actors, singletons, shards) = tokio::join!(
+        client.kinds(None, StateStats::KINDS_MAX),
+        client.limits(None, StateStats::LIMITS_MAX),
+        own_rows(&stats.actors, client.actor_kinds("", StateStats::KINDS_MAX)),
+        own_rows(&stats.singletons, client.singletons("", StateStats::KINDS_MAX)),
+        own_rows(&stats.shards, client.shard_sets("", StateStats::KINDS_MAX)),
+    );
+    StateStats {
+        kinds: kinds.unwrap_or_default(),
+        limits: limits.unwrap_or_default(),
+        actors,
+        singletons,
+        shards,
+        ..stats
+    }
+}
+
+/// Reads a list only if the cluster has any such rows. So no scrape waits for the cluster version that the list needs.
+async fn own_rows<T>(all: &[T], own: impl Future<Output = Result<Vec<T>, Error>>) -> Vec<T> {
+    if all.is_empty() { Vec::new() } else { own.await.unwrap_or_default() }
 }
 
 fn add_status(page: &mut Page, status: &Status) {
@@ -197,7 +217,7 @@ const OTHER: &str = "other";
 /// The number of nodes whose round-trip time is shown.
 const PEERS_MAX: usize = 32;
 
-/// Time limit for the kinds and limits of a client with a prefix. The other metrics are useful without them.
+/// Time limit for the names of a client with a prefix. The other metrics are useful without them.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// It stays empty unless it is installed.

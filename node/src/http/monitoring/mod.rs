@@ -1,5 +1,6 @@
 //! Monitoring: metrics, health checks and the page for browsers.
 
+mod actor_metrics;
 pub(crate) mod exposition;
 pub(crate) mod health;
 pub mod metrics;

@@ -5,6 +5,7 @@ pub(crate) mod body;
 pub(crate) mod entrance;
 pub(crate) mod explain;
 pub(crate) mod handshakes;
+pub(crate) mod input;
 pub(crate) mod listening;
 pub(crate) mod panics;
 pub(crate) mod problem;

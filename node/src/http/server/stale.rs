@@ -7,13 +7,15 @@
 //!
 //! * An answer that may be old is marked with the header `x-stale`. A JSON document also has the field `stale`.
 
+use std::collections::BTreeMap;
+
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::is_set;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::{IntoResponse as _, Response};
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::entrance::Next;
 
@@ -62,10 +64,14 @@ async fn marked(response: Response) -> Response {
     head.headers.remove(header::CONTENT_LENGTH);
     // The routes limit the size of their answers, so no limit is needed here.
     let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let document = serde_json::from_slice::<Value>(&bytes).ok().filter(Value::is_object);
-    let Some(mut document) = document else { return Response::from_parts(head, Body::from(bytes)) };
-    document["stale"] = true.into();
-    Response::from_parts(head, Body::from(document.to_string()))
+    Response::from_parts(head, with_field(&bytes).map_or_else(|_| Body::from(bytes), Body::from))
+}
+
+/// Adds the field `stale` to an object. The other values keep their text, so no number of an application is rounded.
+fn with_field(json: &[u8]) -> serde_json::Result<Vec<u8>> {
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(json)?;
+    fields.insert("stale".to_owned(), RawValue::TRUE);
+    serde_json::to_vec(&fields)
 }
 
 const STALE: HeaderName = HeaderName::from_static("x-stale");

@@ -1,6 +1,7 @@
 //! Tests of the HTTP routes over real sockets. One state machine in memory replaces the cluster.
 
 mod access;
+mod actors;
 mod backup;
 mod bounds;
 mod cluster;
@@ -15,6 +16,7 @@ mod revocation;
 mod rights;
 mod schedules;
 mod sessions;
+mod shards;
 mod standards;
 mod task_logs;
 mod tasks;
@@ -27,7 +29,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use actors::KeptSession;
+use ::actors::KeptSession;
 use api::client::{Cluster, Request};
 use api::{client, types};
 use axum::http::Method;
@@ -39,8 +41,8 @@ use protocol::effects::Role;
 use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
 use protocol::replica::{Stats, Status, TaskTimes};
 use protocol::state::{
-    Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, MasterCommand, NodeView, Offer, OpenSession,
-    Operation, Outcome, Query, State,
+    ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, MasterCommand, NodeView, Offer,
+    OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State,
 };
 use protocol::version::Version;
 use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
@@ -159,6 +161,26 @@ impl Toy {
         EventPage { events, next, has_more: false, missing_up_to }
     }
 
+    /// Answers a query about shards or actors when the change that it waits for has come.
+    async fn awaited(&self, query: &Query) -> Answer {
+        let known = match query {
+            Query::Shards(ShardQuery::Set { known, .. }) => *known,
+            Query::Shards(ShardQuery::Holding { known, .. }) => Some(*known),
+            _ => None,
+        };
+        loop {
+            let answer = self.state.lock().unwrap().0.query(query);
+            match &answer {
+                Answer::Shards(ShardAnswer::Set(set)) if Some(set.revision) == known => {}
+                Answer::Shards(ShardAnswer::Holding(Some(held))) if Some(held.revision) == known => {}
+                Answer::Actors(ActorAnswer::Mail(Some(mail))) if mail.batches.is_empty() => {}
+                Answer::Actors(ActorAnswer::Reply(ReplyState::Pending)) => {}
+                _ => return answer,
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
     fn fence(&self, task: TaskId) -> Fence {
         match self.state.lock().unwrap().0.task_state(task) {
             Some(protocol::state::TaskState::Assigned { fence, .. }) => fence,
@@ -215,6 +237,10 @@ impl Backend for Toy {
                     }
                     tokio::task::yield_now().await;
                 },
+                Work::Read(query @ (Query::Shards(_) | Query::Actors(_)), _) => {
+                    let late = Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
+                    tokio::time::timeout(timeout, self.awaited(&query)).await.map_err(|_| late)
+                }
                 Work::Read(query, _) if query.waits() => loop {
                     let answer = self.state.lock().unwrap().0.query(&query);
                     match (&query, &answer) {
@@ -377,7 +403,7 @@ fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection:
     let task_logs = node.task_logs.clone();
     let mut settings = protection::Settings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     change(&mut settings);
-    let service_thread = sdk::os::service_thread::ServiceThread::start(actors::Fatal::default()).unwrap();
+    let service_thread = sdk::os::service_thread::ServiceThread::start(::actors::Fatal::default()).unwrap();
     let bounds = listening::Bounds { streams: STREAMS, ..listening::Bounds::of_this_process() };
     let server = Server::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
     let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
@@ -406,7 +432,7 @@ fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
         is_observer: false,
     };
     let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None));
-    let task_logs = TaskLogs::start(None, Limits::default(), actors::Fatal::default()).unwrap();
+    let task_logs = TaskLogs::start(None, Limits::default(), ::actors::Fatal::default()).unwrap();
     Arc::new(ToyNode { toy, http_workers, task_logs, readiness, identity })
 }
 

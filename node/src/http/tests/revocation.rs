@@ -26,11 +26,16 @@ async fn finish(Listener { mut connection, mut heard }: Listener) -> String {
 #[tokio::test]
 async fn a_revocation_ends_each_stream_and_each_wait() {
     let (teams, mut waits, mut streams) = (TwoTeams::new().await, Vec::new(), Vec::new());
+    let member = "GET /v1/shards/@pregions/members/@session";
+    let member = format!("{member}?after={}&wait=60s", teams.ask(member).await["revision"]);
     for request in [
         "GET /v1/tasks/@running?wait=60s",
         "GET /v1/tasks?ended=@running&wait=60s",
         "GET /v1/tasks/@running/logs?offset=15&wait=60s",
         "GET /v1/kv?watch&wait=60s",
+        "GET /v1/shards/@pempty?after=0&wait=60s",
+        &member,
+        r#"POST /v1/actors/@paccount/alice/call {"message": 1}"#,
         "GET /v1/events?after=99&wait=60s",
         r#"POST /v1/workers/@worker/poll {"held": [@fence], "wait_ms": 60000}"#,
         r#"POST /v1/workers/@worker/heartbeat {"held": [@fence], "wait_ms": 60000}"#,

@@ -115,6 +115,24 @@ const REQUESTS: &[(May, &str)] = &[
     (READ, "GET /v1/counters/$pcount"),
     (WRITE, r#"POST /v1/counters/$pcount {"by": 1}"#),
     (WRITE, "DELETE /v1/counters/$pcount"),
+    (READ, "GET /v1/shards"),
+    (READ, "GET /v1/shards/$pregions"),
+    (READ, "GET /v1/shards/$pregions/members/$session"),
+    (WRITE, r#"PUT /v1/shards/$pregions/members/@session {"count": 2}"#),
+    (WRITE, r#"PUT /v1/shards/@pregions/members/$session {"count": 2}"#),
+    (WRITE, r#"POST /v1/shards/$pregions/members/$session/release {"fences": [1]}"#),
+    (WRITE, "POST /v1/shards/$pregions/members/$session/drain"),
+    (WRITE, "DELETE /v1/shards/$pregions/members/$session"),
+    (READ, "GET /v1/singletons"),
+    (READ, "GET /v1/actors"),
+    (READ, "GET /v1/actors/$paccount"),
+    (READ, "GET /v1/actors/$paccount/alice"),
+    (OPERATE, "DELETE /v1/actors/$paccount/alice"),
+    (WRITE, r#"POST /v1/actors/$paccount/alice/call {"message": 1, "once": "answered"}"#),
+    (WRITE, r#"POST /v1/actors/$paccount/alice/send {"message": 1}"#),
+    (WRITE, "GET /v1/dead-letters/$paccount"),
+    (OPERATE, r#"POST /v1/dead-letters/$paccount/retry {"ids": ["$letter"]}"#),
+    (OPERATE, r#"POST /v1/dead-letters/$paccount/remove {"ids": ["$letter"]}"#),
     (READ, "GET /v1/status"),
     (READ, "GET /v1/members"),
     (READ, "GET /v1/master"),
@@ -269,6 +287,20 @@ async fn each_list_has_the_own_names_page_by_page() {
     }
     for (path, name) in [("/metrics", "alpha.db"), ("/v1/status", "alpha.paused"), ("/v1/members", "alpha.job")] {
         assert!(teams.send(Observer, &format!("GET {path}")).await.contains(name), "{path}");
+    }
+    let metrics = teams.send(Observer, "GET /metrics").await;
+    for (list, name) in [("shards", "alpha.regions"), ("singletons", "alpha.planner"), ("actors", "alpha.account")] {
+        assert_eq!(teams.ask(&format!("GET /v1/{list}?limit=1")).await["next"], name);
+        assert!(metrics.contains(name), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn the_id_of_a_dead_letter_counts_only_for_its_own_kind() {
+    let teams = TwoTeams::new().await;
+    for verb in ["retry", "remove"] {
+        let request = format!(r#"POST /v1/dead-letters/@paccount/{verb} {{"ids": ["$letter"]}}"#);
+        expect(&teams, Operator, &teams.fill(&request, &teams.bravo), true).await.unwrap();
     }
 }
 

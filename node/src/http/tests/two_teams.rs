@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use api::coordination::rights::KINDS;
+use protocol::MessageId;
 use protocol::access::{Access, ClientRole};
 use protocol::master::Grant;
-use protocol::state::{Delivery, List, RightId, TaskSpec};
+use protocol::state::{ActorId, ActorQuery, Delivery, List, RightId, SetId, SetPurpose, ShardQuery, TaskSpec};
 use protocol::worker::Run;
 use sdk::client::ClientInternals as _;
 use sdk::handler::reports::Reports;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 
+use super::actors::host::Host;
 use super::*;
 
 /// The server and its teams. The tests send their requests as `alpha`.
@@ -61,6 +63,7 @@ impl TwoTeams {
     pub(super) fn objects_of_bravo(&self) -> String {
         let id = |name: &str| self.bravo.ids[name][1..].parse::<u64>().unwrap();
         let rights = KINDS.map(|(_, kind)| Query::Right { right: RightId::new(kind, "bravo.held"), after: Fence(0) });
+        let actor = ActorId::durable("bravo.account", "alice");
         let others = [
             Query::Tasks { after: TaskId(0), limit: 3 },
             Query::List(List { prefix: "bravo.".into(), limit: 100, ..List::default() }),
@@ -69,6 +72,9 @@ impl TwoTeams {
             Query::Limit("bravo.db".into()),
             Query::Kinds { after: Some("b".into()), limit: 100 },
             Query::Sessions { after: SessionId(id("session") - 1), limit: 1 },
+            Query::Shards(ShardQuery::Set { set: SetId::new(SetPurpose::Application, "bravo.regions"), known: None }),
+            Query::Actors(ActorQuery::Actor(actor.clone())),
+            Query::Actors(ActorQuery::DeadLetters { kind: actor.kind, after: MessageId(0), limit: 100 }),
         ];
         let state = &self.fixture.toy.state.lock().unwrap().0;
         let lasting = rights.iter().chain(&others).map(|query| match state.query(query) {
@@ -95,12 +101,14 @@ impl Team {
         }
         team.add_tasks(fixture).await;
         team.add_rights(fixture).await;
+        team.add_actors(fixture).await;
         for request in [
             "PUT /v1/kv/$pkey $secret",
             "PUT /v1/kv/$powned?session=$session $secret",
             r#"POST /v1/counters/$pcount {"by": 7}"#,
             r#"PUT /v1/limits/$pdb {"at_once": 1}"#,
             r#"PUT /v1/schedules/$pnightly {"every_ms": 3600000, "task": {"kind": "$pjob"}}"#,
+            r#"PUT /v1/shards/$pregions/members/$session {"count": 2, "value": "$secret"}"#,
             "POST /v1/kinds/$ppaused/pause",
         ] {
             team.make(fixture, ClientRole::Operator, request).await;
@@ -141,6 +149,17 @@ impl Team {
             let claim = format!(r#"POST /v1/{word}/$pheld {{"session": "$session", "limit": 1, "parties": 1}}"#);
             self.note(fixture, &format!("{word}-claim"), &claim, "claim").await;
         }
+    }
+
+    /// Adds a singleton, and an actor with a state, a dead letter and the reply for the once key `answered`.
+    async fn add_actors(&mut self, fixture: &Fixture) {
+        let session = &self.ids["session"];
+        Host::join(fixture, SetPurpose::Singleton, &format!("{}.planner", self.name), session).await;
+        let host = Host::join(fixture, SetPurpose::Actors, &format!("{}.account", self.name), session).await;
+        let call = r#"POST /v1/actors/$paccount/alice/call {"message": "$secret", "once": "answered"}"#;
+        tokio::join!(self.make(fixture, ClientRole::Submitter, call), host.echo());
+        self.note(fixture, "letter", r#"POST /v1/actors/$paccount/alice/send {"message": "$secret"}"#, "id").await;
+        host.fail_for_good().await;
     }
 
     /// Submits a task of the kind that the worker of the team runs.

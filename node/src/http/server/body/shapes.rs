@@ -2,7 +2,8 @@
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
 use protocol::state::bounds::{
-    MAX_ACCESS_RULES, MAX_AFTER, MAX_BATCH, MAX_KINDS, MAX_LABELS, MAX_STEPS, MAX_TASK_LIMITS, MAX_TREE_STEPS,
+    MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_KINDS, MAX_LABELS, MAX_SHARDS, MAX_STEPS,
+    MAX_TASK_LIMITS, MAX_TREE_STEPS,
 };
 
 use super::shape::Count;
@@ -44,6 +45,11 @@ pub(crate) const WORKER: Shape = Object(&[
 pub(crate) const HELD: Shape = Object(&[("held", ATTEMPTS), ("waiting", ATTEMPTS), ("progress", ATTEMPTS)]);
 
 pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
+
+pub(crate) const FENCES: Shape =
+    Object(&[("fences", List(Count::new(MAX_SHARDS as usize, "fences", Invalid), &Plain))]);
+
+pub(crate) const DEAD_LETTERS: Shape = Object(&[("ids", List(Count::new(MAX_ACTOR_STEPS, "ids", Invalid), &Plain))]);
 
 pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);

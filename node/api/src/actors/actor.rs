@@ -1,0 +1,157 @@
+//! The kinds of durable actor, and the stored data of each actor: `/v1/actors`.
+
+use protocol::state::{ActorCounts, ActorKindView, ActorLine};
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::Name;
+use crate::pages::PageQuery;
+use crate::types::{JsonText, Schema};
+
+endpoints! {
+    group "actors";
+
+    /// List the kinds of durable actor that have hosts or stored data.
+    LIST_KINDS: Endpoint<(), PageQuery, ActorKinds> = GET "/v1/actors", "listActorKinds";
+
+    /// List the actors of a kind that have a state, messages or timers.
+    LIST: Endpoint<Name, PageQuery, Actors> = GET "/v1/actors/{kind}", "listActors";
+
+    /// Read an actor, also if nothing is stored for it.
+    GET: Endpoint<(Name, Name), (), Actor> = GET "/v1/actors/{kind}/{key}", "getActor";
+
+    /// Remove the state, the timers and the waiting messages of an actor.
+    REMOVE: Endpoint<(Name, Name), (), RemovedActor> = DELETE "/v1/actors/{kind}/{key}", "removeActor";
+}
+
+rows!(ActorKinds<ActorKind> in kinds, next |page, _| page.next.as_deref());
+rows!(Actors<ActorRow> in actors, next |page, _| page.next.as_deref());
+
+/// One page of the kinds of durable actor, in the order of their names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct ActorKinds<T = ActorKind> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The kinds.
+    pub kinds: Vec<T>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
+}
+
+/// A kind of durable actor.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ActorKind {
+    /// The name of the kind.
+    pub kind: String,
+    /// The number of nodes that offer to host it.
+    pub hosts: u32,
+    /// The number of actors with a stored state.
+    pub actors: u64,
+    /// The number of messages in mailboxes.
+    pub waiting: u64,
+    /// The number of timers.
+    pub timers: u64,
+    /// The number of dead letters.
+    pub dead_letters: u64,
+}
+
+/// One page of the actors of a kind, in the order of their keys.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
+#[serde(default)]
+pub struct Actors<T = ActorRow> {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The name of the kind.
+    pub kind: String,
+    /// The actors.
+    pub actors: Vec<T>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
+}
+
+/// A durable actor in a list.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ActorRow {
+    /// The key of the actor.
+    pub key: String,
+    /// The size of the stored state. Zero if there is none.
+    pub state_bytes: u32,
+    /// The revision of the last change of the state. Zero if there is none.
+    pub revision: u64,
+    /// The number of messages in the mailbox.
+    pub waiting: u32,
+}
+
+/// A durable actor.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Actor {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The name of the kind.
+    pub kind: String,
+    /// The key of the actor.
+    pub key: String,
+    /// The stored state, as any JSON value. The field is missing if there is none.
+    #[serde(deserialize_with = "JsonText::present", skip_serializing_if = "Option::is_none")]
+    pub state: Option<JsonText>,
+    /// The version of the code that wrote the state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
+    /// The revision of the last change of the state. Zero if there is none.
+    pub revision: u64,
+    /// The number of messages in the mailbox.
+    pub waiting: u32,
+    /// The timers, in the order of their names.
+    pub timers: Vec<ActorTimer>,
+    /// The shard of the key.
+    pub shard: u32,
+    /// The name of the node that hosts the actor, if there is one.
+    pub node: Option<String>,
+    /// The fence of that node.
+    pub fence: Option<u64>,
+}
+
+/// A timer of a durable actor.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ActorTimer {
+    /// The name of the timer.
+    pub name: String,
+    /// The time until it fires. Zero if its message is in the mailbox.
+    pub left_ms: u64,
+}
+
+/// A durable actor that was removed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RemovedActor {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The name of the kind.
+    pub kind: String,
+    /// The key of the actor.
+    pub key: String,
+}
+
+impl From<ActorKindView> for ActorKind {
+    fn from(view: ActorKindView) -> Self {
+        let ActorCounts { actors, waiting, timers, dead, .. } = view.counts;
+        Self { kind: view.name.to_string(), hosts: view.hosts, actors, waiting, timers, dead_letters: dead }
+    }
+}
+
+impl From<ActorLine> for ActorRow {
+    fn from(ActorLine { key, state_bytes, modified, waiting, .. }: ActorLine) -> Self {
+        Self { key: key.to_string(), state_bytes, revision: modified.0, waiting }
+    }
+}

@@ -1,0 +1,132 @@
+//! Messages for durable actors, and their replies.
+//!
+//! [`Cluster::deliver`](crate::client::Cluster::deliver) sends them so that they can be repeated at another node.
+
+use protocol::state;
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::{Body, Name};
+use crate::types::{JsonText, Schema};
+
+endpoints! {
+    group "actors";
+
+    /// Send a message to a durable actor, and wait for its reply.
+    CALL: Endpoint<(Name, Name), Body<NewMessage>, ActorReply> = POST "/v1/actors/{kind}/{key}/call", "callActor" {
+        .header("Idempotency-Key", "The once key of the message.")
+        .status(200, "The turn has ended. `outcome` says if the actor has replied or failed.")
+    };
+
+    /// Send a message to a durable actor, without a reply.
+    SEND: Endpoint<(Name, Name), Body<NewMessage>, SentMessage> = POST "/v1/actors/{kind}/{key}/send", "sendToActor" {
+        .header("Idempotency-Key", "The once key of the message.")
+        .status(202, "The message is stored in the mailbox.")
+    };
+}
+
+/// A message for a durable actor. `X-Timeout-Ms` limits the time until the reply.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewMessage {
+    /// The message as any JSON value, at most 128 KiB. The actor gets the exact text that was sent.
+    pub message: JsonText,
+    /// A second message to this actor with the same key is not handled, and gets the answer of the first one. The header
+    /// `Idempotency-Key` does the same.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub once: Option<String>,
+    /// The time for which the once key is stored after the turn. The default is an hour, and the limit 30 days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_ms: Option<u64>,
+}
+
+/// The result of a call.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ActorReply {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The way in which the turn ended.
+    pub outcome: TurnOutcome,
+    /// If replied: the reply, as any JSON value.
+    #[serde(deserialize_with = "JsonText::present", skip_serializing_if = "Option::is_none")]
+    pub reply: Option<JsonText>,
+    /// If failed: the failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<ActorFailure>,
+}
+
+words! {
+    /// The way in which the turn of an actor ended.
+    TurnOutcome {
+        /// The actor has handled the message, and its changes are durable.
+        Replied = "replied",
+        /// The message has changed nothing, and is not tried again.
+        Failed = "failed",
+    }
+}
+
+/// The failure of a turn.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ActorFailure {
+    /// The reason, for programs.
+    pub reason: ActorFailureReason,
+    /// The text, for people. For `failed`, it is the handler's own.
+    pub detail: String,
+}
+
+words! {
+    /// The reason why an actor did not handle a message.
+    ActorFailureReason {
+        /// The handler returned an error, panicked or took too long.
+        Failed = "failed",
+        /// The code of the host cannot decode the message.
+        UnreadableMessage = "unreadable-message",
+        /// The code of the host cannot decode the stored state, or the state has a newer version.
+        UnreadableState = "unreadable-state",
+        /// The cluster did not record the turn, because it exceeds a limit.
+        Refused = "refused",
+        /// Several hosts in a row ended while they handled the message.
+        KillsHosts = "kills-hosts",
+        /// An operator removed the actor while the message waited.
+        Removed = "removed",
+    }
+}
+
+/// A message that the cluster has stored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SentMessage {
+    /// The schema of this document.
+    pub schema: Schema,
+    /// The id of the message, such as `m42`.
+    pub id: String,
+}
+
+impl From<state::TurnResult> for ActorReply {
+    fn from(result: state::TurnResult) -> Self {
+        let (outcome, reply, failure) = match result {
+            Ok(reply) => (TurnOutcome::Replied, Some(JsonText::stored(&reply)), None),
+            Err(failure) => (TurnOutcome::Failed, None, Some(failure.into())),
+        };
+        Self { schema: Schema, outcome, reply, failure }
+    }
+}
+
+impl From<state::ActorFailure> for ActorFailure {
+    fn from(failure: state::ActorFailure) -> Self {
+        let reason = match failure {
+            state::ActorFailure::UnreadableMessage(_) => ActorFailureReason::UnreadableMessage,
+            state::ActorFailure::UnreadableState(_) => ActorFailureReason::UnreadableState,
+            state::ActorFailure::Refused(_) => ActorFailureReason::Refused,
+            state::ActorFailure::KillsHosts => ActorFailureReason::KillsHosts,
+            state::ActorFailure::Removed => ActorFailureReason::Removed,
+            _ => ActorFailureReason::Failed,
+        };
+        Self { reason, detail: failure.to_string() }
+    }
+}

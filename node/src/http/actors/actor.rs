@@ -1,0 +1,66 @@
+//! The routes that list, read and remove durable actors.
+
+use api::actors::actor;
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::Name;
+use api::pages::PageQuery;
+use api::types::{Actor, ActorKinds, ActorTimer, Actors, JsonText, RemovedActor, Schema, millis};
+use axum::http::HeaderMap;
+
+use crate::http::HttpState;
+use crate::http::server::input::WantedPage;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(actor::LIST_KINDS, list_kinds);
+    routes.add(actor::LIST, list);
+    routes.add(actor::GET, show);
+    routes.add(actor::REMOVE, remove);
+}
+
+async fn list_kinds(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<ActorKinds> {
+    let page = WantedPage::from(query);
+    let found = state.answer(state.client(&headers).actor_kinds(&page.after, page.limit)).await?;
+    let next = page.continues_after(&found).map(|last| last.name.to_string());
+    Ok(ActorKinds { schema: Schema, kinds: found.into_iter().map(Into::into).collect(), next })
+}
+
+async fn list(state: HttpState, headers: HeaderMap, kind: Name, query: PageQuery) -> Answer<Actors> {
+    let page = WantedPage::from(query);
+    let found = state.answer(state.client(&headers).actors(&kind).list(&page.after, page.limit)).await?;
+    let next = page.continues_after(&found).map(|last| last.key.to_string());
+    Ok(Actors { schema: Schema, kind, actors: found.into_iter().map(Into::into).collect(), next })
+}
+
+async fn show(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (): ()) -> Answer<Actor> {
+    let view = state.answer(state.client(&headers).actors(&kind).inspect(&key)).await?;
+    let (node, fence) = view.host.map(|(node, fence)| (node.to_string(), fence.0)).unzip();
+    let timers = view.timers.iter().map(|(name, left)| ActorTimer { name: name.to_string(), left_ms: millis(*left) });
+    let stored = view.state.as_ref();
+    Ok(Actor {
+        schema: Schema,
+        kind,
+        key,
+        state: stored.map(|stored| JsonText::stored(&stored.value)),
+        version: stored.map(|stored| stored.version),
+        revision: stored.map_or(0, |stored| stored.modified.0),
+        waiting: view.waiting,
+        timers: timers.collect(),
+        shard: view.shard,
+        node,
+        fence,
+    })
+}
+
+async fn remove(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (): ()) -> Answer<RemovedActor> {
+    match state.answer(state.client(&headers).actors(&kind).remove(&key)).await {
+        Err(error) if error.code == Code::NotFound => {
+            let (kind, key) = (kind.escape_debug(), key.escape_debug());
+            Err(Diagnostic::new(
+                Code::NotFound,
+                format!("nothing is stored for the actor `{key}` of the kind `{kind}`"),
+            ))
+        }
+        removed => removed.map(|()| RemovedActor { schema: Schema, kind, key }),
+    }
+}

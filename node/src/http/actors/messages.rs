@@ -1,0 +1,114 @@
+//! The routes that send messages to durable actors.
+//!
+//! A kind with neither hosts nor stored data is nearly always misspelt, so its message is refused at once. A message
+//! waits for a host only if its kind has stored data, or while the master is so new that the hosts may still be joining.
+//!
+//! # Invariants
+//!
+//! * A failed turn is an answer, as a failed task is. An error means that the client has not learnt the end of a turn.
+
+use std::time::{Duration, Instant};
+
+use api::actors::messages;
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Name};
+use api::types::{ActorReply, NewMessage, Schema, SentMessage};
+use axum::http::{HeaderMap, StatusCode};
+use protocol::state::{
+    ActorAction, ActorId, ActorKindView, ActorOperation, ActorQuery, Operation, Query, SetId, SetRange,
+};
+use sdk::actors::{ActorKind, Call};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::error::Error;
+
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::body::idempotency_key;
+use crate::http::server::input::parsed;
+use crate::http::server::routes::{Answer, Reply, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(messages::CALL, call);
+    routes.add(messages::SEND, send);
+}
+
+async fn call(state: HttpState, headers: HeaderMap, path: (Name, Name), body: Body<NewMessage>) -> Answer<ActorReply> {
+    let call = prepare(&state, &headers, path, body, ActorKind::call).await?;
+    let turn = async {
+        match call.await {
+            Err(Error::Actor(failure)) => Ok(Err(failure)),
+            replied => replied.map(Ok),
+        }
+    };
+    state.answer(turn).await.map(ActorReply::from)
+}
+
+async fn send(
+    state: HttpState,
+    headers: HeaderMap,
+    path: (Name, Name),
+    body: Body<NewMessage>,
+) -> Answer<Reply<SentMessage>> {
+    let id = state.answer(prepare(&state, &headers, path, body, ActorKind::send).await?).await?;
+    Ok(Reply::new(SentMessage { schema: Schema, id: id.to_string() }).status(StatusCode::ACCEPTED))
+}
+
+/// Checks a request, and returns its message with the rest of its time.
+async fn prepare<R>(
+    state: &HttpState,
+    headers: &HeaderMap,
+    (kind, key): (Name, Name),
+    body: Body<NewMessage>,
+    begin: fn(&ActorKind, &str, String) -> Call<R>,
+) -> Answer<Call<R>> {
+    let NewMessage { message, once, keep_ms } = parsed(body, r#"{"message": {"deposit": 5}}"#)?;
+    let once = idempotency_key(headers).or(once);
+    if keep_ms.is_some() && once.is_none() {
+        return Err(Diagnostic::new(Code::Usage, "`keep_ms` needs a once key")
+            .hint("send `once`, or the header `Idempotency-Key`"));
+    }
+    let (client, actor, began) = (state.client(headers), ActorId::durable(kind, key), Instant::now());
+    allow_sending(actor.clone())?;
+    state.answer(require_kind(state, &client, &actor.kind)).await?;
+    let call = begin(&client.actors(&actor.kind.name), &actor.key, message.to_string());
+    let call = once.into_iter().fold(call, Call::once);
+    let call = keep_ms.map(Duration::from_millis).into_iter().fold(call, Call::keep);
+    Ok(call.timeout(client.call_timeout().saturating_sub(began.elapsed())))
+}
+
+/// Returns an error if the request may not send messages to this actor.
+fn allow_sending(ActorId { kind, key }: ActorId) -> Result<(), Error> {
+    let action = ActorAction::Send { key, messages: Vec::new(), received: Vec::new() };
+    admission::allow_write(&Operation::Actors(ActorOperation { kind, action }))
+}
+
+/// Returns an error unless the kind has hosts or stored data.
+async fn require_kind(state: &HttpState, client: &Client, kind: &SetId) -> Result<(), Error> {
+    let began = Instant::now();
+    kind.check()?;
+    client.require_shards().await?;
+    // The state of this node nearly always has the kind, and costs no request to the master.
+    if is_known(&client.clone().stale(), kind).await? {
+        return Ok(());
+    }
+    while !is_known(client, kind).await? {
+        // The last quarter of the time is left for the message.
+        if state.masters.steady_for() >= HOSTS_JOIN || began.elapsed() >= client.call_timeout() * 3 / 4 {
+            return Err(Error::NoHost(kind.name.to_string()));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+async fn is_known(client: &Client, kind: &SetId) -> Result<bool, Error> {
+    let range = SetRange { prefix: kind.name.to_string(), ..SetRange::new(kind.purpose, "", 1) };
+    let found: Vec<ActorKindView> = client.read(Query::Actors(ActorQuery::Kinds(range))).await?.try_into()?;
+    Ok(found.first().is_some_and(|first| first.name == kind.name))
+}
+
+/// The time after the election of a master within which running nodes have offered their kinds.
+const HOSTS_JOIN: Duration = Duration::from_secs(5);
+
+/// Interval between two looks for a kind during that time.
+const LOOK_EVERY: Duration = Duration::from_millis(25);

@@ -1,0 +1,35 @@
+//! The route `/v1/singletons`.
+
+use api::actors::singletons;
+use api::pages::PageQuery;
+use api::types::{Schema, Singleton, Singletons};
+use axum::http::HeaderMap;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use protocol::state::ActorKindView;
+use sdk::client::Client;
+use sdk::error::Error;
+
+use crate::http::HttpState;
+use crate::http::server::input::WantedPage;
+use crate::http::server::routes::{Answer, Routes};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(singletons::LIST, list);
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Singletons> {
+    let (client, page) = (state.client(&headers), WantedPage::from(query));
+    let found = state.answer(client.singletons(&page.after, page.limit)).await?;
+    let next = page.continues_after(&found).map(|last| last.name.to_string());
+    let rows = stream::iter(found).map(|listed| row(&client, listed)).buffered(READS_AT_ONCE);
+    Ok(Singletons { schema: Schema, singletons: state.answer(rows.try_collect()).await?, next })
+}
+
+async fn row(client: &Client, listed: ActorKindView) -> Result<Singleton, Error> {
+    let view = client.inspect_singleton(&listed.name).await?;
+    let (node, fence) = view.host.map(|(node, fence)| (node.to_string(), fence.0)).unzip();
+    Ok(Singleton { name: listed.name.to_string(), node, fence, hosts: listed.hosts, waiting: view.waiting })
+}
+
+/// The number of singletons that one request reads at the same time.
+const READS_AT_ONCE: usize = 32;

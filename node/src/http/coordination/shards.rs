@@ -1,0 +1,140 @@
+//! The routes under `/v1/shards`.
+//!
+//! # Invariants
+//!
+//! * Every change of a member can be repeated. So a session that is no member gets an empty membership, not an error.
+
+use api::coordination::shards::{self, ShardsQuery};
+use api::endpoint::{Body, Name};
+use api::pages::PageQuery;
+use api::types::{NewShardMember, ReleaseShards, Schema, ShardMembership, ShardSet, ShardSets};
+use axum::http::HeaderMap;
+use protocol::state::{Holding, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery};
+use protocol::{Fence, Revision, SessionId};
+use sdk::client::{Client, ClientInternals as _, long};
+use sdk::coordination::shards::look;
+use sdk::error::Error;
+
+use super::rights::WAIT_MAX;
+use crate::http::HttpState;
+use crate::http::server::body::{counted, shapes};
+use crate::http::server::input::{WantedPage, parsed, session};
+use crate::http::server::routes::{Answer, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.add(shards::LIST, list);
+    routes.add(shards::GET, show);
+    routes.add(shards::GET_MEMBER, follow);
+    routes.add(shards::JOIN, join);
+    routes.add(shards::LEAVE, |state, headers, path, ()| change(state, headers, path, ShardAction::Leave));
+    routes.add(shards::RELEASE, release);
+    routes.add(shards::DRAIN, |state, headers, path, ()| change(state, headers, path, ShardAction::Drain));
+}
+
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<ShardSets> {
+    let page = WantedPage::from(query);
+    let found = state.answer(state.client(&headers).shard_sets(&page.after, page.limit)).await?;
+    let next = page.continues_after(&found).map(|last| last.name.to_string());
+    Ok(ShardSets { schema: Schema, sets: found.into_iter().map(Into::into).collect(), next })
+}
+
+async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ShardsQuery) -> Answer<ShardSet> {
+    let (client, id) = (state.client(&headers), SetId::new(SetPurpose::Application, &*name));
+    let set = state.answer(poll(query, |known| look(&client, &id, known))).await?;
+    let members = set.members.into_iter().map(Into::into).collect();
+    Ok(ShardSet { schema: Schema, name, revision: set.revision.0, count: set.count, members })
+}
+
+async fn follow(
+    state: HttpState,
+    headers: HeaderMap,
+    path: (Name, Name),
+    query: ShardsQuery,
+) -> Answer<ShardMembership> {
+    let member = Member::new(state.client(&headers), path)?;
+    state.answer(poll(query, |known| member.read(known))).await
+}
+
+async fn join(
+    state: HttpState,
+    headers: HeaderMap,
+    path: (Name, Name),
+    body: Body<NewShardMember>,
+) -> Answer<ShardMembership> {
+    let NewShardMember { count, value } = parsed(body, r#"{"count": 64, "value": "10.0.0.7:9000"}"#)?;
+    change(state, headers, path, ShardAction::Join { count, value: value.into(), version: 0 }).await
+}
+
+async fn release(
+    state: HttpState,
+    headers: HeaderMap,
+    path: (Name, Name),
+    body: Body<ReleaseShards>,
+) -> Answer<ShardMembership> {
+    let ReleaseShards { fences } = parsed(counted(body, &shapes::FENCES)?, r#"{"fences": [42]}"#)?;
+    change(state, headers, path, ShardAction::Release(fences.into_iter().map(Fence).collect())).await
+}
+
+/// Changes a member, and answers with its shards after that.
+async fn change(
+    state: HttpState,
+    headers: HeaderMap,
+    path: (Name, Name),
+    action: ShardAction,
+) -> Answer<ShardMembership> {
+    let member = Member::new(state.client(&headers), path)?;
+    state.answer(member.write(action)).await?;
+    state.answer(member.read(None)).await.map_err(|error| error.maybe_applied(true))
+}
+
+/// Waits for a change, if the query asks for that. If there is none in time, returns the present state.
+async fn poll<F: Future>(query: ShardsQuery, read: impl Fn(Option<Revision>) -> F) -> F::Output {
+    let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
+    if query.after.is_some()
+        && !wait.is_zero()
+        && let Ok(changed) = tokio::time::timeout(wait, read(query.after)).await
+    {
+        return changed;
+    }
+    read(None).await
+}
+
+/// The member that a request is about.
+struct Member {
+    client: Client,
+    set: SetId,
+    session: SessionId,
+}
+
+impl Member {
+    fn new(client: Client, (name, id): (Name, Name)) -> Answer<Self> {
+        Ok(Self { client, set: SetId::new(SetPurpose::Application, name), session: session(&id)? })
+    }
+
+    async fn write(&self, action: ShardAction) -> Result<(), Error> {
+        self.client.require_shards().await?;
+        let operation = ShardOperation { set: self.set.clone(), session: self.session, action };
+        match self.client.write(Operation::Shards(operation)).await {
+            Ok(_) | Err(Error::NotFound) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the membership: at once, or as soon as it has another revision than `known`.
+    async fn read(&self, known: Option<Revision>) -> Result<ShardMembership, Error> {
+        self.client.require_shards().await?;
+        let (set, session) = (self.set.clone(), self.session);
+        let query = Query::Shards(ShardQuery::Holding { set, session, known: known.unwrap_or_default() });
+        let answer = if known.is_some() { long(&self.client, query).await } else { self.client.read(query).await };
+        let holding: Option<Holding> = answer?.try_into()?;
+        let (is_member, Holding { revision, grants, .. }) = (holding.is_some(), holding.unwrap_or_default());
+        Ok(ShardMembership {
+            schema: Schema,
+            name: self.set.name.to_string(),
+            session: session.to_string(),
+            is_member,
+            revision: revision.0,
+            grants: grants.into_iter().map(Into::into).collect(),
+        })
+    }
+}
