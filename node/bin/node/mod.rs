@@ -99,6 +99,9 @@ pub(crate) struct StartArgs {
     /// then run any command here
     #[arg(long, env = "TENURE_ALLOW_EXEC")]
     allow_exec: bool,
+    /// Host the durable actors `demo.counter` and `demo.account`, for trials and benchmarks
+    #[arg(long, env = "TENURE_DEMO_ACTORS")]
+    demo_actors: bool,
     /// File with the secret of the cluster, which encrypts all traffic between nodes: see `tenure secret new`; SIGHUP
     /// reads it again
     #[arg(long, env = "TENURE_SECRET_FILE", value_name = "FILE")]
@@ -370,6 +373,9 @@ fn builder(args: StartArgs) -> tenure::Builder {
     }
     if args.allow_exec {
         builder = builder.allow_exec_wrapped();
+    }
+    if args.demo_actors {
+        builder = builder.actor(lab::actors::Counter).actor(lab::actors::Account);
     }
     if let Some(secret) = args.secret {
         builder = builder.secret_file(secret);

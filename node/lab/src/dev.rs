@@ -46,6 +46,9 @@ pub struct Args {
     /// Do not restart a node that has ended
     #[arg(long)]
     no_restart: bool,
+    /// Host the durable actors `demo.counter` and `demo.account`, for trials and benchmarks
+    #[arg(long)]
+    demo_actors: bool,
     /// Answer the clients of ZooKeeper: the first node at this address, the others at the next ports [default: 127.0.0.1:2181]
     #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:2181", value_name = "ADDR")]
     zookeeper: Option<SocketAddr>,
@@ -63,6 +66,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     settings.profile.clone_from(&args.profile);
     settings.folder.clone_from(&args.data);
     settings.allow_exec = true;
+    settings.demo_actors = args.demo_actors;
     settings.zookeeper = args.zookeeper;
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(START_TIMEOUT + NODE_TIMEOUT * u32::from(args.n));

@@ -2,6 +2,7 @@
 
 #![allow(missing_docs, reason = "clap shows the comment of a type as help, and only the binary uses this crate")]
 
+pub mod actors;
 pub mod bench;
 pub mod demo;
 pub mod dev;

@@ -45,6 +45,8 @@ pub struct Settings {
     pub profile: String,
     /// True if tasks may run commands.
     pub allow_exec: bool,
+    /// True if the nodes host the [demo actors](crate::actors).
+    pub demo_actors: bool,
     /// The folder for the nodes' data and logs. By default a temporary folder, which is removed at the end.
     pub folder: Option<PathBuf>,
     /// Additional flags for every node.
@@ -140,6 +142,7 @@ impl Settings {
             slots: 1,
             profile: "lan".into(),
             allow_exec: false,
+            demo_actors: false,
             folder: None,
             flags: Vec::new(),
             network: None,
@@ -496,6 +499,7 @@ impl Processes {
         args.extend(["--profile".into(), self.settings.profile.clone()]);
         args.extend(node.zookeeper.map(|address| format!("--zookeeper={address}")));
         args.extend(self.settings.allow_exec.then(|| "--allow-exec".into()));
+        args.extend(self.settings.demo_actors.then(|| "--demo-actors".into()));
         args.extend(self.settings.network.is_some().then(|| "--insecure".into()));
         args.extend(self.settings.flags.iter().cloned());
         args
