@@ -13,6 +13,7 @@
 //! * Only what a client can see is measured. A failover is complete when a write is acknowledged or a task runs, not
 //!   when a node says so.
 
+mod actors;
 mod backlog;
 mod commands;
 mod decisions;
@@ -60,6 +61,10 @@ pub struct Args {
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(backlog::WAITING))]
     waiting: u32,
+    /// With `actors`: number of actors whose memory is measured
+    #[arg(long, default_value_t = 300_000, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1_000..=1_000_000))]
+    actors: u32,
     /// With `failover` and `secure`: run every node in a network namespace of its own; `failover` breaks the network.
     /// Needs root
     #[arg(long)]
@@ -83,6 +88,8 @@ pub enum Name {
     Http,
     /// Commands that do nothing, through `map` and `worker exec`, beside `xargs`
     Commands,
+    /// Calls of durable actors beside transactions, their failovers, a rolling restart, and their memory
+    Actors,
     /// Submissions, memory, failovers and restarts while many tasks wait
     Backlog,
     /// Time that the master needs to grant a task while many others wait, without disk and network
@@ -173,6 +180,9 @@ async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
     if wants(Name::Commands) {
         figures.extend(commands::measure(args.length).await?);
+    }
+    if args.name == Name::Actors {
+        figures.extend(actors::measure(args.actors, args.rounds, args.length, &frame.output).await?);
     }
     if args.name == Name::Secure {
         figures.extend(secure::measure(args.rounds, args.length, None, &frame.output).await?);

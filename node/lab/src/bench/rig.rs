@@ -26,12 +26,21 @@ pub(super) struct Rig {
 impl Rig {
     /// Starts a cluster and waits until it is ready. Each node runs up to `slots` tasks at once.
     pub(super) async fn start(slots: u32) -> Result<Self, Diagnostic> {
-        let processes = Processes::start(settings(slots)?, TIMEOUT).await?;
+        Self::on_loopback(settings(slots)?).await
+    }
+
+    /// Starts a cluster whose nodes host the demo actors.
+    pub(super) async fn with_actors() -> Result<Self, Diagnostic> {
+        Self::on_loopback(Settings { demo_actors: true, ..Settings::new(CLUSTER, NODES)? }).await
+    }
+
+    async fn on_loopback(settings: Settings) -> Result<Self, Diagnostic> {
+        let processes = Processes::start(settings, TIMEOUT).await?;
         let client = connect(CLUSTER, processes.links(), false).await?;
         Ok(Self { client, processes: Some(processes) })
     }
 
-    /// Starts the same cluster, perhaps with the secret in a file, and perhaps on a network. The caller must be inside of
+    /// Starts a cluster, perhaps with the secret in a file, and perhaps on a network. The caller must be inside of
     /// that network. [`Rig::client_of`] does not know the secret.
     pub(super) async fn with(
         slots: u32,

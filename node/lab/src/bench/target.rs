@@ -45,7 +45,7 @@ use Target::{AtLeast, AtMost};
 
 /// All targets. Times are in milliseconds, those of decisions in microseconds, rates per second, memory in MiB, and processor time in percent of one
 /// processor.
-const TARGETS: [(&str, Target); 67] = [
+const TARGETS: [(&str, Target); 75] = [
     ("kv.write_1.p50", AtMost(0.5)),
     ("kv.write_128.per_s", AtLeast(20_000.0)),
     ("kv.write_512.per_s", AtLeast(30_000.0)),
@@ -101,6 +101,15 @@ const TARGETS: [(&str, Target); 67] = [
     ("lock.handover.holder_killed.median", AtMost(100.0)),
     // The time to live of 2 s, plus a tenth of it.
     ("lock.handover.holder_frozen.max", AtMost(2200.0)),
+    ("actors.call_1.p50.ratio", AtMost(2.0)),
+    ("actors.many_128.per_s.ratio", AtLeast(0.7)),
+    ("actors.one_128.per_s.ratio", AtLeast(0.7)),
+    ("actors.host_killed.median", AtMost(50.0)),
+    ("actors.master_killed.median", AtMost(250.0)),
+    ("actors.rolling_restart.failed", AtMost(0.0)),
+    ("actors.rolling_restart.slowest", AtMost(250.0)),
+    // In bytes.
+    ("actors.rss_each", AtMost(1024.0)),
     ("backlog.rss", AtMost(600.0)),
     ("backlog.master_killed_task.ratio", AtMost(3.0)),
     ("backlog.restart.median", AtMost(5000.0)),

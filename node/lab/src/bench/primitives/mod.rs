@@ -40,7 +40,8 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
     Ok(figures)
 }
 
-async fn transactions(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+/// Measures `txn_1` and `txn_128`.
+pub(super) async fn transactions(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     for width in [1, 128] {
         let name = format!("txn_{width}");

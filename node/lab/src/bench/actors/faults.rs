@@ -1,0 +1,126 @@
+//! The calls of actors while their hosts are killed or restarted.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use cli::shell::output::{Output, ms};
+use sdk::client::Client;
+use sdk::error::Error;
+use tokio::task::JoinSet;
+
+use super::{ACTORS, CALLERS, LOOK_EVERY, TIMEOUT, call, hosted_by};
+use crate::bench::figure::{Figure, median_and_max};
+use crate::bench::rig::{NODES, Rig};
+
+/// Kills a follower and the master, `rounds` times each.
+pub(super) async fn kills(rig: &mut Rig, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = Vec::new();
+    for (name, after_master) in [("actors.host_killed", 1), ("actors.master_killed", 0)] {
+        let mut spans = Vec::new();
+        for round in 1..=rounds {
+            let host = (rig.master().await? + after_master) % NODES;
+            let span = to_next_reply(rig, host).await?;
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
+            spans.push(span);
+            bring_back(rig, host).await?;
+        }
+        figures.extend(median_and_max(name, &spans));
+    }
+    Ok(figures)
+}
+
+/// Kills a node, and returns the time until one of its actors replies.
+async fn to_next_reply(rig: &mut Rig, host: usize) -> Result<Duration, Diagnostic> {
+    let actor = hosted_by(rig, host).await?;
+    // After this call, the client has found the master. So only the failover is measured.
+    call(&rig.client, actor).await?;
+    let begin = Instant::now();
+    rig.own_mut()?.kill(host);
+    call(&rig.client, actor).await?;
+    Ok(begin.elapsed())
+}
+
+/// Restarts all nodes under load, `rounds` times. The figures cover all rounds.
+pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output) -> Result<[Figure; 3], Diagnostic> {
+    let mut all = Tally::default();
+    for round in 1..=rounds {
+        let tally = rolling_restart(rig).await?;
+        output.note(format!(
+            "actors.rolling_restart {round}/{rounds}: the slowest call took {:.0} ms",
+            ms(tally.slowest)
+        ));
+        all = all.merge(tally);
+    }
+    if let Some(error) = all.error {
+        output.note(format!("a call failed during a rolling restart: {error}"));
+    }
+    Ok([
+        Figure::new("actors.rolling_restart.calls", all.calls as f64, ""),
+        Figure::new("actors.rolling_restart.failed", all.failed as f64, ""),
+        Figure::new("actors.rolling_restart.slowest", ms(all.slowest), "ms"),
+    ])
+}
+
+async fn rolling_restart(rig: &mut Rig) -> Result<Tally, Diagnostic> {
+    let is_done = Arc::new(AtomicBool::new(false));
+    let callers: JoinSet<_> = (0..CALLERS).map(|_| keep_calling(rig.client.clone(), is_done.clone())).collect();
+    for index in 0..NODES {
+        stop(rig, index).await?;
+        bring_back(rig, index).await?;
+    }
+    is_done.store(true, Ordering::Relaxed);
+    Ok(callers.join_all().await.into_iter().fold(Tally::default(), Tally::merge))
+}
+
+async fn keep_calling(client: Client, is_done: Arc<AtomicBool>) -> Tally {
+    let mut tally = Tally::default();
+    while !is_done.load(Ordering::Relaxed) {
+        let begin = Instant::now();
+        let error = call(&client, rand::random_range(0..ACTORS)).await.err();
+        tally = tally.merge(Tally { calls: 1, failed: error.is_some().into(), slowest: begin.elapsed(), error });
+    }
+    tally
+}
+
+/// Sends SIGTERM to a node, and waits until it has ended.
+async fn stop(rig: &mut Rig, index: usize) -> Result<(), Diagnostic> {
+    let (processes, begin) = (rig.own_mut()?, Instant::now());
+    processes.ask_to_end(index);
+    while processes.is_alive(index) {
+        if begin.elapsed() > TIMEOUT {
+            let message = format!("{} did not stop within {} s", processes.label(index), TIMEOUT.as_secs());
+            return Err(Diagnostic::new(Code::Timeout, message));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// Restarts a node that has ended, and waits until it hosts actors.
+async fn bring_back(rig: &mut Rig, index: usize) -> Result<(), Diagnostic> {
+    rig.mend().await?;
+    hosted_by(rig, index).await.map(drop)
+}
+
+/// The outcomes of some calls.
+#[derive(Default)]
+struct Tally {
+    calls: u64,
+    failed: u64,
+    slowest: Duration,
+    /// The error of one of the failed calls.
+    error: Option<Error>,
+}
+
+impl Tally {
+    fn merge(self, other: Self) -> Self {
+        Self {
+            calls: self.calls + other.calls,
+            failed: self.failed + other.failed,
+            slowest: self.slowest.max(other.slowest),
+            error: self.error.or(other.error),
+        }
+    }
+}

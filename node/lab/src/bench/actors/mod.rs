@@ -1,0 +1,120 @@
+//! Benchmark of durable actors. Every call adds 1 to a [`Counter`].
+//!
+//! | figure | meaning |
+//! |---|---|
+//! | `call_1` | one caller and one actor |
+//! | `many_128` | 128 callers, which draw one of 1,000 actors for each call |
+//! | `one_128` | 128 callers and one actor |
+//! | `.ratio` | the figure divided by that of `txn_1` or `txn_128` on the same cluster |
+//! | `host_killed` | from `kill -9` to a follower until the reply of an actor that it hosted |
+//! | `master_killed` | the same for the master |
+//! | `rolling_restart` | the calls of `many_128`, while each node in turn gets SIGTERM and starts again |
+//! | `rss_each` | memory of the node that grew most, for each new actor, without its state |
+
+mod faults;
+
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use cli::shell::output::Output;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use sdk::actors::DurableActor as _;
+use sdk::client::Client;
+use sdk::error::Error;
+
+use super::figure::Figure;
+use super::load::Load;
+use super::primitives::transactions;
+use super::rig::{NODES, Rig};
+use super::usage::resident_mib;
+use crate::actors::Counter;
+
+/// Measures all figures: each fault `rounds` times, and the memory with `count` actors.
+pub(super) async fn measure(
+    count: u32,
+    rounds: u32,
+    length: Duration,
+    output: &Output,
+) -> Result<Vec<Figure>, Diagnostic> {
+    let mut rig = start().await?;
+    let mut figures = loads(&rig, length).await?;
+    figures.extend(faults::kills(&mut rig, rounds, output).await?);
+    figures.extend(faults::rolling_restarts(&mut rig, rounds, output).await?);
+    // These nodes would put the new actors into memory that the loads have freed.
+    drop(rig);
+    output.note(format!("calling {count} actors"));
+    figures.push(memory(&start().await?, count).await?);
+    Ok(figures)
+}
+
+/// Starts a cluster, and waits until every node hosts counters.
+async fn start() -> Result<Rig, Diagnostic> {
+    let rig = Rig::with_actors().await?;
+    for index in 0..NODES {
+        hosted_by(&rig, index).await?;
+    }
+    Ok(rig)
+}
+
+async fn loads(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    let mut figures = transactions(rig, length).await?;
+    for (name, width, actors) in LOADS {
+        let once = |_| call(&rig.client, rand::random_range(0..actors));
+        figures.extend(Load { name, width, length }.run(rig, once).await?);
+    }
+    let value = |name| figures.iter().find(|figure| figure.name == name).map_or(f64::NAN, |figure| figure.value);
+    let ratios = RATIOS.map(|(name, base)| Figure::new(format!("{name}.ratio"), value(name) / value(base), ""));
+    figures.extend(ratios);
+    Ok(figures)
+}
+
+/// Calls `count` new actors once, and returns the memory that each of them takes.
+async fn memory(rig: &Rig, count: u32) -> Result<Figure, Diagnostic> {
+    let processes = rig.own()?;
+    let resident = |index| processes.pid(index).and_then(resident_mib).unwrap_or(f64::NAN);
+    let before: [f64; NODES] = std::array::from_fn(resident);
+    stream::iter(0..count).map(Ok).try_for_each_concurrent(CALLERS, |actor| call(&rig.client, actor)).await?;
+    let growth_mib = (0..NODES).map(|index| resident(index) - before[index]).fold(f64::NAN, f64::max);
+    let each_bytes = growth_mib * f64::from(1 << 20) / f64::from(count) - STATE_BYTES;
+    Ok(Figure::new("actors.rss_each", each_bytes, "B"))
+}
+
+/// Adds 1 to the counter with this number.
+async fn call(client: &Client, actor: u32) -> Result<(), Error> {
+    client.actor::<Counter>(actor.to_string()).call(1).await.map(drop)
+}
+
+/// Waits until a node hosts counters, and returns the number of one of them.
+async fn hosted_by(rig: &Rig, index: usize) -> Result<u32, Diagnostic> {
+    let (label, counters, begin) = (rig.own()?.label(index), rig.client.actors(Counter::KIND), Instant::now());
+    while begin.elapsed() < TIMEOUT {
+        let actor = rand::random_range(0..ACTORS);
+        if counters.inspect(&actor.to_string()).await?.host.is_some_and(|(node, _)| *node == *label) {
+            return Ok(actor);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Err(Diagnostic::new(Code::Timeout, format!("{label} hosts no actors after {} s", TIMEOUT.as_secs())))
+}
+
+/// The name of each load, with its numbers of callers and actors.
+const LOADS: [(&str, usize, u32); 3] =
+    [("actors.call_1", 1, 1), ("actors.many_128", CALLERS, ACTORS), ("actors.one_128", CALLERS, 1)];
+
+/// The figures that have a ratio, each with its divisor.
+const RATIOS: [(&str, &str); 3] = [
+    ("actors.call_1.p50", "txn_1.p50"),
+    ("actors.many_128.per_s", "txn_128.per_s"),
+    ("actors.one_128.per_s", "txn_128.per_s"),
+];
+
+const CALLERS: usize = 128;
+
+const ACTORS: u32 = 1_000;
+
+/// The state of a counter after one call is the JSON `1`.
+const STATE_BYTES: f64 = 1.0;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const LOOK_EVERY: Duration = Duration::from_millis(10);
