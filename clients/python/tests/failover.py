@@ -35,6 +35,8 @@ def running(command: list[str], **options: Any) -> Iterator[subprocess.Popen[str
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
+        if process.stdout:
+            process.stdout.close()
 
 
 def first_document(process: subprocess.Popen[str]) -> Any:
@@ -49,13 +51,13 @@ def first_document(process: subprocess.Popen[str]) -> Any:
 
 
 @contextlib.contextmanager
-def started_nodes(binary: str) -> Iterator[list[Any]]:
+def started_nodes(binary: str, *flags: str) -> Iterator[list[Any]]:
     """Start a cluster, and return its nodes, the master first. The programs in the block find it by themselves."""
     for name in ("TENURE_NODES", "TENURE_TOKEN", "TENURE_CA"):
         os.environ.pop(name, None)
     with tempfile.TemporaryDirectory() as context:
         os.environ["TENURE_CONTEXT"] = context
-        with running([binary, "dev", "-o", "json"], stdout=subprocess.PIPE) as dev:
+        with running([binary, "dev", "-o", "json", *flags], stdout=subprocess.PIPE) as dev:
             cluster = first_document(dev)
             # False comes before True.
             yield sorted(cluster["nodes"], key=lambda node: node["label"] != cluster["master_label"])

@@ -1,19 +1,27 @@
 """Client and workers for Tenure, a cluster that runs tasks and provides locks and a key-value store."""
 
 from ._forms.values import register_type
+from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
 from .aio import AsyncClient
 from .attempts import Attempt, Fatal, Stopped, current
 from .client import Client, Counter
-from .errors import Conflict, Held, Invalid, Lost, NotFound, TaskFailed, TenureError, Unavailable
+from .errors import ActorFailed, Conflict, Held, Invalid, Lost, NotFound, TaskFailed, TenureError, Unavailable
 from .executor import Executor
 from .kv import Change, Kv, Value
 from .schedules import Schedule, Schedules
 from .sessions import Guard, Session
+from .shards import Shard, ShardHolder, ShardMembership, Shards, ShardSetRow
 from .submitted import Task
 from .tasks import Call, TaskFunction, on_process_start, task
 from .worker import Worker
 
 __all__ = [
+    "Actor",
+    "ActorFailed",
+    "ActorKind",
+    "ActorRow",
+    "ActorView",
+    "Actors",
     "AsyncClient",
     "Attempt",
     "Call",
@@ -21,6 +29,7 @@ __all__ = [
     "Client",
     "Conflict",
     "Counter",
+    "DeadLetter",
     "Executor",
     "Fatal",
     "Guard",
@@ -32,6 +41,12 @@ __all__ = [
     "Schedule",
     "Schedules",
     "Session",
+    "Shard",
+    "ShardHolder",
+    "ShardMembership",
+    "ShardSetRow",
+    "Shards",
+    "Singleton",
     "Stopped",
     "Task",
     "TaskFailed",

@@ -14,7 +14,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, ClassVar, NamedTuple
@@ -169,6 +169,8 @@ class Transport:
         nodes = (node,) if node else self.place.nodes
         end = time.monotonic() + (self.timeout if timeout is None else timeout) + wait
         failure: TenureError | None = None
+        # The refusal of a later try must not hide that an earlier one may have worked.
+        is_write, maybe_applied = method != "GET", False
         pause = 0.02
         while True:
             reached = False
@@ -187,6 +189,7 @@ class Transport:
                     reply = self._ask(nodes[place], method, path, body, headers or {}, span, wait, hangup or Hangup())
                 except _Unreached as why:
                     reached = reached or why.sent
+                    maybe_applied |= is_write and why.sent
                     failure = failure if failure and failure.code != "unreachable" else _silence(nodes, why)
                     if not node:
                         self._first, self._answering = (place + 1) % len(nodes), None
@@ -206,12 +209,24 @@ class Transport:
                 if not node and _is_from_proxy(reply):
                     self._first, self._answering = (place + 1) % len(nodes), None
                 failure = _problem(reply)
+                failure.maybe_applied |= maybe_applied
+                maybe_applied = is_write and failure.maybe_applied
                 if not isinstance(failure, Unavailable) or (failure.maybe_applied and not repeatable):
                     raise failure
             if once or time.monotonic() + pause >= end or (not reached and pause > 1.0):
-                raise failure or _silence(nodes, _Unreached("no answer in time", sent=False))
+                failure = failure or _silence(nodes, _Unreached("no answer in time", sent=False))
+                failure.maybe_applied |= maybe_applied
+                raise failure
             time.sleep(pause * random.uniform(0.5, 1.0))
             pause = min(pause * 2, 0.5) if reached else pause * 2
+
+    def rows(self, path: str, field: str) -> Iterator[Any]:
+        """Yield the rows of all pages of a list."""
+        after: str | None = ""
+        while after is not None:
+            page = self.send("GET", f"{path}?after={escape(after)}").json()
+            yield from page[field]
+            after = page.get("next")
 
     def _probe(self, node: str, span: float, hangup: Hangup) -> None:
         """Raise ``_Unreached`` unless a node shows a sign of life, before it gets a request that cannot be repeated.

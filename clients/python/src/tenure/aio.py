@@ -1,4 +1,4 @@
-"""Tasks and schedules for ``async`` code."""
+"""Tasks, schedules and durable actors for ``async`` code."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._fork import PerProcess
+from .actors import Actor, ActorView
 from .client import Client
 from .schedules import Missed, Overlap, Schedule, ScheduleOptions
 from .submitted import RunOptions, SubmitOptions, Task
@@ -24,7 +25,7 @@ T = TypeVar("T")
 
 
 class AsyncClient:
-    """The tasks and schedules of a cluster, with the methods of :class:`tenure.Client` as coroutines.
+    """The tasks, schedules and actors of a cluster, with the methods of :class:`tenure.Client` as coroutines.
 
     None of them blocks the event loop. ``await`` a :class:`tenure.Task` for its result.
     """
@@ -33,6 +34,8 @@ class AsyncClient:
         self._client = client or Client()
         self._own_client = client is None
         self._pool = PerProcess(lambda: ThreadPoolExecutor(8, thread_name_prefix="tenure-client"))
+        # A call keeps its thread until the reply, and must not hold up the other requests.
+        self._actor_pool = PerProcess(lambda: ThreadPoolExecutor(ACTOR_REQUESTS, thread_name_prefix="tenure-actors"))
         self.schedules = AsyncSchedules(self)
 
     async def __aenter__(self) -> Self:
@@ -46,6 +49,7 @@ class AsyncClient:
         if self._own_client:
             await self._call(self._client.close)
         self._pool.get().shutdown(wait=False)
+        self._actor_pool.get().shutdown(wait=False)
 
     @overload
     async def submit(self, kind: str, *args: Any, **options: Unpack[SubmitOptions]) -> Task[Any]: ...
@@ -117,6 +121,10 @@ class AsyncClient:
         dates = partial(self._client.schedule, cron=cron, tz=tz, every=every, overlap=overlap, missed=missed)
         return await self._call(dates, name, kind, *args, **options)
 
+    def actor(self, kind: str, key: str) -> AsyncActor:
+        """Return the durable actor with this kind and key."""
+        return AsyncActor(self._client.actor(kind, key), self._actor_pool)
+
     def _task(self, task: Task | str) -> Task:
         return self._client.task(task) if isinstance(task, str) else task
 
@@ -161,4 +169,57 @@ class AsyncSchedules:
         return await self._call(self._schedules.remove, name)
 
 
-__all__ = ["AsyncClient", "AsyncSchedules"]
+class AsyncActor:
+    """A durable actor, with the methods of :class:`tenure.Actor` as coroutines.
+
+    The message of a cancelled coroutine may still take effect.
+    """
+
+    def __init__(self, actor: Actor, pool: PerProcess[ThreadPoolExecutor]) -> None:
+        self._actor = actor
+        self._pool = pool
+        self.kind = actor.kind
+        self.key = actor.key
+
+    async def call(
+        self,
+        message: Any,
+        *,
+        once: str | None = None,
+        keep: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> Any:
+        """Send a message and return the reply."""
+        return await self._run(self._actor.call, message, once=once, keep=keep, timeout=timeout)
+
+    async def send(
+        self,
+        message: Any,
+        *,
+        once: str | None = None,
+        keep: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> str:
+        """Store a message in the mailbox and return its id."""
+        return await self._run(self._actor.send, message, once=once, keep=keep, timeout=timeout)
+
+    async def state(self, default: Any = None) -> Any:
+        """Return the stored state, or ``default`` if there is none."""
+        return await self._run(self._actor.state, default)
+
+    async def inspect(self) -> ActorView:
+        """Return the state, the timers, the length of the mailbox and the host."""
+        return await self._run(self._actor.inspect)
+
+    async def remove(self) -> bool:
+        """Remove the state, the timers and the waiting messages. Returns false if there were none."""
+        return await self._run(self._actor.remove)
+
+    async def _run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        return await asyncio.wrap_future(self._pool.get().submit(function, *args, **kwargs))
+
+
+#: The number of requests to actors that one client has in flight. The timeout of a further one begins with its turn.
+ACTOR_REQUESTS = 64
+
+__all__ = ["AsyncActor", "AsyncClient", "AsyncSchedules"]

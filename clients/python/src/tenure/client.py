@@ -1,4 +1,4 @@
-"""The client of a cluster: tasks, keys, locks, elections, sessions and counters."""
+"""The client of a cluster: tasks, keys, locks, elections, sessions, counters, shards and actors."""
 
 from __future__ import annotations
 
@@ -10,13 +10,15 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._ends import Ends
 from ._find import find
-from ._forms.fields import decoded
+from ._forms.fields import decoded, record
 from ._http import Transport, escape
 from ._tokens import Hidden
+from .actors import Actor, Actors
 from .errors import Held, Unavailable
 from .kv import Kv
 from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
 from .sessions import Guard, Session
+from .shards import ShardMembership, Shards, ShardSetRow
 from .submitted import RunOptions, SubmitOptions, Task, call_of, describe, planned, running
 from .tasks import Call
 
@@ -54,6 +56,8 @@ class Client:
         )
         self._ends = Ends(self._http)
         self._sessions: set[Session] = set()
+        self._memberships: set[ShardMembership] = set()
+        self.actors = Actors(self._http)
         self.kv = Kv(self._http)
         self.schedules = Schedules(self._ends)
 
@@ -64,7 +68,12 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """End the sessions, and with them their locks and keys, and close the connections to the nodes."""
+        """End the sessions, and with them their locks and keys, and close the connections to the nodes.
+
+        Shards that are not released yet are lost at once, and move when their session has expired.
+        """
+        for membership in tuple(self._memberships):
+            membership._close()
         for session in tuple(self._sessions):
             session.close()
         self._http.close()
@@ -262,6 +271,20 @@ class Client:
     def counter(self, name: str) -> Counter:
         """Return a counter."""
         return Counter(self._http, name)
+
+    # ---- shards and actors ----
+
+    def shards(self, name: str, count: int) -> Shards:
+        """Return the set with this name and this number of shards, 1 to 4096. All members must give the same number."""
+        return Shards(self._http, name, count, self._memberships)
+
+    def shard_sets(self) -> Iterator[ShardSetRow]:
+        """Yield the sets of shards that have members, in the order of their names."""
+        return (record(ShardSetRow, row) for row in self._http.rows("/v1/shards", "sets"))
+
+    def actor(self, kind: str, key: str) -> Actor:
+        """Return the durable actor with this kind and key. Its first message creates it."""
+        return Actor(self._http, kind, key)
 
     # ---- the cluster ----
 

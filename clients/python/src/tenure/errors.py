@@ -82,6 +82,19 @@ class TaskFailed(TenureError):
             self.__cause__ = RemoteTraceback(printable(output.decode("utf-8", "replace"), keep="\n\t"))
 
 
+class ActorFailed(TenureError):
+    """The turn of a durable actor has failed. The message has changed nothing, and is not tried again."""
+
+    def __init__(self, kind: str, key: str, reason: str, detail: str) -> None:
+        super().__init__(printable(f"{kind} {key}: {detail}"), code="task-failed")
+        self.kind = kind
+        self.key = key
+        #: ``failed``, ``unreadable-message``, ``unreadable-state``, ``refused``, ``kills-hosts`` or ``removed``.
+        self.reason = reason
+        #: The text of the failure. For ``failed``, it is the handler's own.
+        self.detail = detail
+
+
 _CLASSES: Mapping[str, type[TenureError]] = {
     "no-quorum": Unavailable,
     "busy": Unavailable,

@@ -64,13 +64,7 @@ class Schedules:
 
     def list(self) -> Iterator[Schedule]:
         """Yield all schedules in the order of their names."""
-        after = ""
-        while True:
-            page = self._http.send("GET", f"/v1/schedules?after={escape(after)}").json()
-            yield from map(_schedule, page["schedules"])
-            if page.get("next") is None:
-                return
-            after = page["next"]
+        yield from map(_schedule, self._http.rows("/v1/schedules", "schedules"))
 
     def get(self, name: str) -> Schedule | None:
         """Return a schedule, or ``None`` if it does not exist."""

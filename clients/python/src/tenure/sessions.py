@@ -51,13 +51,20 @@ class Session:
 
     def _is_open(self) -> bool:
         # A child would not learn that its parent has ended the session.
-        return self._process == process() and not self._closed.is_set()
+        return self._is_own() and not self._closed.is_set()
+
+    def _is_own(self) -> bool:
+        return self._process == process()
+
+    def _abandon(self) -> None:
+        """Stop the renewals, so that the session expires."""
+        self._closed.set()
+        self._on_end(self)
 
     def close(self) -> None:
         """End the session."""
         if self._is_open():
-            self._closed.set()
-            self._on_end(self)
+            self._abandon()
             # If this fails, the session expires by itself.
             with suppress(TenureError):
                 self._http.send("DELETE", f"/v1/sessions/{self.id}", repeatable=True)
@@ -102,7 +109,7 @@ class Guard:
         try:
             is_told = error is not None or (self._is_leadership and self._knows_of_loss)
             if not is_told and self.session._is_open() and not self._was_held():
-                raise Lost("the right may have been lost before the end of its block", code="lost", hint=_HINT)
+                raise Lost("the right may have been lost before the end of its block", code="lost", hint=LOSS_HINT)
         finally:
             self.release()
 
@@ -135,7 +142,7 @@ class Guard:
         self.session.close()
 
 
-_HINT = "another program may have held it meanwhile; for code that keeps the interpreter lock for long, raise `ttl`"
+LOSS_HINT = "another program may have held it meanwhile; for code that keeps the interpreter lock for long, raise `ttl`"
 
 #: Time in seconds for which the end of a block waits for the word of the cluster.
 CHECK_TIMEOUT = 2.0

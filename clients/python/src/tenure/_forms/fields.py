@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 import base64
+import dataclasses
 import json
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..errors import Invalid, TaskFailed
 from .values import from_json
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
+R = TypeVar("R", bound="DataclassInstance")
+
+
+def record(cls: type[R], document: Mapping[str, Any]) -> R:
+    """Return a dataclass with the fields of a document. Missing ones are ``None``, and unknown ones are ignored."""
+    return cls(**{field.name: document.get(field.name) for field in dataclasses.fields(cls)})
 
 
 def decoded(document: Mapping[str, Any], field: str) -> bytes:

@@ -1,0 +1,226 @@
+"""Durable actors, which nodes with Rust code host. Messages, replies and states are plain JSON data."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from itertools import islice
+from typing import Any
+
+from ._forms.fields import millis, record
+from ._http import Transport, escape
+from .errors import ActorFailed, Invalid, NotFound
+
+
+class Actor:
+    """The durable actor with one kind and key. A message takes effect once, even if it was sent to several nodes."""
+
+    def __init__(self, http: Transport, kind: str, key: str) -> None:
+        self._http = http
+        self._path = f"/v1/actors/{_part('kind', kind)}/{_part('key', key)}"
+        self.kind = kind
+        self.key = key
+
+    def call(
+        self,
+        message: Any,
+        *,
+        once: str | None = None,
+        keep: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> Any:
+        """Send a message and return the reply. Raises :class:`ActorFailed` if the turn has failed.
+
+        A second message with the same key ``once`` is not handled, and gets the answer of the first one. The key stays
+        for the time ``keep``, by default an hour. ``timeout`` is that of the client by default. After an error with
+        ``maybe_applied``, the actor may still handle the message.
+        """
+        answer = self._deliver("call", message, once, keep, timeout)
+        if answer["outcome"] == "replied":
+            return answer["reply"]
+        raise ActorFailed(self.kind, self.key, answer["failure"]["reason"], answer["failure"]["detail"])
+
+    def send(
+        self,
+        message: Any,
+        *,
+        once: str | None = None,
+        keep: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> str:
+        """Store a message in the mailbox and return its id. The arguments are those of :meth:`call`.
+
+        A message that fails several times becomes a dead letter.
+        """
+        return str(self._deliver("send", message, once, keep, timeout)["id"])
+
+    def state(self, default: Any = None) -> Any:
+        """Return the stored state, or ``default`` if there is none. This needs no host."""
+        return self._http.send("GET", self._path).json().get("state", default)
+
+    def inspect(self) -> ActorView:
+        """Return the state, the timers, the length of the mailbox and the host."""
+        view = self._http.send("GET", self._path).json()
+        timers = {timer["name"]: timedelta(milliseconds=timer["left_ms"]) for timer in view["timers"]}
+        return record(ActorView, {**view, "timers": timers})
+
+    def remove(self) -> bool:
+        """Remove the state, the timers and the waiting messages. Returns false if there were none."""
+        try:
+            self._http.send("DELETE", self._path)
+        except NotFound:
+            return False
+        return True
+
+    def _deliver(
+        self,
+        verb: str,
+        message: Any,
+        once: str | None,
+        keep: float | timedelta | None,
+        timeout: float | timedelta | None,
+    ) -> Any:
+        timeout_ms = millis(self._http.timeout if timeout is None else timeout)
+        # A key must outlast the repetitions of this request. A random one is of no use after them.
+        keep_ms = min(timeout_ms + millis(LATE_REQUEST), millis(KEEP_MAX))
+        if once is not None:
+            keep_ms = max(keep_ms, millis(KEEP if keep is None else keep))
+        elif keep is not None:
+            raise Invalid("`keep` needs a once key", code="usage", hint="give `once`, too")
+        new = {"message": message, "once": uuid.uuid4().hex if once is None else once, "keep_ms": keep_ms}
+        # The cluster stores and limits this very text, so it is compact.
+        body = json.dumps(new, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+        path, headers = f"{self._path}/{verb}", {"Content-Type": "application/json"}
+        return self._http.send("POST", path, body, headers=headers, repeatable=True, timeout=timeout_ms / 1000).json()
+
+
+class Actors:
+    """The lists of the actors of a cluster, and their dead letters."""
+
+    def __init__(self, http: Transport) -> None:
+        self._http = http
+
+    def kinds(self) -> Iterator[ActorKind]:
+        """Yield the kinds that have hosts or stored data, in the order of their names."""
+        return (record(ActorKind, row) for row in self._http.rows("/v1/actors", "kinds"))
+
+    def list(self, kind: str) -> Iterator[ActorRow]:
+        """Yield the actors of a kind that have a state, messages or timers, in the order of their keys."""
+        return (record(ActorRow, row) for row in self._http.rows(f"/v1/actors/{_part('kind', kind)}", "actors"))
+
+    def singletons(self) -> Iterator[Singleton]:
+        """Yield the singletons in the order of their names. Only Rust code can send them messages."""
+        return (record(Singleton, row) for row in self._http.rows("/v1/singletons", "singletons"))
+
+    def dead_letters(self, kind: str) -> Iterator[DeadLetter]:
+        """Yield the dead letters of a kind, oldest first."""
+        rows = self._http.rows(f"/v1/dead-letters/{_part('kind', kind)}", "dead_letters")
+        return (record(DeadLetter, {**row, **row["failure"]}) for row in rows)
+
+    def retry_dead(self, kind: str, ids: str | Iterable[str]) -> int:
+        """Append dead letters to their mailboxes again, unless these are full. Returns their number."""
+        return self._change_dead("retry", kind, ids)
+
+    def remove_dead(self, kind: str, ids: str | Iterable[str]) -> int:
+        """Remove dead letters, and return their number."""
+        return self._change_dead("remove", kind, ids)
+
+    def _change_dead(self, verb: str, kind: str, ids: str | Iterable[str]) -> int:
+        path, count = f"/v1/dead-letters/{_part('kind', kind)}/{verb}", 0
+        # The ids are read first: a running list of dead letters would also yield those that have failed again.
+        rest = iter([ids] if isinstance(ids, str) else tuple(ids))
+        while part := tuple(islice(rest, IDS_MAX)):
+            count += self._http.send("POST", path, {"ids": part}, repeatable=True).json()["count"]
+        return count
+
+
+@dataclass(frozen=True)
+class ActorView:
+    """The stored data of an actor, and its host."""
+
+    #: The state, and the version of the code that wrote it. Both are ``None`` if no state is stored.
+    state: Any
+    version: int | None
+    #: The revision of the last change of the state, or zero.
+    revision: int
+    #: The number of messages in the mailbox.
+    waiting: int
+    #: The time until each timer fires.
+    timers: Mapping[str, timedelta]
+    shard: int
+    #: The node that hosts the actor, and its fence.
+    node: str | None
+    fence: int | None
+
+
+@dataclass(frozen=True)
+class ActorKind:
+    """A kind of actor, with its numbers of hosts, stored states, waiting messages, timers and dead letters."""
+
+    kind: str
+    hosts: int
+    actors: int
+    waiting: int
+    timers: int
+    dead_letters: int
+
+
+@dataclass(frozen=True)
+class ActorRow:
+    """An actor in a list."""
+
+    key: str
+    #: The size of the state, and the revision of its last change. Both are zero if no state is stored.
+    state_bytes: int
+    revision: int
+    #: The number of messages in the mailbox.
+    waiting: int
+
+
+@dataclass(frozen=True)
+class Singleton:
+    """An actor that runs once in the cluster."""
+
+    name: str
+    #: The node that runs it, and its fence.
+    node: str | None
+    fence: int | None
+    #: The number of nodes that offer to run it.
+    hosts: int
+    #: The number of messages that the cluster stores for it.
+    waiting: int
+
+
+@dataclass(frozen=True)
+class DeadLetter:
+    """A message that was set aside, because it failed several times and had no caller to tell."""
+
+    id: str
+    key: str
+    message: Any
+    #: The last failure, as in :class:`ActorFailed`.
+    reason: str
+    detail: str
+
+
+def _part(what: str, name: str) -> str:
+    """Return a name as a part of a path. An empty one would lead to another route."""
+    if not name:
+        raise Invalid(f"the {what} of an actor cannot be empty", code="invalid")
+    return escape(name)
+
+
+#: The default and the longest time for which the cluster stores a once key.
+KEEP = timedelta(hours=1)
+KEEP_MAX = timedelta(days=30)
+
+#: Time for which a frozen node may hold a request that this client has given up, without handling it a second time.
+LATE_REQUEST = timedelta(minutes=10)
+
+#: The greatest number of dead letters in one request.
+IDS_MAX = 4096
+
+__all__ = ["Actor", "ActorKind", "ActorRow", "ActorView", "Actors", "DeadLetter", "Singleton"]

@@ -1,0 +1,7 @@
+"""Shards: a fixed number of parts, spread evenly over the processes that have joined."""
+
+from ._membership import ShardMembership
+from ._set import ShardHolder, Shards, ShardSetRow
+from ._shard import Shard
+
+__all__ = ["Shard", "ShardHolder", "ShardMembership", "ShardSetRow", "Shards"]

@@ -1,0 +1,256 @@
+"""The membership of this process in a set of shards. One thread follows its grants, and one writes its releases.
+
+Invariants:
+
+* A shard that the application has taken is released only by the application. Until then the session is not closed.
+* A shard that is revoked before the application has taken it is released at once.
+* A loss is final, even if a late renewal has kept the session.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from .._forms.fields import millis
+from .._http import Transport, may_pass
+from ..errors import Lost, TenureError
+from ..sessions import LOSS_HINT, Session
+from ._shard import Shard, spans
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class ShardMembership:
+    """The membership of this process in a set of shards. A loop over it gets each shard that the cluster grants.
+
+    Leaving its ``with`` block calls :meth:`leave`, and raises :class:`Lost` after a loss that :meth:`next` has not
+    reported. It belongs to the process that has joined. A child of that process can neither end it nor rely on it.
+    """
+
+    def __init__(
+        self, http: Transport, session: Session, path: str, joined: Mapping[str, Any], open_ones: set[ShardMembership]
+    ) -> None:
+        self._http = http
+        self._path = path
+        self._open_ones = open_ones
+        self.session = session
+        self._changed = threading.Condition()
+        #: Lets ``leave`` wait for another thread that closes the session, because the process may end afterwards.
+        self._closing = threading.RLock()
+        #: The grants in the last answer of the cluster, by their fences.
+        self._granted: dict[int, Shard] = {}
+        #: The shards that the application has not taken yet, and those that it has taken and not released.
+        self._offered: dict[int, Shard] = {}
+        self._taken: dict[int, Shard] = {}
+        #: The fences that are released here, and not yet in the cluster.
+        self._released: list[int] = []
+        self._is_leaving = self._has_ended = self._is_lost = self._knows_of_loss = False
+        self._cause: TenureError | None = None
+        open_ones.add(self)
+        for loop in (lambda: self._follow(joined), self._write):
+            threading.Thread(target=self._until_end, args=(loop,), name="tenure-shards", daemon=True).start()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self.leave()
+        if kind is None and not self._knows_of_loss and self.session._is_own():
+            self._check()
+
+    def __iter__(self) -> Iterator[Shard]:
+        return iter(self.next, None)
+
+    def next(self, timeout: float | None = None) -> Shard | None:
+        """Wait for another shard, which the caller must release. Returns ``None`` after the timeout or a leave.
+
+        Raises :class:`Lost` if the membership has ended, and all its shards with it. The process can join again.
+        """
+        self._check()
+        with self._changed:
+            self._wait(lambda: self._offered or self._is_leaving, timeout)
+            self._check()
+            if not self._offered:
+                return None
+            fence = next(iter(self._offered))
+            self._taken[fence] = self._offered.pop(fence)
+            return self._taken[fence]
+
+    def run(self, work: Callable[[Shard], object]) -> None:
+        """Call ``work`` for each shard in a thread of its own, and release the shard when it returns.
+
+        This goes on until :meth:`leave`, a loss, or an error of ``work``. Then it revokes all shards, waits for all
+        threads, and raises the loss or the first error.
+        """
+        errors: list[BaseException] = []
+        threads: set[threading.Thread] = set()
+
+        def hold(shard: Shard) -> None:
+            try:
+                work(shard)
+            except BaseException as error:
+                errors.append(error)
+                self.leave(0)
+            finally:
+                shard.release()
+                threads.discard(threading.current_thread())
+
+        try:
+            for shard in self:
+                thread = threading.Thread(target=hold, args=(shard,), name=f"tenure-shard-{shard.number}", daemon=True)
+                threads.add(thread)
+                try:
+                    thread.start()
+                except RuntimeError:  # The process has too many threads.
+                    shard.release()
+                    raise
+        finally:
+            self.leave(0)
+            for thread in filter(threading.Thread.is_alive, tuple(threads)):
+                thread.join()
+        if errors:
+            raise errors[0]
+        self.leave()
+        self._check()
+
+    def leave(self, timeout: float | None = None) -> bool:
+        """Revoke all shards, and wait until they are released or lost.
+
+        Returns false if one is still held after ``timeout`` seconds. The member then leaves with its last release.
+        """
+        if not self.session._is_own():
+            return True
+        with self._changed:
+            self._valid_for()  # The leave must not hide an earlier loss.
+            self._is_leaving = True
+            for shard in self._granted.values():
+                self._revoke(shard)
+            self._changed.notify_all()
+            self._wait(lambda: not self._taken, timeout)
+            if self._taken and not self._has_ended:
+                return False
+        self._close()
+        return True
+
+    # ---- the state ----
+
+    def _valid_for(self) -> float:
+        left = self.session.valid_for
+        if left == 0.0 and self.session._is_own():
+            self._end()
+        return 0.0 if self._has_ended else left
+
+    def _check(self) -> None:
+        if self._valid_for() == 0.0 and (self._is_lost or not self.session._is_own()):
+            self._knows_of_loss = True
+            raise Lost("the membership and its shards may be lost", code="lost", hint=LOSS_HINT) from self._cause
+
+    def _wait(self, is_ready: Callable[[], object], timeout: float | None = None) -> None:
+        """Wait until a condition holds, or the membership has ended. The caller has the lock."""
+        for span in spans(self._valid_for, timeout):
+            if is_ready():
+                return
+            self._changed.wait(span)
+
+    def _update(self, grants: Mapping[int, Any]) -> None:
+        for fence in self._granted.keys() - grants.keys():
+            self._offered.pop(fence, None)
+            self._granted.pop(fence)._end()
+        for fence, grant in grants.items():
+            if fence not in self._granted:
+                self._granted[fence] = self._offered[fence] = Shard(self, grant["shard"], fence)
+            if grant["is_revoked"] or self._is_leaving:
+                self._revoke(self._granted[fence])
+        self._changed.notify_all()
+
+    def _revoke(self, shard: Shard) -> None:
+        shard._revoked.set()
+        if self._offered.pop(shard.fence, None):
+            self._released.append(shard.fence)
+
+    def _release(self, shard: Shard) -> None:
+        if not self.session._is_own():
+            return
+        with self._changed:
+            shard._end()
+            if self._taken.pop(shard.fence, None):
+                self._released.append(shard.fence)
+                self._changed.notify_all()
+
+    def _end(self, cause: TenureError | None = None) -> None:
+        """End all shards in this process."""
+        with self._changed:
+            if not self._has_ended:
+                self._is_lost, self._cause = bool(self._taken) or not self._is_leaving, cause
+                self._has_ended = True
+                self._update({})
+
+    def _close(self) -> None:
+        """End the membership. If work may still run, the session expires, so that each ``valid_for`` stays true."""
+        if not self.session._is_own():
+            return
+        self._end()
+        with self._closing:
+            if self._taken:
+                self.session._abandon()
+            else:
+                self.session.close()
+        self._open_ones.discard(self)
+
+    # ---- the threads ----
+
+    def _until_end(self, loop: Callable[[], None]) -> None:
+        try:
+            loop()
+        except TenureError as error:
+            self._end(error)
+        finally:
+            self._close()
+
+    def _follow(self, view: Mapping[str, Any]) -> None:
+        while view["is_member"]:
+            with self._changed:
+                if self._has_ended:
+                    return
+                self._update({grant["fence"]: grant for grant in view["grants"]})
+            view = self._ask("GET", f"?after={view['revision']}&wait={millis(POLL)}ms", wait=POLL)
+
+    def _write(self) -> None:
+        """Write the drain and the releases. Shards that are released during one write share the next."""
+        is_draining = False
+
+        def must_drain() -> bool:
+            return self._is_leaving and not is_draining
+
+        while not self._has_ended:
+            with self._changed:
+                self._wait(lambda: self._released or must_drain())
+                fences, self._released = self._released, []
+            # The drain comes first, or the released shards would come back.
+            if must_drain():
+                self._ask("POST", "/drain")
+                is_draining = True
+            if fences:
+                self._ask("POST", "/release", {"fences": fences})
+
+    def _ask(self, method: str, rest: str, body: dict[str, Any] | None = None, wait: float = 0.0) -> Any:
+        """Repeat a request for as long as the membership lasts."""
+        while left := self._valid_for():
+            try:
+                return self._http.send(method, self._path + rest, body, repeatable=True, wait=wait, timeout=left).json()
+            except TenureError as error:
+                if not may_pass(error):
+                    raise
+            time.sleep(PAUSE)
+        raise Lost("the session may have ended", code="lost")
+
+
+#: Time in seconds for which one request waits for a change. It is short, because the node may be frozen.
+POLL = 2.0
+
+#: Time in seconds before a failed request is repeated.
+PAUSE = 0.1

@@ -1,0 +1,124 @@
+"""A set of shards: the shard of a key, the holders, and the way to become one."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from .._forms.fields import millis, record
+from .._http import Transport, escape
+from ..errors import Invalid
+from ..sessions import Session
+from ._membership import POLL, ShardMembership
+
+
+class Shards:
+    """A set of shards. Each has one holder at a time, with a fence."""
+
+    def __init__(self, http: Transport, name: str, count: int, memberships: set[ShardMembership]) -> None:
+        if not name:
+            raise Invalid("the name of a set of shards cannot be empty", code="invalid")
+        if not 1 <= count <= COUNT_MAX:
+            raise Invalid(f"a set has 1 to {COUNT_MAX} shards, not {count}", code="invalid")
+        self._http = http
+        self._path = f"/v1/shards/{escape(name)}"
+        self._memberships = memberships
+        self.name = name
+        self.count = count
+
+    def shard_of(self, key: str | bytes) -> int:
+        """Return the shard of a key: its CRC-32C, modulo the number of shards. Text counts as UTF-8."""
+        return _crc32c(key.encode() if isinstance(key, str) else key) % self.count
+
+    def join(self, value: str = "", *, ttl: float = 6.0) -> ShardMembership:
+        """Join the set. Others see ``value``, and get the shards if this process is silent for ``ttl`` seconds."""
+        # The client must not close this session: the membership alone knows if the work has stopped.
+        session = Session(self._http, ttl, "python", lambda _: None)
+        path = f"{self._path}/members/{session.id}"
+        try:
+            joined = self._http.send("PUT", path, {"count": self.count, "value": value}, repeatable=True).json()
+            return ShardMembership(self._http, session, path, joined, self._memberships)
+        except BaseException:
+            session.close()
+            raise
+
+    def holders(self) -> dict[int, ShardHolder]:
+        """Return the holder of each shard that has one."""
+        return self._holders(self._http.send("GET", self._path).json())
+
+    def watch(self, *, timeout: float | None = None) -> Iterator[dict[int, ShardHolder]]:
+        """Yield the present holders, and then those after each change. A short-lived state may be skipped.
+
+        With ``timeout``, the iterator ends when nothing has changed for so long.
+        """
+        view = self._http.send("GET", self._path).json()
+        while view is not None:
+            yield self._holders(view)
+            view = self._changed(view["revision"], math.inf if timeout is None else timeout)
+
+    def _changed(self, revision: int, timeout: float) -> Any:
+        """Return the set as soon as it has another revision, or ``None`` after the timeout."""
+        end = time.monotonic() + timeout
+        while (span := min(POLL, end - time.monotonic())) > 0:
+            path = f"{self._path}?after={revision}&wait={millis(span)}ms"
+            view = self._http.send("GET", path, wait=span, timeout=WATCH_TIMEOUT).json()
+            if view["revision"] != revision:
+                return view
+        return None
+
+    def _holders(self, view: Mapping[str, Any]) -> dict[int, ShardHolder]:
+        # With another number, `shard_of` would lead to the wrong holder.
+        if view["count"] not in (0, self.count):
+            raise Invalid(f"the set {self.name!r} has {view['count']} shards, not {self.count}", code="invalid")
+        grants = {grant["shard"]: {**member, **grant} for member in view["members"] for grant in member["grants"]}
+        return {number: record(ShardHolder, grants[number]) for number in sorted(grants)}
+
+
+@dataclass(frozen=True)
+class ShardHolder:
+    """The member that holds a shard."""
+
+    session: str
+    #: The text with which the member has joined.
+    value: str
+    fence: int
+    #: True if the member was told to stop. It holds the shard until it has done so.
+    is_revoked: bool
+
+
+@dataclass(frozen=True)
+class ShardSetRow:
+    """A set in a list, with its numbers of shards, members, held shards and revoked ones."""
+
+    name: str
+    count: int
+    members: int
+    held: int
+    revoked: int
+
+
+def _crc32c(data: bytes) -> int:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc = _REMAINDERS[(crc ^ byte) & 0xFF] ^ (crc >> 8)
+    return crc ^ 0xFFFFFFFF
+
+
+def _remainder(value: int) -> int:
+    for _ in range(8):
+        value = (value >> 1) ^ (_CASTAGNOLI if value & 1 else 0)
+    return value
+
+
+#: The polynomial of CRC-32C, with its lowest bit first. ``zlib.crc32`` has another one.
+_CASTAGNOLI = 0x82F63B78
+_REMAINDERS = tuple(map(_remainder, range(256)))
+
+#: The greatest number of shards in a set.
+COUNT_MAX = 4096
+
+#: Time in seconds for which a watch waits for a cluster without a master.
+WATCH_TIMEOUT = 30.0
