@@ -81,7 +81,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
-const FILES: [File; 12] = [
+const FILES: [File; 14] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("app.js", SCRIPT, include_str!("page/app.js")),
@@ -92,6 +92,8 @@ const FILES: [File; 12] = [
     ("workers.js", SCRIPT, include_str!("page/workers.js")),
     ("keys.js", SCRIPT, include_str!("page/keys.js")),
     ("rights.js", SCRIPT, include_str!("page/rights.js")),
+    ("shards.js", SCRIPT, include_str!("page/shards.js")),
+    ("actors.js", SCRIPT, include_str!("page/actors.js")),
     ("plans.js", SCRIPT, include_str!("page/plans.js")),
     ("events.js", SCRIPT, include_str!("page/events.js")),
 ];

@@ -127,10 +127,17 @@ export async function ask(path, options = {}) {
  * @param {number} [wait] additional time for the answer, in milliseconds
  * @returns {Promise<any>}
  */
-export async function read(path, wait) {
+export const read = async (path, wait) => JSON.parse(await readText(path, wait));
+
+/**
+ * Reads a document in the same way, and returns its text.
+ * @param {string} path
+ * @param {number} [wait]
+ */
+export async function readText(path, wait) {
   const stale = `${path}${path.includes("?") ? "&" : "?"}stale`;
   const response = await ask(stale, { headers: { accept: "application/json" }, wait });
-  return response.json();
+  return response.text();
 }
 
 /**
@@ -165,3 +172,6 @@ export function remember(members, id) {
 
 /** @param {string} text */
 export const enc = (text) => encodeURIComponent(text);
+
+/** Returns true if a name can be part of a path. Browsers resolve `.` and `..`, even if escaped. @param {string} name */
+export const fitsPath = (name) => name !== "." && name !== "..";

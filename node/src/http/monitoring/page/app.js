@@ -1,5 +1,6 @@
 // The frame of the page: navigation, refresh, messages and the token.
 
+import { actors } from "./actors.js";
 import * as api from "./api.js";
 import { badge, byId, h, show } from "./dom.js";
 import { events } from "./events.js";
@@ -26,8 +27,8 @@ import { workers } from "./workers.js";
 /** @type {Record<string, [string, View]>} */
 const VIEWS = {
   overview: ["Overview", overview], tasks: ["Tasks", tasks], workers: ["Workers", workers], keys: ["Keys", keys],
-  rights: ["Locks", rights], schedules: ["Schedules", schedules], kinds: ["Kinds and limits", kinds],
-  events: ["Events", events],
+  rights: ["Locks", rights], actors: ["Actors", actors], schedules: ["Schedules", schedules],
+  kinds: ["Kinds and limits", kinds], events: ["Events", events],
 };
 /** Time between two refreshes, in milliseconds. */
 const EVERY = 1000;

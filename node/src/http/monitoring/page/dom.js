@@ -140,6 +140,26 @@ export const button = (text, action, label) =>
 export const section = (title, ...parts) => h("section", {}, h("h2", {}, title), ...parts);
 
 /**
+ * Returns a paragraph of minor importance.
+ * @param {string} text
+ */
+export const remark = (text) => h("p", { class: "dim" }, text);
+
+/**
+ * Returns the links to the first and the next page of a list, if it has other pages.
+ * @param {string} view the address of the view, without its parameters
+ * @param {URLSearchParams} query its parameters
+ * @param {string} name the parameter that has the position in the list
+ * @param {string | null} next the position of the next page
+ */
+export function pages(view, query, name, next) {
+  const link = (/** @type {string} */ text, /** @type {string} */ position) =>
+    h("a", { href: `${view}?${new URLSearchParams({ ...Object.fromEntries(query), [name]: position })}` }, text);
+  const links = [query.get(name) && link("First page", ""), next && link("Next page", next)];
+  return links.some(Boolean) && h("p", { class: "row" }, links);
+}
+
+/**
  * Returns a duration in words.
  * @param {number | null | undefined} ms
  */

@@ -2,6 +2,7 @@
 
 import { enc, read } from "./api.js";
 import { h, section, span, table } from "./dom.js";
+import { shards } from "./shards.js";
 
 /** Maximum number of waiting claims that are shown. */
 const WAITERS = 100;
@@ -13,9 +14,11 @@ const PATHS = {
 };
 
 /** @type {import("./app.js").View} */
-export async function rights({ query }) {
+export async function rights(context) {
+  const { query } = context;
   const [kind, name] = [query.get("kind") ?? "", query.get("name")];
   const only = Object.hasOwn(PATHS, kind) ? kind : "";
+  const chosen = kind === "shards" ? kind : only;
   const [{ rights: all }, { sessions }] = await Promise.all([
     read(`/v1/rights?limit=500${only && `&kind=${only}`}`), read("/v1/sessions?limit=1000"),
   ]);
@@ -34,10 +37,12 @@ export async function rights({ query }) {
   ]);
   return [
     h("h1", {}, "Locks and elections"),
-    h("div", { class: "row" }, ["", ...Object.keys(PATHS)].map((word) =>
-      h("a", { class: "chip", href: link({ kind: word }), "aria-current": word === only && "true" }, word || "all"))),
+    h("div", { class: "row" }, ["", ...Object.keys(PATHS), "shards"].map((word) =>
+      h("a", { class: "chip", href: link({ kind: word }), "aria-current": word === chosen && "true" }, word || "all"))),
     name && only && await holders(only, name, who),
-    h("section", {}, table(["Name", "Kind", "Holder", "Fence", "Waiting", "Items"], rows, "No right is in use.")),
+    chosen !== "shards" &&
+      h("section", {}, table(["Name", "Kind", "Holder", "Fence", "Waiting", "Items"], rows, "No right is in use.")),
+    ...(only ? [] : await shards(context, who)),
   ];
 }
 

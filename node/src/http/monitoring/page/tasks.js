@@ -1,7 +1,7 @@
 // The list of tasks, and one task with its attempts and its output.
 
 import { Refused, ask, change, enc, may, read } from "./api.js";
-import { badge, button, field, h, section, span, table } from "./dom.js";
+import { badge, button, field, h, remark, section, span, table } from "./dom.js";
 
 const FIELDS = ["Task", "Kind", "State", "Submitted", "Attempts", "Node", "About"];
 const STATES = ["pending", "assigned", "done", "failed", "cancelled", "lost"];
@@ -132,7 +132,6 @@ function optionsOf({ options, tenant, once_key }) {
 
 /** Returns the input of a task, or the reason why it is not shown. @param {any} task */
 async function inputOf(task) {
-  const remark = (/** @type {string} */ text) => h("p", { class: "dim" }, text);
   if (!task.options) return [];
   if (task.state === "done") return [remark("The input of a task is removed when the task is done.")];
   if (!may("submitter")) return [remark("The input is shown only to a token with the role submitter or a higher one.")];
