@@ -19,8 +19,9 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use cli::access::{context_verb, join_token, secret, token};
+use cli::actors::actor_verb;
 use cli::cluster::{events, members, quota, roster, status, top};
-use cli::coordination::{fence, guardian, rights, session};
+use cli::coordination::{fence, guardian, rights, sentinel, session, shards};
 use cli::keys::{kv, zookeeper};
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
@@ -147,6 +148,9 @@ enum Verb {
     /// Run tasks with a program in any language; list such workers; drain a worker before a restart
     #[command(subcommand)]
     Worker(worker::Verb),
+    /// Call durable actors; list, show and remove them; replay messages that failed
+    #[command(subcommand)]
+    Actor(actor_verb::Verb),
     /// Create the secret that protects the traffic between nodes, or print the authority that follows from it
     #[command(subcommand)]
     Secret(secret::Verb),
@@ -186,6 +190,8 @@ enum Verb {
     ///
     /// Waits until the permits are free. --timeout does not limit this wait.
     Sem(rights::sem::Args),
+    /// Share a number of shards with other clients, and run a command for each one held; show their holders
+    Shards(shards::Args),
     /// Run a command, unless one has already succeeded under the same key
     ///
     /// Waits while another client runs one. --timeout does not limit this wait.
@@ -228,6 +234,9 @@ enum Verb {
     /// Guard a command and all processes that it starts (used by `lock` and similar verbs)
     #[command(name = guardian::VERB, hide = true)]
     Guardian(guardian::Args),
+    /// Live as long as the guardians of a session (used by `shards`)
+    #[command(name = sentinel::VERB, hide = true)]
+    Sentinel,
     /// Hold a session and a lock until it is killed (used by `bench`)
     #[command(name = bench::primitives::VERB, hide = true)]
     Hold(bench::primitives::Holder),
@@ -271,7 +280,10 @@ fn main() -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
-    if matches!(cli.verb, Verb::Node(_) | Verb::Dev(_) | Verb::Demo(_) | Verb::Bench(_) | Verb::Map(_)) {
+    if matches!(
+        cli.verb,
+        Verb::Node(_) | Verb::Dev(_) | Verb::Demo(_) | Verb::Bench(_) | Verb::Map(_) | Verb::Shards(_)
+    ) {
         open_files::raise();
     }
     if matches!(cli.verb, Verb::Node(_)) {
@@ -285,9 +297,11 @@ fn main() -> ExitCode {
         Ok(settings) => settings,
         Err(diagnostic) => return exit_code(Err(diagnostic), &frame),
     };
-    // This needs no runtime.
+    // These need no runtime.
     let verb = match cli.verb {
         Verb::Config(verb) => return exit_code(config::run(verb, settings, &frame.output), &frame),
+        Verb::Guardian(args) => return exit_code(guardian::run(&args), &frame),
+        Verb::Sentinel => return sentinel::run().into(),
         verb => verb,
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -384,6 +398,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         Verb::Schedule(verb) => schedule::run(verb, frame).await,
         Verb::Limit(verb) => limit::run(verb, frame).await,
         Verb::Worker(verb) => worker::run(verb, frame).await,
+        Verb::Actor(verb) => actor_verb::run(verb, frame).await,
         Verb::Secret(verb) => secret::run(verb, frame),
         Verb::JoinToken(verb) => join_token::run(verb, frame).await,
         Verb::Quota(args) => quota::run(args, frame).await,
@@ -396,6 +411,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         Verb::Lock(args) => rights::lock::run(args, frame).await,
         Verb::Elect(args) => rights::elect::run(args, frame).await,
         Verb::Sem(args) => rights::sem::run(args, frame).await,
+        Verb::Shards(args) => shards::run(args, frame).await,
         Verb::Once(args) => rights::once::run(args, frame).await,
         Verb::Barrier(args) => rights::barrier::run(args, frame).await,
         Verb::Group(verb) => rights::group::run(verb, frame).await,
@@ -416,8 +432,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         }
         Verb::Man { folder: Some(folder) } => manual::write(Cli::command(), &folder).map(|()| Exit::OK),
         Verb::Help { topic } => help(&topic, frame),
-        Verb::Config(_) => unreachable!("`main` has done it"),
-        Verb::Guardian(args) => guardian::run(&args),
+        Verb::Config(_) | Verb::Guardian(_) | Verb::Sentinel => unreachable!("`main` has done it"),
         Verb::Hold(args) => bench::primitives::hold(args, &frame.output).await,
     }
 }

@@ -156,6 +156,12 @@ fn bench_prints_the_figures_of_failovers_and_idle_nodes() {
 }
 
 #[test]
+fn bench_prints_the_figures_of_actors() {
+    let _turn = Turn::take_heavy();
+    bench("actors", &ACTORS);
+}
+
+#[test]
 fn bench_prints_every_figure_with_its_target() {
     if !is_long() {
         return skipped("`bench primitives` waits for a minute, so `bench all` runs only with TENURE_LONG=1");
@@ -176,7 +182,7 @@ fn bench_compares_clusters_with_and_without_a_secret() {
 /// Runs a benchmark briefly, and checks that it prints these figures.
 fn bench(name: &str, figures: &[&str]) {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let args = ["bench", name, "--rounds", "1", "--length", "200ms", "-o", "json"];
+    let args = ["bench", name, "--rounds", "1", "--length", "200ms", "--actors", "1000", "-o", "json"];
     let mut bench = command(&args, folder.path());
     let bench = bench.env_remove("TENURE_SECRET_FILE").output().expect("the binary is there");
     let text = out(&bench);
@@ -194,6 +200,17 @@ fn bench(name: &str, figures: &[&str]) {
 const KV: [&str; 4] = ["kv.write_1.p50", "kv.write_1.cpu", "kv.write_512.per_s", "kv.read_lin_128.per_s"];
 
 const TASKS: [&str; 3] = ["tasks.1.p50", "tasks.256.disk", "tasks.batch_finish.per_s"];
+
+const ACTORS: [&str; 8] = [
+    "txn_128.per_s",
+    "actors.call_1.p50.ratio",
+    "actors.many_128.per_s.ratio",
+    "actors.one_128.per_s.ratio",
+    "actors.host_killed.median",
+    "actors.master_killed.median",
+    "actors.rolling_restart.slowest",
+    "actors.rss_each",
+];
 
 const HTTP: [&str; 3] = ["http.write_1.p50", "http.write_128.per_s", "http.read_lin_128.per_s"];
 

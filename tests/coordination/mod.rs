@@ -3,3 +3,4 @@
 mod commands;
 mod rights;
 pub mod sessions;
+mod shards;

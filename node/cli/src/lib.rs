@@ -7,6 +7,7 @@
 #![allow(rustdoc::private_intra_doc_links, reason = "the comments are read together with the private items")]
 
 pub mod access;
+pub mod actors;
 pub mod cluster;
 pub mod coordination;
 pub mod keys;

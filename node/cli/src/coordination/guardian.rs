@@ -34,7 +34,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -47,10 +47,12 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
 use protocol::Nanos;
 use protocol::client::{GuardPolicy, Loss, Validity};
+use sdk::os::open_files;
 use sdk::os::process_watch::Watched;
 use tempfile::TempDir;
 
 use super::descendants::{Adoption, Descendants};
+use super::sentinel::Sentinel;
 use crate::shell::exit::Exit;
 use crate::shell::parent;
 
@@ -65,6 +67,12 @@ pub struct Args {
     /// Time that the command has between SIGTERM and SIGKILL
     #[arg(value_parser = parse::duration)]
     grace: Duration,
+    /// Number of files that the command may open, if that is less than the parent may
+    #[arg(long, value_name = "N")]
+    files: Option<u64>,
+    /// Keep stdin from the command, because it is the pipe of a sentinel
+    #[arg(long)]
+    keep_stdin: bool,
     /// The command
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -83,6 +91,14 @@ pub(crate) struct Guarded {
 /// An environment variable of the command. `None` removes a variable that this process has.
 pub(crate) type Variable = (&'static str, Option<OsString>);
 
+/// The way in which the node on this machine notices the end of a guardian.
+pub(crate) enum Watch<'a> {
+    /// The node watches the guardian itself, if it watches the session.
+    Direct(Option<&'a mut Watched>),
+    /// The node watches a sentinel, which stands for many guardians. Their commands have no stdin.
+    Through(&'a Sentinel),
+}
+
 /// The end of a command.
 pub(crate) enum Ended {
     /// The guardian ended with this code. It is the exit code of the command, or 128 plus the number of the signal
@@ -94,20 +110,25 @@ pub(crate) enum Ended {
 
 impl Guarded {
     /// Starts a command under a right that lasts until `until`. The command has `grace` between SIGTERM and SIGKILL.
-    /// The session of `watched` is not taken for dead while processes of the command live. If the future is dropped
+    /// A watched session is not taken for dead while processes of the command live. If the future is dropped
     /// before the command has started, the command never starts, or is killed.
     pub(crate) async fn start(
         command: &[OsString],
         environment: &[Variable],
         (until, grace): (Nanos, Duration),
-        watched: Option<&mut Watched>,
+        watch: Watch<'_>,
     ) -> Result<Self, Diagnostic> {
         let failed = |error: std::io::Error| wrong(&format!("cannot start a process: {error}"));
         let adoption = Adoption::request().map_err(failed)?;
         let (name, _folder) = socket_name().map_err(failed)?;
         let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
         let mut starts = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
-        starts.arg0("tenure").arg(VERB).arg(name).args([&format!("{}ms", grace.as_millis()), "--"]).args(command);
+        starts.arg0("tenure").arg(VERB).arg(name).arg(format!("{}ms", grace.as_millis()));
+        starts.args(open_files::before().map(|files| format!("--files={files}")));
+        if let Watch::Through(sentinel) = &watch {
+            starts.arg("--keep-stdin").stdin(sentinel.pipe().map_err(failed)?);
+        }
+        starts.arg("--").args(command);
         for (name, value) in environment {
             match value {
                 Some(value) => starts.env(name, value),
@@ -124,7 +145,7 @@ impl Guarded {
                 return Err(wrong(&format!("the guardian process ended before it was ready: {status}")));
             }
         };
-        if let Some(watched) = watched {
+        if let Watch::Direct(Some(watched)) = watch {
             // A node that does not get this message does not watch this process either.
             let _ = watched.together_with(id);
         }
@@ -174,10 +195,10 @@ impl Guarded {
     }
 
     /// Kills all processes of the command, and waits until none is left.
-    pub(crate) async fn kill(&mut self) {
+    pub(crate) async fn kill(&mut self) -> Result<Ended, Diagnostic> {
         self.signal(Signal::SIGKILL);
         self.link = None;
-        let _ = self.ended().await;
+        self.ended().await
     }
 }
 
@@ -212,10 +233,12 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     if right.step(GuardPolicy::COMMAND).is_err() {
         return Ok(Exit::LOST);
     }
+    args.files.into_iter().for_each(platform::lower_open_files);
     let started = Command::new(platform::system().own_program().map_err(failed)?)
         .arg0("tenure")
         .args([parent::VERB, &getpid().to_string(), "--"])
         .args(&args.command)
+        .stdin(if args.keep_stdin { Stdio::null() } else { Stdio::inherit() })
         .process_group(0)
         .spawn()
         .map_err(failed)?;

@@ -28,7 +28,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::coordination::guardian::{Ended, Guarded, Variable};
+use crate::coordination::guardian::{Ended, Guarded, Variable, Watch};
 use crate::coordination::terminal::Terminal;
 use crate::shell::exit::Exit;
 use crate::shell::signals::is_ignored;
@@ -71,6 +71,16 @@ impl HeldSession {
         self.ttl
     }
 
+    /// Returns the end of the session, which each renewal moves.
+    pub(super) fn until(&self) -> watch::Receiver<Nanos> {
+        self.until.clone()
+    }
+
+    /// Returns the connection to the node that watches this process, if there is one.
+    pub(super) fn watched(&mut self) -> Option<&mut Watched> {
+        self.watched.as_mut()
+    }
+
     /// Renews the session. Returns false if the cluster says that it has ended.
     pub(crate) async fn lives(&self) -> Result<bool, Diagnostic> {
         let renewed = self.cluster.send(sessions::RENEW.at(&self.id)).await;
@@ -87,7 +97,7 @@ impl HeldSession {
     }
 
     /// Waits until work that is guarded like this must stop.
-    async fn over(&self, policy: GuardPolicy) {
+    pub(super) async fn over(&self, policy: GuardPolicy) {
         let step = |now| policy.step(Validity::Until(*self.until.borrow()), now).map(|look| look.since(now));
         while let Ok(look) = step(actors::now()) {
             tokio::time::sleep(look).await;
@@ -95,7 +105,7 @@ impl HeldSession {
     }
 
     /// Returns true if a command with this grace has been told to end.
-    fn ends_within(&self, grace: Duration) -> bool {
+    pub(super) fn ends_within(&self, grace: Duration) -> bool {
         let untold = GuardPolicy { margin: grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
         untold.step(Validity::Until(*self.until.borrow()), actors::now()).is_err()
     }
@@ -106,7 +116,7 @@ impl HeldSession {
     }
 
     /// Returns the reason why the session has ended, or is about to end.
-    fn why(&self) -> &'static str {
+    pub(super) fn why(&self) -> &'static str {
         if self.is_ended() { "the session has ended" } else { "the session was not renewed in time" }
     }
 
@@ -185,7 +195,7 @@ pub(crate) async fn supervise(
     let mut watched = session.watched.take();
     let right = (*session.until.borrow_and_update(), grace);
     let mut guarded = tokio::select! {
-        started = Guarded::start(command, environment, right, watched.as_mut()) => started?,
+        started = Guarded::start(command, environment, right, Watch::Direct(watched.as_mut())) => started?,
         () = session.over(GuardPolicy::COMMAND) => return Err(lost(session.why())),
     };
     session.watched = watched;
@@ -211,11 +221,11 @@ pub(crate) async fn supervise(
             Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
             // The guardian does the same. This is for a guardian that is frozen.
             () = session.over(GuardPolicy::COMMAND) => {
-                guarded.kill().await;
+                let _ = guarded.kill().await;
                 return Err(lost(session.why()));
             }
             () = &mut taken => {
-                guarded.kill().await;
+                let _ = guarded.kill().await;
                 return Err(lost("its claim has ended"));
             }
             Some(signal) = signals.recv() => guarded.signal(signal),
@@ -224,7 +234,7 @@ pub(crate) async fn supervise(
 }
 
 /// Returns the signals for the command. The reaction of the command decides when this process ends.
-fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
+pub(super) fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
     let (told, signals) = mpsc::channel(1);
     for passed in PASSED_ON {
         let kind = SignalKind::from_raw(passed as i32);
@@ -242,9 +252,12 @@ fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
 
 /// Returns the error for a lost right or session. The command was stopped, or has not started.
 fn lost(what: &str, why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Lost, format!("the {what} was lost, and the command was stopped: {why}"))
-        .hint("check the work before you repeat it: it may be incomplete, or another client may have continued it")
+    Diagnostic::new(Code::Lost, format!("the {what} was lost, and the command was stopped: {why}")).hint(LOST_HINT)
 }
+
+/// The advice after a command was stopped because its right was lost.
+pub(super) const LOST_HINT: &str =
+    "check the work before you repeat it: it may be incomplete, or another client may have continued it";
 
 /// The signals that are passed on to the command: all that processes use to notify each other.
 const PASSED_ON: [Signal; 7] = [

@@ -6,5 +6,7 @@ pub mod guardian;
 pub mod held_session;
 pub mod item;
 pub mod rights;
+pub mod sentinel;
 pub mod session;
+pub mod shards;
 pub mod terminal;

@@ -10,6 +10,7 @@
 //!   `-o name` in a pipe.
 //! * No note and no error shows a token or a secret.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,8 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic, Tone};
 use api::escaping;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 
 use crate::shell::exit::Exit;
 pub use crate::shell::printable::Paint;
@@ -236,6 +238,16 @@ impl Output {
         self.end_line(&escaping::json(&self.complete(value).to_string()));
     }
 
+    /// Like [`Output::json`], for a document with the JSON of an application. A [`Value`] would round its numbers.
+    pub(crate) fn exact_json(&self, value: impl Serialize) {
+        let own = json_in_a_line(&serde_json::to_string(&value).expect("documents are plain data"));
+        let common = self.complete(Map::new()).to_string();
+        let parse = |text| serde_json::from_str::<BTreeMap<String, &RawValue>>(text).expect("a document is an object");
+        let fields: BTreeMap<_, _> = parse(&common).into_iter().chain(parse(&own)).collect();
+        let write = if self.format == Format::Jsonl { serde_json::to_string } else { serde_json::to_string_pretty };
+        self.end_line(&write(&fields).expect("a JSON value has a text"));
+    }
+
     /// Adds the fields that every document has.
     fn complete(&self, value: impl Serialize) -> Value {
         let mut value = serde_json::to_value(value).expect("documents are plain data");
@@ -358,6 +370,12 @@ fn json_end(field: &str, has_rows: bool, fields: &Value) -> String {
     let fields = serde_json::to_string_pretty(fields).expect("a JSON value has a text");
     // The document has its opening brace already.
     format!("{list},{}", fields.trim_start_matches('{'))
+}
+
+/// Returns a JSON text with the same value, on one line and without control characters.
+pub(crate) fn json_in_a_line(text: &str) -> String {
+    // JSON allows these characters only between its tokens.
+    escaping::json(text).replace(['\n', '\r', '\t'], "")
 }
 
 /// Returns the text of a value in a table: a dash if there is none.

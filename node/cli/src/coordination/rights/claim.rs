@@ -63,7 +63,7 @@ fn out_of_line(session: &HeldSession, unanswered: Option<Diagnostic>) -> Diagnos
 }
 
 /// Returns the value that is shown beside a claim: the host name and the id of this process.
-pub(super) fn myself() -> String {
+pub(crate) fn myself() -> String {
     format!("{}:{}", platform::host_name().unwrap_or_default(), std::process::id())
 }
 

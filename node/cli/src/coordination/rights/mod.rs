@@ -1,7 +1,7 @@
 //! Locks and similar tools for scripts, with one module per command. `claim` and `under` are their common parts.
 
 pub mod barrier;
-mod claim;
+pub(super) mod claim;
 pub mod counter;
 pub mod elect;
 pub mod group;

@@ -1,0 +1,147 @@
+//! `tenure actor dead`: lists dead letters, sends them again, or removes them.
+
+use std::collections::BTreeSet;
+
+use api::actors::dead_letters::{LIST, REMOVE, RETRY};
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::{Body, Endpoint, Name};
+use api::pages::PageQuery;
+use api::parse;
+use api::types::{ChangedDeadLetters, DeadLetter, WantedDeadLetters};
+use protocol::MessageId;
+use serde_json::json;
+
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, json_in_a_line};
+
+/// The verbs under `actor dead`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// List the dead letters of a kind, oldest first; `-o wide` shows long messages in full
+    #[command(alias = "list")]
+    Ls(Listed),
+    /// Append dead letters to their mailboxes again, oldest first and with new ids
+    #[command(alias = "retry")]
+    Replay(Chosen),
+    /// Remove dead letters
+    #[command(alias = "rm")]
+    Drop(Chosen),
+}
+
+/// The dead letters to list.
+#[derive(Debug, clap::Args)]
+pub struct Listed {
+    /// The kind of actor
+    #[arg(value_parser = parse::name)]
+    kind: String,
+    /// Only dead letters after this one
+    #[arg(long, value_parser = message_id, value_name = "ID")]
+    after: Option<MessageId>,
+    /// Maximum number of dead letters to list [default: all]
+    #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
+    limit: u32,
+}
+
+/// The dead letters to replay or to drop.
+#[derive(Debug, clap::Args)]
+pub struct Chosen {
+    /// The kind of actor
+    #[arg(value_parser = parse::name)]
+    kind: String,
+    /// The dead letters, such as m42
+    #[arg(value_parser = message_id, required_unless_present = "all", conflicts_with = "all")]
+    ids: Vec<MessageId>,
+    /// All dead letters of the kind
+    #[arg(long)]
+    all: bool,
+}
+
+type Change = Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters>;
+
+pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
+    match verb {
+        Verb::Ls(listed) => list(listed, frame).await,
+        Verb::Replay(chosen) => change(RETRY, &chosen, ("replayed", "not found, or the mailbox is full"), frame).await,
+        Verb::Drop(chosen) => change(REMOVE, &chosen, ("removed", "not found"), frame).await,
+    }
+}
+
+async fn list(Listed { kind, after, limit }: Listed, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let mut list = output.list("dead_letters", &["ID", "KEY", "MESSAGE", "FAILURE"]);
+    let query = PageQuery { after: after.map(|id| id.to_string()), limit: None };
+    let mut pages = cluster.pages_of(LIST, &kind, query, limit);
+    while let Some(mut page) = pages.next().await? {
+        for letter in &mut page.dead_letters {
+            letter.message = json_in_a_line(letter.message.as_str()).parse().expect("only the layout has changed");
+        }
+        match output.format() {
+            Format::Jsonl => page.dead_letters.iter().for_each(|letter| output.exact_json(letter)),
+            _ => list.page(&page.dead_letters, |letter| &letter.id, |letter| row(letter, output)),
+        }
+    }
+    list.end(json!({ "kind": kind }));
+    Ok(())
+}
+
+fn row(letter: &DeadLetter, output: &Output) -> Vec<String> {
+    let mut message = letter.message.to_string();
+    if let (Format::Table, Some((end, _))) = (output.format(), message.char_indices().nth(SHOWN)) {
+        message.replace_range(end.., output.symbol("…"));
+    }
+    vec![letter.id.clone(), letter.key.clone(), message, letter.failure.detail.clone()]
+}
+
+/// Replays or drops dead letters. `done` is the word for that, and `reason` says why one may be left out.
+async fn change(
+    endpoint: Change,
+    chosen: &Chosen,
+    (done, reason): (&str, &str),
+    frame: &Frame,
+) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let (ids, mut changed) = (chosen.ids(&cluster).await?, ChangedDeadLetters::default());
+    for part in ids.chunks(NAMED) {
+        changed.count += cluster.call(endpoint, &chosen.kind, &WantedDeadLetters { ids: part.to_vec() }).await?.count;
+    }
+    let left_out = (ids.len() as u64).saturating_sub(changed.count);
+    if changed.count == 0 && left_out > 0 {
+        return Err(Diagnostic::new(Code::NotFound, format!("no dead letter was {done}: {reason}"))
+            .hint("`tenure actor dead ls KIND` lists the dead letters of a kind"));
+    }
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(changed),
+        Format::Name => output.line(changed.count.to_string()),
+        Format::Table | Format::Wide => output.line(format!("{done} dead letters: {}", changed.count)),
+    }
+    if left_out > 0 {
+        output.note(format!("left out: {left_out} ({reason})"));
+    }
+    Ok(())
+}
+
+impl Chosen {
+    /// Returns the ids, oldest first. All are read before any is replayed, so one that fails again is not replayed twice.
+    async fn ids(&self, cluster: &Cluster) -> Result<Vec<String>, Diagnostic> {
+        if !self.all {
+            return Ok(BTreeSet::from_iter(&self.ids).into_iter().map(MessageId::to_string).collect());
+        }
+        let (mut pages, mut ids) = (cluster.pages_of(LIST, &self.kind, PageQuery::default(), u32::MAX), Vec::new());
+        while let Some(page) = pages.next().await? {
+            ids.extend(page.dead_letters.into_iter().map(|letter| letter.id));
+        }
+        Ok(ids)
+    }
+}
+
+fn message_id(text: &str) -> Result<MessageId, String> {
+    let number = text.strip_prefix('m').and_then(|digits| digits.parse().ok());
+    number.map(MessageId).ok_or_else(|| format!("`{text}` is not a message id; use for example m42"))
+}
+
+/// Number of dead letters that one request names.
+const NAMED: usize = 1_000;
+
+/// Number of characters of a message that a table shows.
+const SHOWN: usize = 48;

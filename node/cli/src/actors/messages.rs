@@ -1,0 +1,84 @@
+//! `tenure actor call` and `tenure actor send`: messages for a durable actor.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::actors::messages::{CALL, SEND};
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::types::{NewMessage, TurnOutcome, millis};
+
+use super::actor::Address;
+use crate::shell::frame::Frame;
+use crate::shell::output::json_in_a_line;
+use crate::shell::value::{Short, Source};
+
+/// `tenure actor call|send KIND KEY JSON`
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    actor: Address,
+    /// The message. `-` reads stdin and `@FILE` a file
+    #[arg(value_name = "JSON", required_unless_present = "file", conflicts_with = "file")]
+    message: Option<OsString>,
+    /// Read the message from this file, `-` for stdin
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Once key: a second message to this actor with the same key is not handled, and gets the first answer
+    #[arg(long, value_parser = parse::name, value_name = "ONCE_KEY")]
+    once: Option<String>,
+    /// Keep the once key at least this long, up to 30 days [default: 1h]
+    #[arg(long, value_parser = parse::duration, value_name = "TIME", requires = "once")]
+    keep: Option<Duration>,
+}
+
+pub(super) async fn call(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
+    let answer = frame.cluster()?.deliver(CALL, args.actor.path(), args.read(frame)?).await;
+    let answer = answer.map_err(|error| args.with_hint(error))?;
+    if frame.output.is_json() {
+        frame.output.exact_json(&answer);
+    } else if let Some(reply) = &answer.reply {
+        frame.output.line(json_in_a_line(reply.as_str()));
+    }
+    if answer.outcome == TurnOutcome::Replied {
+        return Ok(());
+    }
+    let why = format!("{} failed: {}", args.actor, answer.failure.unwrap_or_default().detail);
+    Err(Diagnostic::new(Code::TaskFailed, why).hint("the message has changed nothing"))
+}
+
+pub(super) async fn send(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
+    let sent = frame.cluster()?.deliver(SEND.document(), args.actor.path(), args.read(frame)?).await;
+    let sent = sent.map_err(|error| args.with_hint(error))?;
+    if frame.output.is_json() {
+        frame.output.json(sent);
+    } else {
+        frame.output.line(&sent.id);
+    }
+    Ok(())
+}
+
+impl Args {
+    /// Reads the message, and checks that it is JSON.
+    fn read(&self, frame: &Frame) -> Result<NewMessage, Diagnostic> {
+        let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
+        let source = Source::of(self.message.as_deref(), self.file.as_deref(), short).expect("clap asks for one");
+        let message = serde_json::from_slice(&source.read()?).map_err(|error| {
+            Diagnostic::new(Code::MalformedJson, format!("the message is not JSON: {error}"))
+                .hint(r#"protect its quotes from the shell, as in '"balance"' or '{"deposit": 5}'"#)
+        })?;
+        Ok(NewMessage { message, once: self.once.clone(), keep_ms: self.keep.map(millis) })
+    }
+
+    /// Says how to continue if the outcome of the message is unknown.
+    fn with_hint(&self, error: Diagnostic) -> Diagnostic {
+        match (error.maybe_applied, &self.once) {
+            (false, _) => error,
+            (true, Some(_)) => error.hint("repeat the command with the same --once; the message takes effect once"),
+            (true, None) => {
+                error.hint("the actor may still handle the message; only one with --once is safe to repeat")
+            }
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The holder of shards: it keeps one command running for each grant of its session.
+//!
+//! After each event, the holder compares its grants with its commands, and starts, stops and releases what differs.
+//!
+//! # Invariants
+//!
+//! * A shard has at most one command here, even if it is granted again with a new fence.
+//! * A shard is released only after all processes of its command have ended.
+//! * The session is closed only after all commands have ended. After an error, only that releases the shards.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+
+use api::coordination::shards;
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{NewShardMember, ShardGrant, ShardMembership};
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use nix::sys::signal::Signal;
+use protocol::client::GuardPolicy;
+use tokio::sync::watch;
+
+use super::member::{Member, Report};
+use super::runner::{Order, Runner, lost};
+use crate::coordination::held_session::signals;
+use crate::coordination::rights::under::Under;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// Joins a set, and runs the commands until a signal or an error ends the membership.
+pub(super) async fn run(set: &str, new: &NewShardMember, under: &Under, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?.stale(false);
+    let label = shards::GET.path(set);
+    let (mut session, grace) = under.open(&cluster, &label[..label.floor_char_boundary(LABEL_MAX)]).await?;
+    let held = async {
+        let runner = Runner::new(&mut session, &under.command, new.count, grace, &frame.output)?;
+        let member = Member { cluster: &cluster, set, session: runner.session.id() };
+        let joined = member.join(new).await?;
+        frame.output.note(format!("joined `{set}` as {}", member.session));
+        Holder::new(&runner).hold(&member, joined).await
+    };
+    let result = held.await;
+    session.close().await;
+    result
+}
+
+struct Holder<'a> {
+    runner: &'a Runner<'a>,
+    /// The latest grants, by shard.
+    grants: BTreeMap<u32, ShardGrant>,
+    /// The commands that have not ended for good, by shard.
+    commands: BTreeMap<u32, Command>,
+    /// The futures that drive these commands. Each returns its shard.
+    runs: FuturesUnordered<LocalBoxFuture<'a, (u32, Result<(), Diagnostic>)>>,
+    /// The order for all commands. Any other than [`Order::Run`] means that the member leaves.
+    order: Order,
+    report: watch::Sender<Report>,
+    result: Result<Exit, Diagnostic>,
+}
+
+/// The command of one grant.
+struct Command {
+    fence: u64,
+    order: watch::Sender<Order>,
+}
+
+impl<'a> Holder<'a> {
+    fn new(runner: &'a Runner<'a>) -> Self {
+        let (grants, commands, runs, report) = Default::default();
+        Self { runner, grants, commands, runs, order: Order::Run, report, result: Ok(Exit::OK) }
+    }
+
+    /// Handles events until the member leaves and its last command has ended.
+    async fn hold(mut self, member: &Member<'_>, joined: ShardMembership) -> Result<Exit, Diagnostic> {
+        let (session, mut signals) = (self.runner.session, signals()?);
+        let mut changed = pin!(member.changed(joined.revision).fuse());
+        let mut reported = pin!(member.report(self.report.subscribe()).fuse());
+        let mut expired = pin!(session.over(GuardPolicy::COMMAND).fuse());
+        self.on_membership(joined);
+        while self.order == Order::Run || !self.commands.is_empty() {
+            self.reconcile();
+            tokio::select! {
+                membership = &mut changed => match membership {
+                    Ok(membership) => {
+                        if membership.is_member {
+                            changed.set(member.changed(membership.revision).fuse());
+                        }
+                        self.on_membership(membership);
+                    }
+                    Err(error) => self.fail(error, Order::Stop),
+                },
+                Some((shard, result)) = self.runs.next() => self.on_end(shard, result),
+                Some(signal) = signals.recv() => self.on_signal(signal),
+                Err(error) = &mut reported => self.fail(error, Order::Stop),
+                // The guardians do the same. This is for one that is frozen, and for a member without commands.
+                () = &mut expired => self.fail(lost(session.why()), Order::Kill),
+            }
+        }
+        self.result
+    }
+
+    fn on_membership(&mut self, membership: ShardMembership) {
+        self.grants = membership.grants.into_iter().map(|grant| (grant.shard, grant)).collect();
+        if !membership.is_member {
+            self.fail(lost("the session has ended, or another client has removed it from the set"), Order::Kill);
+        }
+    }
+
+    fn on_end(&mut self, shard: u32, result: Result<(), Diagnostic>) {
+        self.commands.remove(&shard);
+        if let Err(error) = result {
+            self.fail(error, Order::Stop);
+        }
+    }
+
+    fn on_signal(&mut self, signal: Signal) {
+        match signal {
+            Signal::SIGUSR1 | Signal::SIGUSR2 | Signal::SIGWINCH => self.runner.pass_on(signal),
+            _ if self.order == Order::Run => self.order = Order::Stop,
+            // A terminal that closes may send it twice.
+            Signal::SIGHUP => {}
+            _ => {
+                self.order = Order::Kill;
+                if let Ok(exit) = &mut self.result {
+                    *exit = if signal == Signal::SIGTERM { Exit::TERMINATED } else { Exit::INTERRUPTED };
+                }
+            }
+        }
+    }
+
+    /// Leaves the set because of an error. The first one counts, unless it is an internal one that a loss explains.
+    fn fail(&mut self, error: Diagnostic, order: Order) {
+        self.order = self.order.max(order);
+        if self.result.as_ref().err().is_none_or(|first| (first.code, error.code) == (Code::Internal, Code::Lost)) {
+            self.result = Err(error);
+        }
+    }
+
+    /// Brings the commands in line with the grants, and reports the shards that may move.
+    fn reconcile(&mut self) {
+        for (shard, command) in &self.commands {
+            let order = self.order.max(match self.grants.get(shard).filter(|grant| grant.fence == command.fence) {
+                Some(grant) if grant.is_revoked => Order::Stop,
+                Some(_) => Order::Run,
+                None => Order::Kill,
+            });
+            command.order.send_if_modified(|last| std::mem::replace(last, order) != order);
+        }
+        let idle = self.grants.values().filter(|grant| !self.commands.contains_key(&grant.shard));
+        let (revoked, new): (Vec<_>, Vec<_>) = idle.cloned().partition(|grant| grant.is_revoked);
+        let is_draining = self.order != Order::Run;
+        if !is_draining {
+            new.into_iter().for_each(|grant| self.start(grant));
+        }
+        if self.result.is_ok() {
+            let stopped = revoked.iter().map(|grant| grant.fence).collect();
+            self.report.send_replace(Report { is_draining, stopped });
+        }
+    }
+
+    fn start(&mut self, ShardGrant { shard, fence, .. }: ShardGrant) {
+        let (order, orders) = watch::channel(Order::Run);
+        self.commands.insert(shard, Command { fence, order });
+        self.runs.push(self.runner.run(shard, fence, orders).map(move |result| (shard, result)).boxed_local());
+    }
+}
+
+/// Length at which the label of the session is cut, in bytes. The name of a set may be longer than a label.
+const LABEL_MAX: usize = 128;

@@ -1,0 +1,76 @@
+//! The requests of one member of a set of shards. They run beside its commands, so a slow cluster delays no signal.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::coordination::shards::{self, ShardsQuery};
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{NewShardMember, ReleaseShards, ShardMembership};
+use protocol::Revision;
+use tokio::sync::watch;
+
+use crate::shell::retry::retrying;
+
+/// A session in a set of shards.
+pub(super) struct Member<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) set: &'a str,
+    pub(super) session: &'a str,
+}
+
+/// The facts that a member must tell the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Report {
+    /// True if the member wants no more shards.
+    pub(super) is_draining: bool,
+    /// The fences of the revoked grants that have no running command.
+    pub(super) stopped: Vec<u64>,
+}
+
+impl Member<'_> {
+    /// Joins the set.
+    pub(super) async fn join(&self, new: &NewShardMember) -> Result<ShardMembership, Diagnostic> {
+        self.cluster.call(shards::JOIN, self.path(), new).await
+    }
+
+    /// Returns the membership when it has another revision than `known`, or after [`TURN`].
+    pub(super) async fn changed(&self, known: u64) -> Result<ShardMembership, Diagnostic> {
+        let query = ShardsQuery { after: Some(Revision(known)), wait: Some(TURN) };
+        answered(|| self.cluster.poll(shards::GET_MEMBER.request(self.path(), &query), TURN)).await
+    }
+
+    /// Sends the latest report after each change. Returns only if the cluster refuses one.
+    pub(super) async fn report(&self, mut reports: watch::Receiver<Report>) -> Result<Infallible, Diagnostic> {
+        let mut sent = Report::default();
+        loop {
+            let report = reports.wait_for(|report| *report != sent).await.expect("the holder lives longer").clone();
+            if report.is_draining && !sent.is_draining {
+                answered(|| self.cluster.call(shards::DRAIN, self.path(), &())).await?;
+            }
+            if !report.stopped.is_empty() {
+                let release = ReleaseShards { fences: report.stopped.clone() };
+                answered(|| self.cluster.call(shards::RELEASE, self.path(), &release)).await?;
+            }
+            sent = report;
+        }
+    }
+
+    fn path(&self) -> (&str, &str) {
+        (self.set, self.session)
+    }
+}
+
+/// Repeats a request until it is answered. The caller gives up when its session expires.
+async fn answered<F>(request: impl Fn() -> F) -> Result<ShardMembership, Diagnostic>
+where
+    F: Future<Output = Result<ShardMembership, Diagnostic>>,
+{
+    match retrying(Duration::MAX, request).await {
+        Err(error) if error.code == Code::NoSession => Ok(ShardMembership::default()),
+        answer => answer,
+    }
+}
+
+/// Time that one request for a change waits at the node. A frozen node hides a change for about this long.
+pub(super) const TURN: Duration = Duration::from_secs(5);

@@ -1,0 +1,69 @@
+//! `tenure shards`: runs a command for each shard that this client holds, and shows sets of shards.
+
+mod holder;
+mod member;
+mod runner;
+mod view;
+
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::types::NewShardMember;
+use protocol::state::bounds::MAX_SHARDS;
+
+use super::rights::claim::myself;
+use super::rights::under::Under;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+
+/// `tenure shards [NAME [--watch | --count N -- CMD]]`
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = NOTES,
+    mut_arg("ttl", |flag| flag.requires("command")),
+    mut_arg("grace", |flag| flag.requires("command").help(GRACE)),
+    mut_arg("command", |words| words.required(false).requires_all(["name", "count"]))
+)]
+pub struct Args {
+    /// The set of shards [default: list all sets]
+    #[arg(value_parser = parse::name)]
+    name: Option<String>,
+    /// Number of shards; all members must give the same
+    #[arg(long, value_name = "N", requires = "command")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SHARDS)))]
+    count: Option<u32>,
+    /// Value shown to clients that look for a holder, such as an address [default: HOST:PID]
+    #[arg(long, requires = "command")]
+    value: Option<String>,
+    /// Show the holders again after each change
+    #[arg(short, long, requires = "name", conflicts_with_all = ["command", "count", "value", "ttl", "grace"])]
+    watch: bool,
+    #[command(flatten)]
+    under: Under,
+}
+
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let Some(name) = &args.name else { return view::list(frame).await };
+    match args.count {
+        Some(count) => {
+            let new = NewShardMember { count, value: args.value.unwrap_or_else(myself) };
+            holder::run(name, &new, &args.under, frame).await
+        }
+        None if args.watch => view::watch(name, frame).await,
+        None => view::show(name, frame).await,
+    }
+}
+
+const GRACE: &str = "Time between SIGTERM and SIGKILL for a command whose shard moves or is about to be lost; at most \
+                     a third of the TTL, less 100ms [default: a sixth of the TTL, at most 1s]";
+
+const NOTES: &str = "\
+Each command gets TENURE_SHARD (counted from 0), TENURE_SHARDS, TENURE_FENCE and TENURE_SESSION, and no stdin.
+A shard moves only after its command has ended. A command that ends by itself starts again after a pause.
+
+Ctrl-C or SIGTERM stops the commands, releases their shards and exits with 0. A second signal kills them.
+The exit code is 75 if the session is lost, and 2 if the command cannot start.
+
+Examples:
+  tenure shards orders --count 16 -- sh -c 'exec ./consume --partition $TENURE_SHARD'
+  tenure shards orders --watch
+  tenure shards";

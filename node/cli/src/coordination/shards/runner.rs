@@ -1,0 +1,188 @@
+//! The command of one shard: its start under a guardian, its restarts and its end.
+//!
+//! # Invariants
+//!
+//! * A command starts again only after all processes of its last run have ended.
+//! * If a guardian is killed, the commands of all shards end. Its orphans cannot be told from other processes.
+
+use std::ffi::OsString;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use nix::sys::signal::Signal;
+use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::coordination::guardian::{Ended, Guarded, Variable, Watch};
+use crate::coordination::held_session::{HeldSession, LOST_HINT};
+use crate::coordination::sentinel::Sentinel;
+use crate::shell::output::Output;
+
+/// The settings and resources that the commands of all shards share.
+pub(super) struct Runner<'a> {
+    pub(super) session: &'a HeldSession,
+    command: &'a [OsString],
+    count: u32,
+    grace: Duration,
+    output: &'a Output,
+    sentinel: Sentinel,
+    starts: Semaphore,
+    signals: broadcast::Sender<Signal>,
+}
+
+/// An order for the command of a shard. Each order is stricter than the one before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Order {
+    /// Run, and start again after an end.
+    Run,
+    /// End within the grace.
+    Stop,
+    /// End at once.
+    Kill,
+}
+
+type Orders = watch::Receiver<Order>;
+
+impl<'a> Runner<'a> {
+    /// Prepares to run a command for shards of a set that has `count` of them.
+    pub(super) fn new(
+        session: &'a mut HeldSession,
+        command: &'a [OsString],
+        count: u32,
+        grace: Duration,
+        output: &'a Output,
+    ) -> Result<Self, Diagnostic> {
+        let sentinel = Sentinel::start(session.watched())
+            .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start a process: {error}")))?;
+        let (starts, signals) = (Semaphore::new(STARTS_AT_ONCE), broadcast::Sender::new(SIGNALS_MAX));
+        Ok(Self { session, command, count, grace, output, sentinel, starts, signals })
+    }
+
+    /// Sends a signal to all commands.
+    pub(super) fn pass_on(&self, signal: Signal) {
+        let _ = self.signals.send(signal); // There may be none.
+    }
+
+    /// Keeps the command of a grant running until another order comes. Returns when all its processes have ended.
+    pub(super) async fn run(&self, shard: u32, fence: u64, mut orders: Orders) -> Result<(), Diagnostic> {
+        let note = |text: &str| self.output.note(format!("shard {shard}: {text}"));
+        note(&format!("granted with fence {fence}"));
+        let (environment, mut pause) = (self.environment(shard, fence), Duration::ZERO);
+        while let Some(guarded) = self.start(&environment, &mut orders).await? {
+            let began = Instant::now();
+            let code = self.supervise(guarded, &mut orders).await?;
+            if *orders.borrow() != Order::Run {
+                break;
+            }
+            self.check_restart(code, began.elapsed())?;
+            pause = next_pause(pause, began.elapsed());
+            note(&format!("the command ended with exit code {code}; it starts again in {pause:?}"));
+            let _ = timeout(pause, ordered(&mut orders, Order::Stop)).await;
+        }
+        note("stopped");
+        Ok(())
+    }
+
+    fn environment(&self, shard: u32, fence: u64) -> [Variable; 4] {
+        [
+            ("TENURE_SHARD", Some(shard.to_string().into())),
+            ("TENURE_SHARDS", Some(self.count.to_string().into())),
+            ("TENURE_FENCE", Some(fence.to_string().into())),
+            ("TENURE_SESSION", Some(self.session.id().into())),
+        ]
+    }
+
+    /// Starts the command, unless the order to stop comes first.
+    async fn start(&self, environment: &[Variable], orders: &mut Orders) -> Result<Option<Guarded>, Diagnostic> {
+        let _permit = tokio::select! {
+            biased;
+            () = ordered(orders, Order::Stop) => return Ok(None),
+            permit = self.starts.acquire() => permit,
+        };
+        let right = (*self.session.until().borrow(), self.grace);
+        Guarded::start(self.command, environment, right, Watch::Through(&self.sentinel)).await.map(Some)
+    }
+
+    /// Passes renewals, signals and orders on to a command until it has ended. Returns its exit code.
+    async fn supervise(&self, mut guarded: Guarded, orders: &mut Orders) -> Result<u8, Diagnostic> {
+        let (mut until, mut signals) = (self.session.until(), self.signals.subscribe());
+        // The session may have been renewed during the start.
+        until.mark_changed();
+        let (mut grace, mut is_stopping) = (pin!(sleep(self.grace)), false);
+        let ended = loop {
+            tokio::select! {
+                ended = guarded.ended() => break ended?,
+                Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
+                Ok(signal) = signals.recv() => guarded.signal(signal),
+                () = ordered(orders, if is_stopping { Order::Kill } else { Order::Stop }) => {
+                    if *orders.borrow() == Order::Kill {
+                        break guarded.kill().await?;
+                    }
+                    guarded.signal(Signal::SIGTERM);
+                    grace.set(sleep(self.grace));
+                    is_stopping = true;
+                }
+                () = &mut grace, if is_stopping => break guarded.kill().await?,
+            }
+        };
+        match ended {
+            Ended::Guarded(code) => Ok(code),
+            Ended::Unguarded => Err(lost("a guardian process was killed")),
+        }
+    }
+
+    /// Returns an error if a command that has ended without an order must not start again.
+    fn check_restart(&self, code: u8, lifetime: Duration) -> Result<(), Diagnostic> {
+        if self.session.ends_within(self.grace) {
+            return Err(lost(self.session.why()));
+        }
+        if CANNOT_START.contains(&code) && lifetime < STEADY {
+            let why = format!("cannot start `{}`: exit code {code}", self.command[0].display());
+            return Err(Diagnostic::new(Code::Usage, why).hint("check that the program exists and is executable"));
+        }
+        Ok(())
+    }
+}
+
+/// Waits for this order or a stricter one.
+async fn ordered(orders: &mut Orders, least: Order) {
+    let _ = orders.wait_for(|order| *order >= least).await; // Without a holder, the command must end, too.
+}
+
+/// Returns the pause before a command starts again.
+fn next_pause(last: Duration, lifetime: Duration) -> Duration {
+    if lifetime >= STEADY { PAUSE_MIN } else { (last * 2).clamp(PAUSE_MIN, PAUSE_MAX) }
+}
+
+/// Returns the error for a member that has lost its shards.
+pub(super) fn lost(why: &str) -> Diagnostic {
+    Diagnostic::new(Code::Lost, format!("the shards were lost, and their commands were stopped: {why}")).hint(LOST_HINT)
+}
+
+/// The exit codes with which the guardian and shells report a program that is not executable or does not exist.
+const CANNOT_START: [u8; 2] = [126, 127];
+
+/// Time after which a command counts as started, so that its earlier ends are forgotten.
+const STEADY: Duration = Duration::from_secs(10);
+
+/// The first pause before a restart. It doubles with each further one, up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Number of commands that start at the same time. Hundreds of starts would delay the renewals of the session.
+const STARTS_AT_ONCE: usize = 4;
+
+/// Number of signals that may wait to be passed on.
+const SIGNALS_MAX: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_has_a_limit_and_is_short_again_after_a_steady_run() {
+        assert_eq!(next_pause(PAUSE_MAX, Duration::ZERO), PAUSE_MAX);
+        assert_eq!(next_pause(PAUSE_MAX, STEADY), PAUSE_MIN);
+    }
+}

@@ -1,0 +1,95 @@
+//! The list of the sets of shards, and the holders of one set.
+
+use std::convert::Infallible;
+
+use api::coordination::shards::{self, ShardsQuery};
+use api::diagnostic::{Code, Diagnostic};
+use api::pages::PageQuery;
+use api::types::{Document, ShardGrant, ShardMember, ShardSet, ShardSetRow};
+use protocol::Revision;
+use serde_json::json;
+
+use super::member::TURN;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::{Format, Output, or_dash};
+use crate::shell::signals::{interrupted, unread};
+
+/// Prints all sets that have members.
+pub(super) async fn list(frame: &Frame) -> Result<Exit, Diagnostic> {
+    let cluster = frame.cluster()?;
+    let mut list = frame.output.list("sets", &["NAME", "SHARDS", "MEMBERS", "HELD", "MOVING"]);
+    let mut pages = cluster.pages(shards::LIST.rows(), PageQuery::default(), u32::MAX);
+    while let Some(page) = pages.next().await? {
+        list.page(&page.sets, |set| &set.name, |set| set_row(set));
+    }
+    list.end(json!({}));
+    Ok(Exit::OK)
+}
+
+fn set_row(ShardSetRow { name, count, members, held, revoked, .. }: &ShardSetRow) -> Vec<String> {
+    vec![name.clone(), count.to_string(), members.to_string(), held.to_string(), revoked.to_string()]
+}
+
+/// Prints the holders of a set.
+pub(super) async fn show(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let set = frame.cluster()?.call(shards::GET.document(), name, &ShardsQuery::default()).await?;
+    if set.members.is_empty() {
+        let why = format!("the set of shards `{}` has no members", name.escape_debug());
+        return Err(Diagnostic::new(Code::NotFound, why).hint("`tenure shards` lists the sets in use"));
+    }
+    print(&set, &frame.output);
+    Ok(Exit::OK)
+}
+
+/// Prints the holders after each change, until the user interrupts it or no node answers.
+pub(super) async fn watch(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+    tokio::select! {
+        result = follow(name, frame) => result.map(|never| match never {}),
+        exit = interrupted() => Ok(exit),
+        exit = unread() => Ok(exit),
+    }
+}
+
+async fn follow(name: &str, frame: &Frame) -> Result<Infallible, Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let mut set = cluster.call(shards::GET.document(), name, &ShardsQuery::default()).await?;
+    // Nodes that have answered once may come back.
+    let cluster = cluster.patient();
+    loop {
+        if output.is_json() {
+            output.json_line(&set);
+        } else {
+            print(&set, output);
+            output.line("");
+        }
+        let shown = set.revision;
+        let query = ShardsQuery { after: Some(Revision(shown)), wait: Some(TURN) };
+        while set.revision == shown {
+            set = cluster.poll(shards::GET.document().request(name, &query), TURN).await?;
+        }
+    }
+}
+
+fn print(set: &Document<ShardSet>, output: &Output) {
+    match output.format() {
+        Format::Json | Format::Jsonl => output.json(set),
+        Format::Name => set.members.iter().for_each(|member| output.line(&member.session)),
+        Format::Table | Format::Wide => output.table(&["SHARD", "SESSION", "FENCE", "STATE", "VALUE"], &rows(set)),
+    }
+}
+
+/// Returns a row for each held shard, and then one for each member that holds none.
+fn rows(set: &ShardSet) -> Vec<Vec<String>> {
+    let held = set.members.iter().flat_map(|member| member.grants.iter().map(move |grant| (member, grant)));
+    let mut held: Vec<_> = held.collect();
+    held.sort_by_key(|(_, grant)| grant.shard);
+    let waiting = set.members.iter().filter(|member| member.grants.is_empty()).map(|member| row(member, None));
+    held.into_iter().map(|(member, grant)| row(member, Some(grant))).chain(waiting).collect()
+}
+
+fn row(member: &ShardMember, grant: Option<&ShardGrant>) -> Vec<String> {
+    let state = grant.map_or("waiting", |grant| if grant.is_revoked { "moving" } else { "held" });
+    let (shard, fence) = grant.map(|grant| (grant.shard, grant.fence)).unzip();
+    vec![or_dash(shard), member.session.clone(), or_dash(fence), state.to_owned(), member.value.clone()]
+}
