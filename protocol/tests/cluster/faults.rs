@@ -33,6 +33,7 @@ impl World {
         self.note_genesis(at);
         self.check.forget(at);
         self.history.forget(at);
+        self.hosting.forget(at);
         for peer in 0..self.hosts.len() {
             self.net.drop_side(at, peer);
             if self.hosts[at].is_node {

@@ -5,7 +5,7 @@
 //! default is a quick part of what `.ci/run` asks for.
 //! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster replay -- --nocapture` prints the events of one seed.
 //! With `TENURE_TRACE=1` the output includes every heartbeat.
-//! `TENURE_ZOOKEEPER=1` replays a seed with ZooKeeper's clients.
+//! `TENURE_ZOOKEEPER=1` replays a seed with ZooKeeper's clients, and `TENURE_ACTORS=1` one with shards and actors.
 
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 #![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
@@ -18,6 +18,7 @@ mod dice;
 mod faults;
 mod gateway;
 mod host;
+mod hosting;
 mod load;
 #[cfg(feature = "mutants")]
 mod mutants;
@@ -50,7 +51,11 @@ fn replay() {
     let Some(seed) = number("TENURE_SEED") else { return };
     #[cfg(feature = "mutants")]
     protocol::mutants::set(mutants::asked());
-    let draw = if number("TENURE_ZOOKEEPER").is_some() { Options::draw_with_zookeeper } else { Options::draw };
+    let draw = match (number("TENURE_ZOOKEEPER"), number("TENURE_ACTORS")) {
+        (Some(_), _) => Options::draw_with_zookeeper,
+        (_, Some(_)) => Options::draw_with_actors,
+        _ => Options::draw,
+    };
     let report = run::run(seed, draw(seed), true);
     println!("{:#?}", draw(seed));
     println!("{:#?}", report.unwrap_or_else(|why| panic!("seed {seed} {why}")));
@@ -72,6 +77,13 @@ fn swarm_with_zookeeper_clients() {
     let count = swarm_size().div_ceil(3);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw_with_zookeeper);
+}
+
+#[test]
+fn swarm_with_shards_and_actors() {
+    let count = swarm_size().div_ceil(10);
+    let first = number("TENURE_FIRST_SEED").unwrap_or(0);
+    swarm::run_all(first..first + count, Options::draw_with_actors);
 }
 
 fn swarm_size() -> u64 {

@@ -75,7 +75,7 @@ const SCRIPTED: [(Bug, &str, &str); 3] = [
 ];
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
-/// need a cluster that has some, and bugs of the tree need ZooKeeper's clients.
+/// need a cluster that has some, bugs of the tree need ZooKeeper's clients, and bugs of hosting need shards and actors.
 fn options(bug: Bug, seed: u64) -> Options {
     let drawn = Options::draw(seed);
     match bug {
@@ -112,6 +112,18 @@ fn options(bug: Bug, seed: u64) -> Options {
         | Bug::ObeysOldConnections
         | Bug::PlainIgnoresAccess
         | Bug::ReadsOldTree => Options::draw_with_zookeeper(seed),
+        Bug::GrantsRevokedShards
+        | Bug::ReleasesBeforeTheStop
+        | Bug::MovesShardsInVain
+        | Bug::CommitsWithoutFence
+        | Bug::IgnoresStamps
+        | Bug::SkipsFailedMessages
+        | Bug::KeepsHalfATurn
+        | Bug::DropsDeadLetters
+        | Bug::DeliversCancelledTimers
+        | Bug::ForgetsActorReplies
+        | Bug::IgnoresOnceOfCalls
+        | Bug::PassesBeforeTaking => Options::draw_with_actors(seed),
         Bug::HearsFormerNode => {
             Options { programs: 4, cut: 40, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn }
         }

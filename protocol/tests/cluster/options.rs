@@ -9,6 +9,7 @@ use protocol::replica::Compaction;
 use protocol::version::Version;
 
 use crate::dice::Dice;
+use crate::hosting::ActorLoad;
 use crate::load::{Backlog, SlowDisks, Starvation};
 
 /// One millisecond.
@@ -144,6 +145,8 @@ pub struct Options {
     pub programs: usize,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
     pub zookeeper: Option<usize>,
+    /// The load on shards, a singleton and durable actors. Without it, the run has none of them.
+    pub actors: Option<ActorLoad>,
     /// The end of the faults.
     pub faults: u64,
     /// The end of the run.
@@ -208,6 +211,7 @@ impl Options {
             plans: 0,
             programs: 0,
             zookeeper: None,
+            actors: None,
             faults: 10 * SECOND,
             end: 40 * SECOND,
         }

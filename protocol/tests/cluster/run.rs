@@ -48,6 +48,8 @@ pub struct Report {
     pub frames: u64,
     /// Locks that they have taken.
     pub locked: u64,
+    /// Replies of actors that their callers have checked.
+    pub replies: u64,
 }
 
 /// Runs one seed. A panic of a state machine counts as a violation.
@@ -75,6 +77,7 @@ pub fn run(seed: u64, options: Options, is_told: bool) -> Result<Report, String>
             filled: usize::from(world.is_filled),
             frames: world.zookeeper.frames,
             locked: world.zookeeper.locked,
+            replies: world.hosting.replies,
         };
         verdict.map(|_| report).map_err(|why| format!("at {:.4} s: {why}", world.time as f64 / SECOND as f64))
     }));
@@ -110,6 +113,7 @@ fn live(world: &mut World) -> Verdict {
     world.purge_the_parked(operator)?;
     world.resume_everything(operator)?;
     world.end_dates(operator)?;
+    world.actors_recover()?;
     run_while_tasks_end(world)?;
     all_tasks_end_and_logs_are_equal(world)?;
     every_seat_is_taken(world)?;
@@ -177,7 +181,7 @@ fn every_watch_is_told(world: &mut World) -> Verdict {
 }
 
 /// Returns all hosts except those that must stop: removed nodes, and nodes that were replaced at their address.
-fn served(world: &World) -> Vec<usize> {
+pub fn served(world: &World) -> Vec<usize> {
     let removed = &world.check.oracle.state.roster().removed;
     let is_served = |host: &Host| host.is_at_home && !removed.contains(&host.id);
     (0..world.hosts.len()).filter(|at| is_served(&world.hosts[*at])).collect()

@@ -25,6 +25,7 @@ use protocol::{Incarnation, Profile, founding, replica, worker};
 use crate::calls::work::value;
 use crate::checks::oracle::Decided;
 use crate::host::Part;
+use crate::hosting::ActorLoad;
 use crate::options::{MS, Options, Replacement, SECOND};
 use crate::travel::place;
 use crate::world::{Seen, World};
@@ -120,6 +121,7 @@ impl Stage {
             // The messages of a rise would change the output of every script.
             speaks: Version(words.number("speaks", Version::FIRST.0.into()) as u16),
             zookeeper: words.plain.contains(&"zookeeper").then_some(0),
+            actors: words.plain.contains(&"actors").then_some(ActorLoad::Scripted),
             ..Options::calm(nodes)
         };
         let mut world = World::new(words.number("seed", 27), options, Profile::LAN);
@@ -277,6 +279,11 @@ impl Stage {
             }
             "connect" => self.world.connect_by_script(words.plain[0], self.host(words.plain[1])),
             "zk" => self.world.ask_by_script(rest),
+            "at" => self.world.host_by_script(
+                self.host(words.plain[0]),
+                &words.plain[1..],
+                words.named.get("once").copied(),
+            ),
             "count" => {} // Answered when the step is told.
             "" => {}
             other => panic!("unknown command {other}"),
@@ -447,6 +454,7 @@ impl Stage {
                     Some(format!("{} starts in the program, through {}", self.attempt(attempt), self.name(at)))
                 }
                 Seen::Line(line) => Some(line),
+                Seen::Did(at, action) => Some(format!("{} {action}", self.name(at))),
             };
             lines.extend(line);
         }

@@ -27,7 +27,11 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
                     match outcome {
                         Ok(report) => all.0.add(&report),
                         Err(why) => {
-                            let more = if draw(seed).zookeeper.is_some() { "TENURE_ZOOKEEPER=1 " } else { "" };
+                            let more = match draw(seed) {
+                                Options { zookeeper: Some(_), .. } => "TENURE_ZOOKEEPER=1 ",
+                                Options { actors: Some(_), .. } => "TENURE_ACTORS=1 ",
+                                _ => "",
+                            };
                             println!("seed {seed} {why}\n    {more}{}", replay(seed));
                             all.1.push(seed);
                         }
@@ -87,5 +91,6 @@ impl Report {
         self.filled += other.filled;
         self.frames += other.frames;
         self.locked += other.locked;
+        self.replies += other.replies;
     }
 }

@@ -31,6 +31,7 @@ use crate::checks::oracle::Decided;
 use crate::dice::Dice;
 use crate::gateway::{Clients, ToClient, ToServer, TreeRecord};
 use crate::host::{Host, Part, Setup, behaviour, result, target};
+use crate::hosting::{Hosting, Ledger, ToHosting};
 use crate::net::Net;
 use crate::options::{MS, Options, SECOND};
 use crate::queue::Queue;
@@ -54,6 +55,8 @@ pub struct World {
     pub sinks: BTreeMap<RightId, Fence>,
     /// The clients of the ZooKeeper gateways.
     pub zookeeper: Clients,
+    /// The members of sets of shards, and the callers of actors.
+    pub hosting: Hosting,
     /// The outside workers.
     pub programs: Vec<Program>,
     /// Number of steps of work under rights.
@@ -95,6 +98,8 @@ pub enum Seen {
     Fetched(Attempt, usize),
     /// A line about a client of a ZooKeeper gateway, or about an outside worker.
     Line(String),
+    /// An action of a member or a caller in this host.
+    Did(usize, String),
 }
 
 /// An event of the simulation.
@@ -158,6 +163,8 @@ pub(crate) enum Happening {
     Client { client: usize, what: ToClient },
     /// An event of an outside worker.
     Program { program: usize, what: ToProgram },
+    /// An event of a member of a set of shards, or of a caller of actors.
+    Hosting { at: usize, run: u64, what: ToHosting },
 }
 
 impl World {
@@ -182,6 +189,7 @@ impl World {
         let join = (1..=options.nodes).map(|at| format!("n{at}:7400")).collect();
         let mut check = Checker::new(count, options.is_clock_bound_kept, profile);
         check.oracle.tree = options.zookeeper.map(|_| TreeRecord::new());
+        check.oracle.ledger = options.actors.map(|_| Ledger::default());
         Self {
             time: 0,
             net: Net::new(count),
@@ -189,6 +197,7 @@ impl World {
             history: History::new(),
             sinks: BTreeMap::new(),
             zookeeper: Clients::default(),
+            hosting: Hosting::default(),
             programs: Vec::new(),
             worked: 0,
             dice,
@@ -364,6 +373,11 @@ impl World {
             }
             Happening::Client { client, what } => self.step_zookeeper_client(client, what),
             Happening::Program { program, what } => self.step_program(program, what),
+            Happening::Hosting { at, run, what } => {
+                if self.hosts[at].run == run && self.hosts[at].machines.is_some() {
+                    self.step_hosting(at, what);
+                }
+            }
         }
     }
 
@@ -400,6 +414,7 @@ impl World {
         self.hosts[at].start(&self.setup, self.time, seed);
         self.tell(at, || "starts".into());
         self.start_gateway(at);
+        self.plan_hosting(at);
         let run = self.hosts[at].run;
         if self.hosts[at].is_node {
             let host = &self.hosts[at];
@@ -600,6 +615,7 @@ impl Happening {
             | Self::Gone { at, .. }
             | Self::Leave { at, .. }
             | Self::Server { at, .. }
+            | Self::Hosting { at, .. }
             | Self::Idea { at, .. } => Some(*at),
             Self::Connect { .. }
             | Self::Start { .. }

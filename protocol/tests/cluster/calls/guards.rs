@@ -81,6 +81,11 @@ impl Guards {
         self.works.values_mut().for_each(|work| work.busy_until = 0);
     }
 
+    /// Returns true if a step of work under this session may begin.
+    pub fn allows_step(&self, session: SessionId, now: Nanos) -> bool {
+        self.validity.get(&session).is_some_and(|validity| GuardPolicy::WORK.step(*validity, now).is_ok())
+    }
+
     fn of(&self, session: SessionId) -> impl Iterator<Item = (ClaimId, &Guarded)> {
         self.works.iter().filter(move |(_, work)| work.wish.session == session).map(|(claim, work)| (*claim, work))
     }

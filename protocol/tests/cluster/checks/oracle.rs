@@ -30,6 +30,7 @@ use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
 use crate::gateway::TreeRecord;
 use crate::host::KINDS;
+use crate::hosting::Ledger;
 use crate::naive_tree::Applied;
 
 /// The state and the records after the latest entry.
@@ -57,6 +58,8 @@ pub struct Oracle {
     pub book: Book,
     /// The tree, in runs with ZooKeeper's clients.
     pub tree: Option<TreeRecord>,
+    /// The shards and actors, in runs that have some.
+    pub ledger: Option<Ledger>,
     /// Node sessions that expired in the last entry.
     pub expired: Vec<SessionId>,
     /// The client sessions.
@@ -190,14 +193,11 @@ impl Oracle {
                     self.follow_checkpoint(command, &answer, is_repeated)?;
                     self.tell(command, &answer, &changes);
                     self.owners.follow(command, &answer, &changes)?;
-                    if let Some(tree) = self.tree.as_mut().filter(|_| !is_repeated) {
-                        tree.follow(&Applied {
-                            command,
-                            before,
-                            answer: &answer,
-                            changes: &changes,
-                            state: &self.state,
-                        })?;
+                    if !is_repeated {
+                        let applied =
+                            Applied { command, before, answer: &answer, changes: &changes, state: &self.state };
+                        self.tree.iter_mut().try_for_each(|tree| tree.follow(&applied))?;
+                        self.ledger.iter_mut().try_for_each(|ledger| ledger.follow(&applied))?;
                     }
                     let (lives, holds) =
                         (|session| live.contains(&session), |right: &_, fence| self.rights.holds(right, fence));
@@ -593,9 +593,9 @@ fn sessions_in(command: &Command) -> Vec<SessionId> {
 
 /// Returns the place and the description of a task that this command has recorded.
 fn submitted<'a>(command: &'a Command, answer: &Answer, id: TaskId) -> Option<(usize, Cow<'a, TaskSpec>)> {
-    // All schedules submit this task.
+    // All schedules and actors submit this task.
     let scheduled = || Cow::Owned(TaskSpec::new(KINDS[0], ""));
-    if let Command::Ticks(_) = command {
+    if let Command::Ticks(_) | Command::Client { operation: Operation::Actors(_), .. } = command {
         return Some((0, scheduled()));
     }
     let Answer::Submitted(tasks) = answer else { return None };

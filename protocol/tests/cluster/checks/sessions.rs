@@ -119,6 +119,7 @@ impl World {
         }
         self.hosts[at].guards.note(session, Validity::Ended(why));
         self.wake_works(at, session);
+        self.lose_member(session);
         if why == Loss::Gone && self.check.oracle.state.has_session(session) {
             return Err(format!("I6 {session} lives, and n{} was told that it ended", at + 1));
         }

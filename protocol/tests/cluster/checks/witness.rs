@@ -118,7 +118,7 @@ impl Witness {
     /// Records that a worker starts an attempt.
     pub fn started(&mut self, at: u64, run: &Run) {
         let (attempt, fence) = (run.grant.attempt, run.grant.fence);
-        // No client has submitted the tasks of schedules.
+        // No client has submitted the tasks of schedules and actors.
         if run.grant.payload.is_empty() {
             return;
         }

@@ -24,7 +24,7 @@ impl World {
                 self.abort_attempt(at, attempt.task, fence);
             }
             Event::Completed { call, result } => {
-                if self.complete_for_gateway(at, call, &result) {
+                if self.complete_for_gateway(at, call, &result) || self.complete_for_hosting(call, &result) {
                     return;
                 }
                 let is_safe = self.options.is_clock_bound_kept;

@@ -1,0 +1,104 @@
+//! The durable actors of the simulation: the accounts of a bank.
+//!
+//! A message is a line of text, such as `17 transfer b 5`. It begins with a unique number, and so does its result.
+//!
+//! | message | turn |
+//! |---|---|
+//! | `balance` | changes nothing |
+//! | `transfer KEY AMOUNT` | sends `deposit AMOUNT` to that account, or fails without funds |
+//! | `remind MS`, `cancel`, `cancel-all` | sets or cancels the timer, which sends `ring` |
+//! | `task` | submits a task |
+//! | `slow` | takes half a second |
+//! | `fail` | always fails |
+//! | `misdirect` | has effects of every kind, of which the cluster refuses the last |
+//! | `poison` | ends the host |
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::hosting::Handled;
+use protocol::state::{ActorFailure, ActorId, SetPurpose, TaskSpec, TurnEffect};
+
+use super::set_of;
+use crate::host::KINDS;
+
+/// The state of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Account {
+    pub balance: u64,
+    /// The number of turns that have changed the state.
+    pub changes: u64,
+}
+
+impl Account {
+    pub fn of(stored: Option<&Bytes>) -> Self {
+        match stored.and_then(|stored| text(stored).split_once(' ')) {
+            Some((balance, changes)) => Self { balance: number(balance), changes: number(changes) },
+            None => Self { balance: OPENING_BALANCE, changes: 0 },
+        }
+    }
+}
+
+/// Handles one message.
+pub fn handle(stored: Option<&Bytes>, message: &Bytes) -> Result<Handled, ActorFailure> {
+    let Account { balance, changes } = Account::of(stored);
+    let (token, _) = text(message).split_once(' ').expect("a message begins with its number");
+    let body = |rest: &str| Bytes::from(format!("{token} {rest}"));
+    let failure = |why: &str| Err(ActorFailure::Failed(format!("{token} {why}")));
+    let pay = |to: &str, amount: &str| TurnEffect::Send(account(to), body(&format!("deposit {amount}")));
+    let remind = |ms| TurnEffect::SetTimer { name: TIMER.into(), after: Duration::from_millis(ms), body: body("ring") };
+    let task = || TurnEffect::Submit(Box::new(TaskSpec::new(KINDS[0], "")));
+    let (balance, effects) = match words(message)[..] {
+        ["balance"] => {
+            return Ok(Handled { reply: body(&balance.to_string()), state: stored.cloned(), effects: vec![] });
+        }
+        ["fail"] => return failure("it always fails"),
+        ["transfer", _, amount] if number(amount) > balance => return failure("no funds"),
+        ["transfer", to, amount] => (balance - number(amount), vec![pay(to, amount)]),
+        ["deposit", amount] => (balance + number(amount), vec![]),
+        ["remind", ms] => (balance, vec![remind(number(ms))]),
+        ["cancel"] => (balance, vec![TurnEffect::CancelTimer(TIMER.into())]),
+        ["cancel-all"] => (balance, vec![TurnEffect::CancelTimers]),
+        ["task"] => (balance, vec![task()]),
+        ["misdirect"] => (0, vec![task(), remind(10), pay(ACCOUNTS[1], "1"), pay("", "1")]),
+        ["ring" | "slow"] => (balance, vec![]),
+        _ => return failure("unknown message"),
+    };
+    let state = Some(format!("{balance} {}", changes + 1).into());
+    Ok(Handled { reply: body(&balance.to_string()), state, effects })
+}
+
+/// Returns the address of an account.
+pub fn account(key: &str) -> ActorId {
+    ActorId { kind: set_of(SetPurpose::Actors), key: key.into() }
+}
+
+/// Returns the money that a message carries.
+pub fn money_in(message: &[u8]) -> u64 {
+    if let ["deposit", amount] = words(message)[..] { number(amount) } else { 0 }
+}
+
+/// Returns the words of a message or a result, without its number.
+pub fn words(body: &[u8]) -> Vec<&str> {
+    text(body).split(' ').skip(1).collect()
+}
+
+fn text(bytes: &[u8]) -> &str {
+    str::from_utf8(bytes).expect("the bank writes text")
+}
+
+fn number(word: &str) -> u64 {
+    word.parse().expect("a number")
+}
+
+/// The accounts between which money moves.
+pub const ACCOUNTS: [&str; 5] = ["a", "b", "d", "e", "f"];
+
+/// An account without transfers, which an operator removes from time to time.
+pub const SPARE: &str = "spare";
+
+/// The balance of an account without a stored state.
+pub const OPENING_BALANCE: u64 = 100;
+
+/// The name of the only timer of an account.
+const TIMER: &str = "reminder";
