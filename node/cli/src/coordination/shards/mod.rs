@@ -64,6 +64,6 @@ Ctrl-C or SIGTERM stops the commands, releases their shards and exits with 0. A 
 The exit code is 75 if the session is lost, and 2 if the command cannot start.
 
 Examples:
-  tenure shards orders --count 16 -- sh -c 'exec ./consume --partition $TENURE_SHARD'
+  tenure shards orders --count 16 -- sh -c 'exec ./consume $TENURE_SHARD'
   tenure shards orders --watch
   tenure shards";
