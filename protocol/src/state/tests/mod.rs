@@ -1,5 +1,6 @@
 //! Tests of the replicated state. Each one checks a rule that its name states.
 
+mod actors;
 mod edges;
 mod effects;
 mod forms;

@@ -1,0 +1,182 @@
+//! Full mailboxes, a full cluster, and messages that kill their hosts.
+
+use super::*;
+use crate::hosting::{ActorHost, Handled, HostInput, HostOrder, Run};
+use crate::state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_TIMERS, QUOTAS};
+use crate::types::MessageId;
+
+/// A state with one host, whose actors reply with their message, and keep it as their state.
+struct Stage {
+    world: World,
+    session: SessionId,
+    host: ActorHost,
+    /// The query of the host that waits for mail.
+    fetch: Option<Fetch>,
+    deaths: u32,
+}
+
+impl Stage {
+    fn new() -> Self {
+        let mut world = World::new();
+        let session = world.join_set(&kind(), 64, 1);
+        Self { world, session, host: ActorHost::new(kind(), session), fetch: None, deaths: 0 }
+    }
+
+    fn act(&mut self, action: ActorAction) -> Answer {
+        self.world.client(Operation::Actors(ActorOperation { kind: kind(), action }))
+    }
+
+    fn ask<T: TryFrom<Answer, Error = UnexpectedAnswer>>(&self, query: ActorQuery) -> T {
+        self.world.state.query(&Query::Actors(query)).try_into().unwrap()
+    }
+
+    fn try_send(&mut self, key: &str, messages: Vec<NewMessage>) -> Answer {
+        self.act(ActorAction::Send { key: key.into(), messages, received: vec![] })
+    }
+
+    fn send(&mut self, key: &str, message: NewMessage) -> ActorQuery {
+        let Ok(Sent::Accepted(ids)) = self.try_send(key, vec![message]).try_into() else { panic!("not accepted") };
+        ActorQuery::Reply(ActorId::durable("k", key), ids[0])
+    }
+
+    fn reply(&self, query: &ActorQuery) -> ReplyState {
+        self.ask(query.clone())
+    }
+
+    /// Runs hosts until no mail is left.
+    fn work(&mut self) {
+        loop {
+            let orders: Vec<_> = self.host.take_orders().collect();
+            if orders.is_empty() {
+                let mail: Option<Mail> = self.ask(ActorQuery::Mail(self.fetch.clone().unwrap()));
+                let Some(mail) = mail.filter(|mail| !mail.batches.is_empty()) else { break };
+                self.host.step(HostInput::Mail(mail));
+            }
+            if !orders.into_iter().all(|order| self.survives(order)) {
+                self.deaths += 1;
+                self.world.kill_session(self.session);
+                self.session = self.world.join_set(&kind(), 64, 1);
+                self.host = ActorHost::new(kind(), self.session);
+            }
+        }
+        self.world.assert_restorable();
+    }
+
+    fn survives(&mut self, order: HostOrder) -> bool {
+        match order {
+            HostOrder::Fetch(fetch) => self.fetch = Some(fetch),
+            HostOrder::Report(number, operation) => {
+                let verdicts = self.act(operation.action).try_into().unwrap();
+                self.host.step(HostInput::Judged(number, verdicts));
+            }
+            HostOrder::Run(batch) => {
+                let (fence, stamp, mut run) = (batch.fence, batch.stamp, Run::new(batch, 1));
+                while let Some(ActorMessage { body, .. }) = run.message().cloned() {
+                    let effects = match &body[..] {
+                        b"abort" => return false,
+                        b"all timers" => (0..MAX_TIMERS).map(timer).collect(),
+                        b"one more" => vec![timer(MAX_TIMERS)],
+                        _ => vec![],
+                    };
+                    run.record(Ok(Handled { reply: body.clone(), state: Some(body), effects }));
+                }
+                self.host.step(HostInput::Ran { fence, stamp, turns: Some(run.finish()) });
+            }
+            other => panic!("{other:?}"),
+        }
+        true
+    }
+}
+
+fn kind() -> SetId {
+    SetId::new(SetPurpose::Actors, "k")
+}
+
+fn call(body: impl Into<Bytes>) -> NewMessage {
+    NewMessage { body: body.into(), is_call: true, once: None, keep: Duration::from_secs(10) }
+}
+
+fn timer(number: usize) -> TurnEffect {
+    TurnEffect::SetTimer { name: number.to_string().into(), after: Duration::from_secs(1), body: "due".into() }
+}
+
+fn replied(body: &'static str) -> ReplyState {
+    ReplyState::Done(Ok(body.into()))
+}
+
+#[test]
+fn a_message_that_kills_its_hosts_is_set_aside_and_no_other_is() {
+    let mut stage = Stage::new();
+    let mut innocent = vec![stage.send("a", call("1")), stage.send("b", call("1"))];
+    stage.send("b", NewMessage { is_call: false, ..call("abort") });
+    innocent.extend([stage.send("b", call("1")), stage.send("c", call("1"))]);
+    stage.work();
+    assert!(innocent.iter().all(|call| stage.reply(call) == replied("1")));
+    let dead: Vec<DeadLetter> = stage.ask(ActorQuery::DeadLetters { kind: kind(), after: MessageId(0), limit: 9 });
+    assert_eq!(
+        dead.into_iter().map(|it| (it.body, it.failure)).collect::<Vec<_>>(),
+        [("abort".into(), ActorFailure::KillsHosts)]
+    );
+    assert_eq!(stage.deaths, 6);
+}
+
+#[test]
+fn only_the_turn_that_exceeds_a_limit_fails() {
+    let mut stage = Stage::new();
+    let [_, before, bad, after] = ["all timers", "1", "one more", "2"].map(|body| stage.send("a", call(body)));
+    stage.work();
+    assert_eq!((stage.reply(&before), stage.reply(&after)), (replied("1"), replied("2")));
+    let why = ActorFailure::Refused("1025 timers of one actor exceed the limit of 1024".into());
+    assert_eq!(stage.reply(&bad), ReplyState::Done(Err(why)));
+}
+
+#[test]
+fn a_full_mailbox_refuses_new_messages_and_a_removal_leaves_nothing() {
+    let mut stage = Stage::new();
+    let (empty, once) = (stage.world.state.bytes(), NewMessage { once: Some("x".into()), ..call("1") });
+    stage.send("a", call("all timers"));
+    stage.work();
+    for _ in 0..MAX_MAILBOX as usize / MAX_BATCH_MESSAGES - 1 {
+        stage.try_send("a", vec![NewMessage { is_call: false, ..call("") }; MAX_BATCH_MESSAGES]);
+    }
+    stage.try_send("a", vec![call(""); MAX_BATCH_MESSAGES - 1]);
+    let last = stage.send("a", once.clone());
+    assert_eq!(stage.try_send("a", vec![call("")]).try_into(), Ok(Sent::MailboxFull));
+    assert_eq!(stage.send("a", once), last);
+    stage.world.advance(Duration::from_secs(1));
+    stage.world.expire();
+    stage.world.assert_restorable();
+
+    assert_eq!(stage.act(ActorAction::Remove("a".into())), Answer::Ok);
+    assert_eq!(stage.reply(&last), ReplyState::Done(Err(ActorFailure::Removed)));
+    stage.world.advance(Duration::from_secs(10));
+    stage.world.expire();
+    assert_eq!((stage.world.state.bytes(), &stage.world.state.actors), (empty, &Actors::default()));
+}
+
+#[test]
+fn a_reply_goes_when_its_caller_has_it_unless_it_has_a_once_key() {
+    let mut stage = Stage::new();
+    let calls = [None, Some("x".into())].map(|once| stage.send("a", NewMessage { once, ..call("1") }));
+    stage.work();
+    let received = (0..stage.world.state.revision().0).map(MessageId).collect();
+    let action = ActorAction::Send { key: "a".into(), messages: vec![call("")], received };
+    let foreign = ActorOperation { kind: SetId::new(SetPurpose::Actors, "other"), action: action.clone() };
+    assert_eq!(stage.world.client(Operation::Actors(foreign)).try_into(), Ok(Sent::NoHost));
+    assert_eq!(stage.reply(&calls[0]), replied("1"));
+    stage.act(action);
+    assert_eq!(calls.map(|call| stage.reply(&call)), [ReplyState::Unknown, replied("1")]);
+}
+
+#[test]
+fn callers_leave_room_for_other_data_and_accepted_messages_are_handled() {
+    let mut stage = Stage::new();
+    stage.world.client(Operation::SetQuota(Quota(*QUOTAS.start())));
+    let (first, large) = (stage.send("a", call("1")), call(vec![0; MAX_ACTOR_VALUE]));
+    let is_full = |answer| matches!(answer, Answer::Refused(Refused::Quota(_)));
+    assert_eq!((0..1000).position(|_| is_full(stage.try_send("b", vec![large.clone()]))), Some(255));
+    written(stage.world.client(put("a", "1", Expect::Any)));
+    stage.work();
+    assert_eq!(stage.reply(&first), replied("1"));
+    assert_eq!(stage.ask::<ActorView>(ActorQuery::Actor(ActorId::durable("k", "b"))).waiting, 0);
+}
