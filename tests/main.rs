@@ -13,6 +13,7 @@
 //! * A long test has a quick size and a full one, with the same checks ([`support::sized`]).
 
 mod access;
+mod actors;
 mod cluster;
 mod command_line;
 mod coordination;

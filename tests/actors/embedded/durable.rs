@@ -1,0 +1,182 @@
+//! Durable actors: failures of handlers and of hosts, effects, and states of other versions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use tenure::actor::{ActorError, ActorFailure, DurableActor, MessageId, Turn};
+use tenure::prelude::*;
+
+use super::{LONG, index_of, until, with_cluster};
+
+/// An actor that does what its message says.
+#[derive(Clone, Default)]
+struct Puppet {
+    is_mended: Arc<AtomicBool>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Step {
+    Add(f64),
+    DivideByZero,
+    Send(String, Vec<Step>),
+    Submit,
+    Timer(u64, Vec<Step>),
+    Delete,
+    FailUntilMended,
+    Panic,
+    Hang,
+}
+use Step::*;
+
+#[task]
+async fn noted(key: String) -> Result<String, TaskError> {
+    Ok(key)
+}
+
+impl DurableActor for Puppet {
+    const KIND: &'static str = "puppet";
+    const TIMEOUT: Duration = Duration::from_millis(200);
+    type State = f64;
+    type Message = Vec<Step>;
+    type Reply = f64;
+
+    async fn handle(&self, turn: &mut Turn<Self>, steps: Vec<Step>, sum: &mut f64) -> Result<f64, ActorError> {
+        for step in steps {
+            match step {
+                Add(more) => *sum += more,
+                DivideByZero => *sum /= 0.0,
+                Send(to, steps) => turn.send::<Self>(to, steps),
+                Submit => turn.submit::<noted>(turn.key().to_owned()),
+                Timer(ms, steps) => turn.set_timer("t", Duration::from_millis(ms), steps),
+                Delete => turn.delete(),
+                FailUntilMended if self.is_mended.load(Ordering::SeqCst) => {}
+                FailUntilMended => return Err(ActorError::new("broken")),
+                Panic => panic!("on purpose"),
+                Hang => std::future::pending().await,
+            }
+        }
+        Ok(*sum)
+    }
+}
+
+#[test]
+fn a_turn_is_recorded_whole_or_not_at_all() {
+    let puppet = Puppet::default();
+    with_cluster(
+        |nodes| nodes.nodes(1).task::<noted>().actor(puppet.clone()),
+        async |cluster| {
+            let client = cluster.client(0).timeout(LONG);
+            let (a, b, kind) = (client.actor::<Puppet>("a"), client.actor::<Puppet>("b"), client.actors("puppet"));
+            let effects =
+                |last| vec![Add(1.0), Send("b".into(), vec![Add(2.0)]), Submit, Timer(1, vec![Add(4.0)]), last];
+            for (last, text) in [
+                (FailUntilMended, "broken"),
+                (Panic, "panicked: on purpose"),
+                (Hang, "longer than 200ms"),
+                (DivideByZero, "cannot be read back"),
+                (Send(String::new(), vec![]), "must not be empty"),
+            ] {
+                let error = a.call(effects(last)).await.unwrap_err();
+                assert!(error.to_string().contains(text) && !error.maybe_applied(), "{error}");
+            }
+            assert!(matches!(kind.call("a", "7").await, Err(Error::Actor(ActorFailure::UnreadableMessage(_)))));
+
+            // A message without a caller is set aside, and the call behind it goes on.
+            let id = a.send(effects(FailUntilMended)).await.unwrap();
+            assert_eq!(a.call(vec![]).await, Ok(0.0));
+            assert_eq!(kind.list("", 10).await, Ok(vec![]));
+            assert_eq!(client.tasks(TaskId(0), 10).await, Ok(vec![]));
+            let dead = kind.dead_letters(MessageId(0), 10).await.unwrap();
+            assert_eq!((dead.len(), dead[0].id, dead[0].failure.to_string()), (1, id, "broken".into()));
+
+            puppet.is_mended.store(true, Ordering::SeqCst);
+            assert_eq!(kind.retry_dead([id, id]).await, Ok(1));
+            until(async || a.state().await == Ok(Some(5.0))).await;
+            assert_eq!(b.call(vec![]).await, Ok(2.0));
+            assert_eq!(client.task(TaskId(1)).result().await.unwrap(), r#""a""#);
+
+            a.call(vec![Timer(3_600_000, vec![]), Delete]).await.unwrap();
+            assert_eq!(kind.remove("a").await, Err(Error::NotFound));
+        },
+    );
+}
+
+#[test]
+fn each_call_counts_once_while_its_host_is_paused_cut_off_and_killed() {
+    with_cluster(
+        |nodes| nodes.actor(Puppet::default()),
+        async |mut cluster| {
+            let mut sums = Vec::new();
+            for fault in ["pause", "cut", "kill"] {
+                let client = cluster.client(0).timeout(LONG);
+                until(async || client.actor_kinds("", 1).await.unwrap().iter().any(|kind| kind.hosts == 3)).await;
+                let host = index_of(&client.actors("puppet").inspect("a").await.unwrap().host.unwrap().0);
+                let a = cluster.client((host + 1) % 3).timeout(LONG).actor::<Puppet>("a");
+                let mut calls: Vec<_> = (0..300).map(|_| tokio::spawn(a.call(vec![Add(1.0)]).into_future())).collect();
+                sums.push(calls.remove(0).await.unwrap());
+                match fault {
+                    "pause" => cluster.pause(host),
+                    "cut" => cluster.partition([&[host], &[(host + 1) % 3, (host + 2) % 3]]),
+                    _ => cluster.kill(host),
+                }
+                sums.extend(try_join_all(calls).await.unwrap());
+                sums.push(a.call(vec![Add(1.0)]).await);
+                cluster.resume(host);
+                cluster.heal();
+            }
+            let mut sums: Vec<u64> = sums.into_iter().map(|sum| sum.unwrap() as u64).collect();
+            sums.sort();
+            assert_eq!(sums, Vec::from_iter(1..=903));
+        },
+    );
+}
+
+/// The next version of the same kind, whose state is a text.
+struct Successor;
+
+impl DurableActor for Successor {
+    const KIND: &'static str = "puppet";
+    const VERSION: u32 = 2;
+    type State = String;
+    type Message = ();
+    type Reply = String;
+
+    async fn handle(&self, _: &mut Turn<Self>, (): (), text: &mut String) -> Result<String, ActorError> {
+        Ok(text.clone())
+    }
+
+    fn upgrade(version: u32, json: &[u8]) -> Result<String, ActorError> {
+        let sum = u8::try_from(serde_json::from_slice::<f64>(json)? as i64)?;
+        Ok(format!("{sum} of version {version}"))
+    }
+}
+
+#[tokio::test]
+async fn a_state_is_upgraded_or_refused_and_never_reset() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = || Node::builder("versions").data_dir(folder.path());
+    let is_unreadable = |error| matches!(error, Error::Actor(ActorFailure::UnreadableState(_)));
+    let twice = builder().actor(Puppet::default()).actor(Successor).start().await.unwrap_err();
+    assert!(twice.to_string().contains("used twice"), "{twice}");
+
+    let node = builder().actor(Puppet::default()).start().await.unwrap();
+    for (key, sum) in [("good", 7.0), ("bad", -7.0)] {
+        node.client().timeout(LONG).actor::<Puppet>(key).call(vec![Add(sum)]).await.unwrap();
+    }
+    node.shutdown(LONG).await;
+
+    let node = builder().actor(Successor).start().await.unwrap();
+    let call = |key| node.client().timeout(LONG).actor::<Successor>(key).call(());
+    assert_eq!(call("good").await.unwrap(), "7 of version 1");
+    assert!(call("bad").await.is_err_and(is_unreadable));
+    node.shutdown(LONG).await;
+
+    let node = builder().actor(Puppet::default()).start().await.unwrap();
+    let call = |key| node.client().timeout(LONG).actor::<Puppet>(key).call(vec![]);
+    assert!(call("good").await.is_err_and(is_unreadable));
+    assert_eq!(call("bad").await, Ok(-7.0));
+    node.shutdown(LONG).await;
+}

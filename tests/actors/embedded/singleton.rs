@@ -1,0 +1,98 @@
+//! Singletons: the order of messages and of instances, under a drain, a panic, a cut and a kill.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
+use ractor_cluster::RactorClusterMessage;
+use tenure::prelude::*;
+
+use super::{LONG, index_of, until, with_cluster};
+
+/// An actor that writes down each of its steps, with its fence. It also works without messages.
+#[derive(Clone, Default)]
+struct Scribe {
+    steps: Arc<Mutex<Vec<Fence>>>,
+    notes: Arc<Mutex<Vec<u32>>>,
+}
+
+#[derive(RactorClusterMessage)]
+enum Request {
+    Tick,
+    Note(u32),
+    #[rpc]
+    Fence(RpcReplyPort<u64>),
+    #[rpc]
+    Panic(RpcReplyPort<u64>),
+}
+
+impl Actor for Scribe {
+    type Msg = Request;
+    type State = Fence;
+    type Arguments = Fence;
+
+    async fn pre_start(&self, myself: ActorRef<Request>, fence: Fence) -> Result<Fence, ActorProcessingErr> {
+        self.steps.lock().unwrap().push(fence);
+        myself.send_interval(Duration::from_millis(10), || Request::Tick);
+        Ok(fence)
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<Request>,
+        request: Request,
+        fence: &mut Fence,
+    ) -> Result<(), ActorProcessingErr> {
+        self.steps.lock().unwrap().push(*fence);
+        match request {
+            Request::Tick => {}
+            Request::Note(number) => self.notes.lock().unwrap().push(number),
+            Request::Fence(reply) => reply.send(fence.0)?,
+            Request::Panic(_) => panic!("on purpose"),
+        }
+        Ok(())
+    }
+
+    async fn post_stop(&self, _: ActorRef<Request>, fence: &mut Fence) -> Result<(), ActorProcessingErr> {
+        // A slow stop gives an early successor the time to show.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        self.steps.lock().unwrap().push(*fence);
+        Ok(())
+    }
+}
+
+#[test]
+fn one_instance_runs_at_a_time_and_a_drain_loses_no_message() {
+    let scribe = Scribe::default();
+    let Scribe { steps, notes } = scribe.clone();
+    with_cluster(
+        |nodes| nodes.singleton("scribe", move |fence| (scribe.clone(), fence)),
+        async |mut cluster| {
+            for fault in ["drain", "panic", "cut", "kill"] {
+                let client = cluster.client(0).timeout(LONG);
+                until(async || client.singletons("", 1).await.unwrap().iter().any(|found| found.hosts == 3)).await;
+                let (host, fence) = client.inspect_singleton("scribe").await.unwrap().host.unwrap();
+                let host = index_of(&host);
+                let scribe = cluster.client((host + 1) % 3).timeout(LONG).singleton::<Request>("scribe").await.unwrap();
+                assert_eq!(call!(scribe, Request::Fence).unwrap(), fence.0);
+                match fault {
+                    "drain" => {
+                        (0..10_000).for_each(|number| cast!(scribe, Request::Note(number)).unwrap());
+                        cluster.shutdown(host, LONG).await;
+                        cluster.restart(host).await.unwrap();
+                    }
+                    "panic" => assert!(call!(scribe, Request::Panic).is_err()),
+                    "cut" => cluster.partition([&[host], &[(host + 1) % 3, (host + 2) % 3]]),
+                    _ => {
+                        cluster.kill(host);
+                        cluster.restart(host).await.unwrap();
+                    }
+                }
+                assert!(call!(scribe, Request::Fence).unwrap() > fence.0, "{fault}");
+                cluster.heal();
+            }
+        },
+    );
+    assert!(steps.lock().unwrap().is_sorted());
+    assert!(notes.lock().unwrap().iter().copied().eq(0..10_000));
+}
