@@ -209,6 +209,8 @@ mod guides {
     struct Barrier;
     #[doc = include_str!("../../docs/guide/coordination/counter.md")]
     struct Counter;
+    #[doc = include_str!("../../docs/guide/actors/durable.md")]
+    struct Durable;
     #[doc = include_str!("../../docs/guide/coordination/election.md")]
     struct Election;
     #[doc = include_str!("../../docs/guide/cluster/embedding.md")]
@@ -237,6 +239,11 @@ mod guides {
     struct Semaphore;
     #[doc = include_str!("../../docs/concepts/sessions.md")]
     struct Sessions;
+    #[doc = include_str!("../../docs/guide/coordination/shards.md")]
+    struct Shards;
+    #[cfg(feature = "ractor-0-16")]
+    #[doc = include_str!("../../docs/guide/actors/singletons.md")]
+    struct Singletons;
     #[doc = include_str!("../../docs/guide/tasks/tasks.md")]
     struct Tasks;
     #[doc = include_str!("../../docs/guide/keys/watches.md")]
