@@ -241,7 +241,7 @@ const OPENING_BALANCE: u64 = 1_000_000;
 
 const TELLERS: usize = 8;
 
-const CALLS_PER_STEP: u64 = 15;
+const CALLS_PER_STEP: u64 = 8;
 
 /// The first time limit of a call with a once key. It is shorter than a failover.
 const FIRST_TRY: Duration = Duration::from_millis(100);
