@@ -132,6 +132,10 @@ impl World {
             }
             run.record(run.state().and_then(|state| bank::handle(state.map(|(value, _)| value), &message.body)));
         }
+        // The next host needs as long for this batch, so only the fence speaks against the report of this one.
+        if takes >= SLOW && self.by_chance(100) {
+            self.upset(id);
+        }
         let report = HostReport { key, fence, stamp, work: HostWork::Turns(run.finish()) };
         self.progress_in(takes, id, Progress::Ran(session, report));
     }
@@ -139,7 +143,7 @@ impl World {
     /// Draws the time that a handler takes for a message.
     fn duration_of(&mut self, message: &[u8]) -> u64 {
         if bank::words(message) == ["slow"] {
-            return 500 * MS;
+            return SLOW;
         }
         if self.by_chance(100) { self.dice.between(MS, 200 * MS) } else { MS / 10 }
     }
@@ -153,3 +157,6 @@ impl World {
 fn name_of(purpose: SetPurpose, shard: u32) -> String {
     if purpose == SetPurpose::Singleton { "the singleton".into() } else { format!("shard {shard}") }
 }
+
+/// The time that the message `slow` takes.
+const SLOW: u64 = 500 * MS;
