@@ -212,6 +212,8 @@ pub struct Replica {
     now: Nanos,
     /// The next time at which expired requests are removed; never while none waits.
     sweep_at: Nanos,
+    /// The time until which a host of actors counts as waiting for commits. A busy one is often between two queries.
+    hosting_until: Nanos,
     /// An accepted genesis, which is published when this batch is durable.
     accepted: Option<(u64, Genesis)>,
     /// Checks the promises of the cluster.
@@ -302,6 +304,7 @@ impl Replica {
             is_broken: false,
             now,
             sweep_at: Nanos::NEVER,
+            hosting_until: Nanos(0),
             accepted: None,
             monitor,
             task_times: TaskTimes::default(),
@@ -410,7 +413,7 @@ impl Replica {
         self.propose_ticks(now);
         self.propose_batch(now, effects);
         let is_followed = self.untold.as_ref().is_some_and(|untold| untold.is_eager);
-        self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed);
+        self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed || now < self.hosting_until);
         self.tell_part(effects);
         self.tend_catch_up();
         self.end_roll_calls(now, effects);

@@ -6,6 +6,8 @@
 //! * If leadership ends before a write does, the answer is "maybe done" (F30).
 //! * A worker that has joined with a token sends requests only under a session that it has opened itself.
 
+use std::time::Duration;
+
 use super::Replica;
 use super::batch::{self, Placed, Waiter};
 use super::blocking_queries::{BlockingQuery, Subject};
@@ -205,6 +207,7 @@ impl Replica {
         match query {
             Query::Watch(watch) => return self.answer_watch(waiter, watch, effects),
             Query::Events(events) => return self.answer_events(waiter, events, effects),
+            Query::Actors(ActorQuery::Mail(_)) => self.hosting_until = self.now + BETWEEN_FETCHES,
             Query::Tokens { with } => return self.respond(waiter, Ok(self.tokens(with.as_ref())), effects),
             Query::Freeze { number } => return self.frozen_states.ask(waiter, *number),
             Query::FrozenChunk { of, place } => {
@@ -308,6 +311,9 @@ fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
         _ => None,
     }
 }
+
+/// The time within which a host that has got its mail usually asks for more.
+const BETWEEN_FETCHES: Duration = Duration::from_millis(50);
 
 /// The number of forwarded requests that may wait for the leader. Further ones are refused as `Busy`.
 const FORWARDED_MAX: usize = 65_536;
