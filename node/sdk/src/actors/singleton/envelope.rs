@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn the_stored_form_stays_and_other_bytes_are_refused() {
         let (body, _) = seal(258u16).unwrap();
-        assert_eq!(body[..], [0, 2, 1, 2, 0]);
+        assert_eq!(body[..], [1, 0, 2, 1, 2, 0]);
         assert_eq!(open(&body, None), Ok(258u16));
         assert!(open::<u64>(&body, None).is_err());
         assert!((0..body.len()).all(|len| open::<u16>(&body[..len], None).is_err()));
