@@ -88,7 +88,7 @@ pub enum Error {
     /// The `Once` is settled: its outcome is recorded and will not change.
     #[error("the outcome is recorded already")]
     Settled,
-    /// Too many calls are in progress, too many tasks have not ended, or the mailbox of an actor is full.
+    /// Too many calls are in progress, or too many tasks have not ended. Wait for some of them.
     /// [`Client::explain`](crate::client::Client::explain) says how many there are.
     #[error("too many calls or tasks are in progress: {}", limits_of_calls())]
     Busy,
@@ -127,11 +127,14 @@ pub enum Error {
     /// The actor did not handle the message. A durable actor has changed nothing.
     #[error("{0}")]
     Actor(ActorFailure),
+    /// The actor is busy. The message was not stored.
+    #[error("the actor is busy: {} messages wait in its mailbox", grouped(MAX_MAILBOX.into()))]
+    MailboxFull,
     /// No node hosts the kind of actor with this name. The message was not sent.
     #[error("no node hosts actors of the kind `{}`", .0.escape_debug())]
     NoHost(String),
     /// The message is stored, but its reply did not come in time. The actor has handled it, or will.
-    #[error("the message is stored, but there was no reply within {waited:.1?}")]
+    #[error("the message is stored, but its reply did not come in time")]
     NoReply {
         /// The time that the client waited.
         waited: Duration,
@@ -200,7 +203,12 @@ impl Error {
     pub fn is_retryable(&self) -> bool {
         matches!(
             self,
-            Self::NoQuorum { .. } | Self::SessionExpired { .. } | Self::Busy | Self::NoHost(_) | Self::NoReply { .. }
+            Self::NoQuorum { .. }
+                | Self::SessionExpired { .. }
+                | Self::Busy
+                | Self::MailboxFull
+                | Self::NoHost(_)
+                | Self::NoReply { .. }
         )
     }
 
@@ -301,7 +309,7 @@ impl From<Error> for Diagnostic {
             Error::Held { .. } => Code::Held,
             Error::NotHeld { .. } => Code::Fenced,
             Error::Settled => Code::Settled,
-            Error::Busy => Code::Busy,
+            Error::Busy | Error::MailboxFull => Code::Busy,
             Error::TooLarge { .. } => Code::TooLarge,
             Error::Invalid(_) | Error::Codec(_) | Error::UnreadableReply(_) => Code::Invalid,
             Error::Quota(_) => Code::Quota,
@@ -329,10 +337,10 @@ impl From<Error> for Diagnostic {
             Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
             Error::NoSession(_) => diagnostic.hint("its keys and rights ended with it; open a new session"),
             Error::NoHost(_) => {
-                diagnostic.hint("check the name, and start a node of the application that has this kind")
+                diagnostic.hint("start a node of the application that has this kind; `tenure actor ls` lists the kinds")
             }
             Error::NoReply { .. } => diagnostic.hint("repeat the call only with the same once key or Idempotency-Key"),
-            Error::Busy => diagnostic.hint("try again when some of them have ended"),
+            Error::Busy | Error::MailboxFull => diagnostic.hint("try again when some of them have ended"),
             Error::Conflict { current } if current.0 == 0 => {
                 diagnostic.hint("revision 0 means that there is no such key")
             }
@@ -347,9 +355,7 @@ fn limits_of_calls() -> String {
     let (calls, writes, replies) = (grouped(CALLS_MAX as u64), WAITING_MAX >> 20, MAX_REPLY_BYTES >> 20);
     format!(
         "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that find no room; the master takes \
-         {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them; the mailbox \
-         of an actor takes {} messages",
-        grouped(MAX_MAILBOX.into())
+         {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them"
     )
 }
 

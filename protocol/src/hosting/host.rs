@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::{GrantEvent, Grants};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
+use crate::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
 use crate::state::{
     ActorAction, ActorFailure, ActorOperation, Fetch, HostReport, HostWork, Mail, MessageBatch, SetId, SetPurpose,
     ShardAction, ShardOperation, TurnResult, Turns,
@@ -27,6 +27,8 @@ use crate::types::{Fence, MessageId, Revision, SessionId};
 pub struct ActorHost {
     kind: SetId,
     session: SessionId,
+    /// The version of the code.
+    version: u32,
     seen: Grants,
     grants: BTreeMap<Fence, Grant>,
     /// The batches in progress.
@@ -40,6 +42,8 @@ pub struct ActorHost {
     is_fetching: bool,
     /// The fence of the singleton that is starting.
     starting: Option<Fence>,
+    /// The number of messages that a singleton takes at once.
+    capacity: usize,
     orders: VecDeque<HostOrder>,
 }
 
@@ -50,6 +54,8 @@ pub enum HostInput {
     Mail(Mail),
     /// The singleton with this fence has started. No message is taken before, so a failed start loses none.
     Started(Fence),
+    /// The singleton can handle so many messages soon. It takes no more, because they would be lost with it.
+    Capacity(usize),
     /// The end of [`HostOrder::Run`].
     Ran {
         /// The fence of the batch.
@@ -116,12 +122,13 @@ enum Stage {
 }
 
 impl ActorHost {
-    /// Returns the host for a session that has joined the set of this kind.
+    /// Returns the host for a session that has joined the set of this kind with this version.
     #[must_use]
-    pub fn new(kind: SetId, session: SessionId) -> Self {
+    pub fn new(kind: SetId, session: SessionId, version: u32) -> Self {
         Self {
             kind,
             session,
+            version,
             seen: Grants::default(),
             grants: BTreeMap::new(),
             batches: BTreeMap::new(),
@@ -131,6 +138,7 @@ impl ActorHost {
             writes: 0,
             is_fetching: false,
             starting: None,
+            capacity: MAX_BATCH_MESSAGES,
             orders: VecDeque::new(),
         }
     }
@@ -149,6 +157,7 @@ impl ActorHost {
                     self.announce(id);
                 }
             }
+            HostInput::Capacity(messages) => self.capacity = messages.max(1),
             HostInput::Ran { fence, stamp, turns } => self.on_ran((fence, stamp), turns),
             HostInput::Reply(fence, id, result) => {
                 let work = HostWork::Reply(id, storable(result));
@@ -215,7 +224,7 @@ impl ActorHost {
         let id @ (fence, stamp) = (batch.fence, batch.stamp);
         let Some(grant) = self.grants.get_mut(&fence).filter(|grant| stamp > grant.newest) else { return };
         grant.newest = stamp;
-        if grant.stage != Stage::Working {
+        if grant.stage != Stage::Working || self.must_leave(&batch) {
             return;
         }
         // A batch that became ready after the grant has had no other host.
@@ -230,13 +239,22 @@ impl ActorHost {
         }
     }
 
+    /// Returns true if a batch must wait for newer code. It would fail here, and has no caller to tell.
+    fn must_leave(&self, MessageBatch { state, messages, .. }: &MessageBatch) -> bool {
+        state.as_ref().is_some_and(|state| state.version > self.version)
+            && messages.first().is_some_and(|first| !first.is_call)
+    }
+
     fn announce(&mut self, id @ (fence, stamp): BatchId) {
-        let Some(Batch::Announced(batch)) = self.batches.get(&id) else { return };
-        let last = batch.messages.last().filter(|_| self.is_singleton());
+        let is_singleton = self.is_singleton();
+        let Some(Batch::Announced(batch)) = self.batches.get_mut(&id) else { return };
+        batch.messages.truncate(self.capacity);
+        let last = batch.messages.last().filter(|_| is_singleton);
         let work = last.map_or(HostWork::Begin, |last| HostWork::Take(last.id));
         self.unsent.push_back(HostReport { key: batch.key.clone(), fence, stamp, work });
-        if self.is_singleton() && is_on(Bug::PassesBeforeTaking) {
-            self.run(batch.clone());
+        if is_singleton && is_on(Bug::PassesBeforeTaking) {
+            let batch = batch.clone();
+            self.run(batch);
         }
     }
 

@@ -28,6 +28,7 @@ enum Step {
     FailUntilMended,
     Panic,
     Hang,
+    Block,
 }
 use Step::*;
 
@@ -38,7 +39,7 @@ async fn noted(key: String) -> Result<String, TaskError> {
 
 impl DurableActor for Puppet {
     const KIND: &'static str = "puppet";
-    const TIMEOUT: Duration = Duration::from_millis(200);
+    const TIMEOUT: Duration = Duration::from_secs(2);
     type State = f64;
     type Message = Vec<Step>;
     type Reply = f64;
@@ -56,6 +57,7 @@ impl DurableActor for Puppet {
                 FailUntilMended => return Err(ActorError::new("broken")),
                 Panic => panic!("on purpose"),
                 Hang => std::future::pending().await,
+                Block => std::thread::sleep(Self::TIMEOUT),
             }
         }
         Ok(*sum)
@@ -75,7 +77,8 @@ fn a_turn_is_recorded_whole_or_not_at_all() {
             for (last, text) in [
                 (FailUntilMended, "broken"),
                 (Panic, "panicked: on purpose"),
-                (Hang, "longer than 200ms"),
+                (Hang, "longer than 2s"),
+                (Block, "longer than 2s"),
                 (DivideByZero, "cannot be read back"),
                 (Send(String::new(), vec![]), "must not be empty"),
             ] {

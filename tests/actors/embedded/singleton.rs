@@ -20,6 +20,7 @@ struct Scribe {
 enum Request {
     Tick,
     Note(u32),
+    Nap,
     #[rpc]
     Fence(RpcReplyPort<u64>),
     #[rpc]
@@ -46,6 +47,10 @@ impl Actor for Scribe {
         self.steps.lock().unwrap().push(*fence);
         match request {
             Request::Tick => {}
+            Request::Nap => {
+                tokio::time::sleep(Duration::from_millis(60)).await;
+                self.notes.lock().unwrap().push(0);
+            }
             Request::Note(number) => self.notes.lock().unwrap().push(number),
             Request::Fence(reply) => reply.send(fence.0)?,
             Request::Panic(_) => panic!("on purpose"),
@@ -95,4 +100,22 @@ fn one_instance_runs_at_a_time_and_a_drain_loses_no_message() {
     );
     assert!(steps.lock().unwrap().is_sorted());
     assert!(notes.lock().unwrap().iter().copied().eq(0..10_000));
+}
+
+#[test]
+fn the_backlog_of_a_slow_singleton_stays_in_the_log() {
+    let scribe = Scribe::default();
+    let notes = scribe.notes.clone();
+    with_cluster(
+        |nodes| nodes.nodes(1).singleton("scribe", move |fence| (scribe.clone(), fence)),
+        async |cluster| {
+            let (client, naps) = (cluster.client(0).timeout(LONG), || notes.lock().unwrap().len());
+            let scribe = client.singleton::<Request>("scribe").await.unwrap();
+            (0..400).for_each(|_| cast!(scribe, Request::Nap).unwrap());
+            scribe.drain_and_wait(None).await.unwrap();
+            until(async || naps() >= 10).await;
+            let waiting = client.inspect_singleton("scribe").await.unwrap().waiting as usize;
+            assert!(waiting + naps() >= 399, "only {waiting} are in the log");
+        },
+    );
 }

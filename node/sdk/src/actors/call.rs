@@ -30,7 +30,7 @@ use crate::error::Error;
 ///
 /// # Errors
 ///
-/// When awaited: [`Error::Actor`] if the turn failed, [`Error::Busy`] if the mailbox is full, and after the timeout of
+/// When awaited: [`Error::Actor`] if the turn failed, [`Error::MailboxFull`] if the actor is busy, and after the timeout of
 /// the client [`Error::NoHost`] or [`Error::NoReply`]; see [`Error`].
 #[must_use = "nothing is sent until this is awaited"]
 #[derive(Debug)]
@@ -127,7 +127,7 @@ impl Exchange {
             let operation = Operation::Actors(ActorOperation { kind: kind.clone(), action });
             match self.client.clone().timeout(self.left()).write(operation).await?.try_into()? {
                 Sent::Accepted(ids) => return Ok(ids),
-                Sent::MailboxFull => return Err(Error::Busy),
+                Sent::MailboxFull => return Err(Error::MailboxFull),
                 // A last try without time for its answer would leave the outcome unknown.
                 Sent::NoHost if self.left() < pause + self.client.call_timeout() / 4 => {
                     return Err(Error::NoHost(kind.name.to_string()));

@@ -155,7 +155,8 @@ impl Hosted {
             session.lost().await;
             Err(Error::SessionExpired { maybe_applied: false })
         });
-        let why = member.drive((self.runner)(member.clone()), jobs, inputs).await;
+        let host = ActorHost::new(self.kind.clone(), member.session.id(), self.version);
+        let why = member.drive(host, (self.runner)(member.clone()), jobs, inputs).await;
         if self.is_fenced() {
             // After a time without a quorum, the session would live on in the cluster, and keep its shards.
             member.client.backend().end(member.session.id());
@@ -182,8 +183,14 @@ impl Member {
     }
 
     /// Runs the host until a job fails, and returns its error.
-    async fn drive(&self, mut runner: Box<dyn Runner>, mut jobs: Jobs, mut inputs: Inputs) -> Error {
-        let (mut host, mut arrived) = (ActorHost::new(self.kind.clone(), self.session.id()), Vec::new());
+    async fn drive(
+        &self,
+        mut host: ActorHost,
+        mut runner: Box<dyn Runner>,
+        mut jobs: Jobs,
+        mut inputs: Inputs,
+    ) -> Error {
+        let mut arrived = Vec::new();
         loop {
             arrived.drain(..).for_each(|input| host.step(input));
             host.take_orders().for_each(|order| self.carry_out(order, &mut *runner, &mut jobs));

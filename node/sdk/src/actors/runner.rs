@@ -40,13 +40,15 @@ async fn run_batch<A: DurableActor>(actor: Arc<A>, batch: MessageBatch) -> HostI
     let (mut run, mut decoded) = (Run::new(batch, A::VERSION), None);
     while let Some(message) = run.message() {
         let turn = take_turn(&*actor, Turn::new(key.clone(), message.id, fence), &message.body, &run, &mut decoded);
+        let turn_began = Instant::now();
         let outcome = match tokio::time::timeout(A::TIMEOUT, AssertUnwindSafe(turn).catch_unwind()).await {
-            Ok(Ok(outcome)) => outcome,
+            // The timer cannot interrupt a handler that blocks.
+            Ok(Ok(outcome)) if turn_began.elapsed() <= A::TIMEOUT => outcome,
             Ok(Err(panic)) => Err(Failed(format!("the handler panicked: {}", actors::panic_message(&*panic)))),
-            Err(_) => Err(Failed(format!("the handler took longer than {:?}", A::TIMEOUT))),
+            Ok(Ok(_)) | Err(_) => Err(Failed(format!("the handler took longer than {:?}", A::TIMEOUT))),
         };
         if let Some(failure) = outcome.as_ref().err().filter(|_| !message.is_call) {
-            tracing::warn!(kind = A::KIND, ?key, id = %message.id, ?failure, "a message without a caller has failed");
+            tracing::debug!(kind = A::KIND, ?key, id = %message.id, ?failure, "a message without a caller has failed");
         }
         run.record(outcome);
         if began.elapsed() >= REPORT_AFTER {

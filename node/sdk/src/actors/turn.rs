@@ -78,7 +78,7 @@ impl<A: DurableActor> Turn<A> {
         self.effects.push(Ok(TurnEffect::CancelTimer(name.as_ref().into())));
     }
 
-    /// Removes the timers of this actor, and its state at the end of the turn. The next message finds the default state.
+    /// Removes the present timers of this actor, and its state at the end of the turn. The next message finds the default state.
     pub fn delete(&mut self) {
         self.is_deleted = true;
         self.effects.push(Ok(TurnEffect::CancelTimers));

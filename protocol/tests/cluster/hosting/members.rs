@@ -135,7 +135,7 @@ impl World {
                 self.on_holding(id, &Holding::default());
             }
             (Stage::Joining, Answer::Ok) => {
-                member.stage = Stage::Host(Box::new(ActorHost::new(set_of(purpose), member.session)));
+                member.stage = Stage::Host(Box::new(ActorHost::new(set_of(purpose), member.session, 0)));
                 self.drive(id, []);
             }
             (_, Answer::Ok) => {}

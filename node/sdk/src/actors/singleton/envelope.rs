@@ -28,7 +28,7 @@ pub(super) fn seal<M: Message>(message: M) -> Result<(Bytes, Option<Port>), Erro
     Ok((checked(body.into())?, port))
 }
 
-/// Returns the message of a stored form. ractor's decoders panic on bytes of another type.
+/// Returns the message of a stored form.
 pub(super) fn open<M: Message>(body: &[u8], port: Option<Port>) -> Result<M, ActorFailure> {
     let unreadable = || ActorFailure::UnreadableMessage(format!("it is no `{}`", std::any::type_name::<M>()));
     let (variant, args, metadata): Envelope = wire::decode(body, wire::MAX_MESSAGE).map_err(|_| unreadable())?;
@@ -36,7 +36,18 @@ pub(super) fn open<M: Message>(body: &[u8], port: Option<Port>) -> Result<M, Act
         Some(reply) => SerializedMessage::Call { variant, args, metadata, reply },
         None => SerializedMessage::Cast { variant, args, metadata },
     };
-    catch_unwind(AssertUnwindSafe(|| M::deserialize(serialized).ok())).ok().flatten().ok_or_else(unreadable)
+    decode(serialized).ok_or_else(unreadable)
+}
+
+/// Returns a call without a variant. `None` if `M` has a decoder of its own that accepts even that.
+pub(super) fn undecodable<M: Message>(port: Port) -> Option<SerializedMessage> {
+    let call = |reply| SerializedMessage::Call { variant: String::new(), args: Vec::new(), metadata: None, reply };
+    decode::<M>(call(tokio::sync::oneshot::channel().0.into())).is_none().then(|| call(port))
+}
+
+/// ractor's decoders panic on bytes of another type.
+fn decode<M: Message>(serialized: SerializedMessage) -> Option<M> {
+    catch_unwind(AssertUnwindSafe(|| M::deserialize(serialized).ok())).ok().flatten()
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! Killing an actor is not enough: after a pause of its process, it could run before the signal is sent.
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::sync::watch;
 
 use crate::actors::host::Member;
 use crate::coordination::guard::run_under;
@@ -12,8 +11,6 @@ use crate::coordination::guard::run_under;
 pub(super) struct Guarded<A> {
     pub(super) actor: A,
     pub(super) member: Member,
-    /// The number of messages that the actor has handled.
-    pub(super) handled: watch::Sender<u64>,
 }
 
 type Outcome<T> = Result<T, ActorProcessingErr>;
@@ -45,9 +42,7 @@ impl<A: Actor> Actor for Guarded<A> {
     }
 
     async fn handle(&self, myself: ActorRef<A::Msg>, message: A::Msg, state: &mut A::State) -> Outcome<()> {
-        self.guard(async { self.actor.handle(myself, message, state).await }).await?;
-        self.handled.send_modify(|count| *count += 1);
-        Ok(())
+        self.guard(async { self.actor.handle(myself, message, state).await }).await
     }
 
     async fn handle_supervisor_evt(

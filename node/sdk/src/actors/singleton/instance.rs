@@ -6,13 +6,13 @@
 //! * After an instance has ended by itself, its node leaves the set of hosts. So the next node gets its turn.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use protocol::Fence;
 use protocol::hosting::HostInput;
 use protocol::state::{ActorFailure, ActorId, ActorMessage, MessageBatch, ShardAction};
-use ractor::{Actor, ActorRef, Message};
-use tokio::sync::{mpsc, oneshot, watch};
+use ractor::{Actor, ActorRef, ActorStatus, Message};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::envelope;
@@ -41,7 +41,6 @@ struct Singleton<A: Actor> {
 struct Instance<M> {
     actor: ActorRef<M>,
     member: Member,
-    handled: watch::Receiver<u64>,
     replies: JoinSet<()>,
 }
 
@@ -69,14 +68,15 @@ async fn live<A: Actor>(
     batches: mpsc::UnboundedReceiver<MessageBatch>,
 ) -> Result<(), Error> {
     member.session.step(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
-    let ((actor, arguments), (counter, handled)) = (make(fence), watch::channel(0));
-    let guarded = Guarded { actor, member: member.clone(), handled: counter };
+    let (actor, arguments) = make(fence);
+    let guarded = Guarded { actor, member: member.clone() };
     let (actor, mut task) =
         Actor::spawn(None, guarded, arguments).await.map_err(|why| Error::Invalid(why.to_string()))?;
     tracing::info!(%fence, "{} runs on this node", member.kind);
+    member.tell(HostInput::Capacity(1));
     member.tell(HostInput::Started(fence));
 
-    let mut instance = Instance { actor, member: member.clone(), handled, replies: JoinSet::new() };
+    let mut instance = Instance { actor, member: member.clone(), replies: JoinSet::new() };
     let was_stopped = tokio::select! {
         _ = &mut task => false,
         () = instance.serve(batches) => instance.actor.drain().is_ok() & task.await.is_ok(),
@@ -91,20 +91,32 @@ async fn live<A: Actor>(
 }
 
 impl<M: Message> Instance<M> {
-    /// Passes batches on. The next one stays in the log until the actor has handled as many messages as it got.
+    /// Passes batches on. The next one stays in the log until the actor has handled this one.
     async fn serve(&mut self, mut batches: mpsc::UnboundedReceiver<MessageBatch>) {
         while let Some(MessageBatch { fence, stamp, messages, .. }) = batches.recv().await {
-            let before = *self.handled.borrow();
-            let passed = messages.iter().filter(|message| self.pass(fence, message)).count() as u64;
-            if self.handled.wait_for(|count| *count >= before + passed).await.is_ok() {
+            let began = Instant::now();
+            messages.iter().for_each(|message| self.pass(fence, message));
+            self.handled().await;
+            if self.actor.get_status() < ActorStatus::Draining {
+                let growth = BATCH_TIME.div_duration_f64(began.elapsed()).min(GROWTH_MAX);
+                self.member.tell(HostInput::Capacity((messages.len() as f64 * growth) as usize));
                 self.member.tell(HostInput::Ran { fence, stamp, turns: None });
             }
             while self.replies.try_join_next().is_some() {}
         }
     }
 
-    /// Puts a message into the actor's own mailbox. Returns false if it cannot be read.
-    fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call }: &ActorMessage) -> bool {
+    /// Waits until the actor has handled all that is in its mailbox. For that, it gets a call that cannot be decoded,
+    /// which ractor drops in its turn. A count of handled messages would include those that the actor sends itself.
+    async fn handled(&self) {
+        let (port, dropped) = oneshot::channel();
+        if envelope::undecodable::<M>(port.into()).is_some_and(|call| self.actor.send_serialized(call).is_ok()) {
+            let _ = dropped.await;
+        }
+    }
+
+    /// Puts a message into the actor's own mailbox.
+    fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call }: &ActorMessage) {
         let (port, reply) = oneshot::channel::<Vec<u8>>();
         if is_call {
             let member = self.member.clone();
@@ -113,9 +125,10 @@ impl<M: Message> Instance<M> {
                 member.tell(HostInput::Reply(fence, id, reply.await.map(Into::into).map_err(dropped)));
             });
         }
-        let opened = envelope::open(body, is_call.then(|| port.into()));
-        let opened = opened.inspect_err(|why| tracing::warn!(%why, "a message for {} is dropped", self.member.kind));
-        opened.map(|message| self.actor.cast(message)).is_ok()
+        match envelope::open(body, is_call.then(|| port.into())) {
+            Ok(message) => drop(self.actor.cast(message)),
+            Err(why) => tracing::warn!(%why, "a message for {} is dropped", self.member.kind),
+        }
     }
 }
 
@@ -124,6 +137,12 @@ impl<M> Drop for Instance<M> {
         self.actor.kill();
     }
 }
+
+/// The time that a batch should take, judged by the last one. A drain must wait for it, and a crash loses it.
+const BATCH_TIME: Duration = Duration::from_millis(50);
+
+/// The greatest factor by which a batch is longer than the last one.
+const GROWTH_MAX: f64 = 4.0;
 
 /// The time to wait for replies after the end of an actor, which may have given their ports to other tasks.
 const LAST_REPLIES: Duration = Duration::from_secs(1);

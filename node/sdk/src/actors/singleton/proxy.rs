@@ -123,7 +123,7 @@ impl Sender {
         let ids = loop {
             match self.exchange(SEND_MAX).send(messages.clone()).await {
                 Ok(ids) => break ids,
-                Err(Error::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
+                Err(Error::Busy | Error::MailboxFull) => tokio::time::sleep(BUSY_PAUSE).await,
                 Err(why) => return self.report_loss(messages.len(), &why),
             }
         };

@@ -19,7 +19,7 @@ impl Stage {
     fn new() -> Self {
         let mut world = World::new();
         let session = world.join_set(&kind(), 64, 1);
-        Self { world, session, host: ActorHost::new(kind(), session), fetch: None, deaths: 0 }
+        Self { world, session, host: ActorHost::new(kind(), session, 1), fetch: None, deaths: 0 }
     }
 
     fn act(&mut self, action: ActorAction) -> Answer {
@@ -54,12 +54,16 @@ impl Stage {
             }
             if !orders.into_iter().all(|order| self.survives(order)) {
                 self.deaths += 1;
-                self.world.kill_session(self.session);
-                self.session = self.world.join_set(&kind(), 64, 1);
-                self.host = ActorHost::new(kind(), self.session);
+                self.replace_host(1);
             }
         }
         self.world.assert_restorable();
+    }
+
+    fn replace_host(&mut self, version: u32) {
+        self.world.kill_session(self.session);
+        self.session = self.world.join_set(&kind(), 64, version);
+        self.host = ActorHost::new(kind(), self.session, version);
     }
 
     fn survives(&mut self, order: HostOrder) -> bool {
@@ -118,6 +122,20 @@ fn a_message_that_kills_its_hosts_is_set_aside_and_no_other_is() {
         [("abort".into(), ActorFailure::KillsHosts)]
     );
     assert_eq!(stage.deaths, 6);
+}
+
+#[test]
+fn a_message_without_a_caller_waits_for_the_code_that_can_read_the_state() {
+    let mut stage = Stage::new();
+    stage.send("a", call("1"));
+    stage.work();
+    let sent = stage.send("a", NewMessage { is_call: false, once: Some("x".into()), ..call("2") });
+    for version in [0, 0, 0, 0, 1] {
+        assert_eq!(stage.reply(&sent), ReplyState::Pending);
+        stage.replace_host(version);
+        stage.work();
+    }
+    assert_eq!(stage.reply(&sent), replied("2"));
 }
 
 #[test]
