@@ -133,7 +133,7 @@ class Actors:
         # The ids are read first: a running list of dead letters would also yield those that have failed again.
         rest = iter([ids] if isinstance(ids, str) else tuple(ids))
         while part := tuple(islice(rest, IDS_MAX)):
-            count += self._http.send("POST", path, {"ids": part}, repeatable=True).json()["count"]
+            count += self._http.send("POST", path, {"ids": part}, repeatable=False).json()["count"]
         return count
 
 

@@ -15,11 +15,11 @@ endpoints! {
 
     /// Append dead letters to their mailboxes again, with new ids.
     RETRY: Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters> =
-        POST "/v1/dead-letters/{kind}/retry", "retryDeadLetters", repeatable;
+        POST "/v1/dead-letters/{kind}/retry", "retryDeadLetters";
 
     /// Remove dead letters.
     REMOVE: Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters> =
-        POST "/v1/dead-letters/{kind}/remove", "removeDeadLetters", repeatable;
+        POST "/v1/dead-letters/{kind}/remove", "removeDeadLetters";
 }
 
 rows!(DeadLetters<DeadLetter> in dead_letters, next |page, _| page.next.as_deref());
