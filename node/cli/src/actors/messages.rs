@@ -28,7 +28,7 @@ pub struct Args {
     /// Once key: a second message to this actor with the same key is not handled, and gets the first answer
     #[arg(long, value_parser = parse::name, value_name = "ONCE_KEY")]
     once: Option<String>,
-    /// Keep the once key at least this long, up to 30 days [default: 1h]
+    /// Keep the once key at least this long, up to 720h [default: 1h]
     #[arg(long, value_parser = parse::duration, value_name = "TIME", requires = "once")]
     keep: Option<Duration>,
 }
@@ -64,7 +64,7 @@ impl Args {
     fn read(&self, frame: &Frame) -> Result<NewMessage, Diagnostic> {
         let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
         let source = Source::of(self.message.as_deref(), self.file.as_deref(), short).expect("clap asks for one");
-        let message = serde_json::from_slice(&source.read()?).map_err(|error| {
+        let message = serde_json::from_slice(&parse::text_of_file(&source.read()?)).map_err(|error| {
             Diagnostic::new(Code::MalformedJson, format!("the message is not JSON: {error}"))
                 .hint(r#"protect its quotes from the shell, as in '"balance"' or '{"deposit": 5}'"#)
         })?;
