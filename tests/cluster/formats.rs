@@ -43,7 +43,24 @@ fn data_of_format_9_opens_whole() {
 
 #[test]
 fn data_of_format_10_opens_whole() {
-    let Opened { cluster, .. } = &Opened::from("format-10.tar.gz");
+    check_format_10(&Opened::from("format-10.tar.gz").cluster);
+}
+
+#[test]
+fn data_of_format_11_opens_whole() {
+    let Opened { cluster, .. } = &Opened::from("format-11.tar.gz");
+    check_format_10(cluster);
+    let get = |path| -> Value { cluster.wait(cluster.client.get(path)).expect("it is there") };
+    assert_eq!(get("/v1/actors/demo.account/ada")["state"], 5);
+    assert_eq!(get("/v1/dead-letters/demo.account")["dead_letters"][0]["message"], json!({ "withdraw": 9 }));
+    let repeated = json!({ "message": "balance", "once": "first" });
+    let answer: Value =
+        cluster.wait(cluster.client.post("/v1/actors/demo.account/ada/call", &repeated)).expect("it is kept");
+    assert_eq!(answer["reply"], 2);
+}
+
+/// Checks what the data folders since format 10 hold.
+fn check_format_10(cluster: &TestCluster) {
     check_format_9(cluster);
     let door: TreePath = cluster.wait(cluster.client.get("/v1/tree?admin&key=door")).expect("it is there");
     assert_eq!(door.path.access, Some(vec!["sasl:ada:r".into(), "x509:CN=ada:w".into()]));
@@ -53,7 +70,7 @@ fn data_of_format_10_opens_whole() {
 fn check_format_9(cluster: &TestCluster) {
     check_format_8(cluster);
     let written = cluster.task("t1").submitted_at.expect("the log has its date");
-    assert!(written.starts_with("2026-12-27T"), "{written}");
+    assert!(["2026-12-27T", "2026-12-28T"].iter().any(|day| written.starts_with(day)), "{written}");
 }
 
 /// Checks what the data folders since format 8 hold.
@@ -106,6 +123,7 @@ fn the_present_format_is_written() {
     let cluster = &TestCluster::with(|settings| {
         settings.nodes = 1;
         settings.folder = Some(folder.clone());
+        settings.demo_actors = true;
     });
     for line in CONTENT.lines() {
         let words: Vec<&str> = line.split('|').map(str::trim).collect();
@@ -138,7 +156,10 @@ quota | 300MiB
 limit | set | ceph | --at-once | 5
 submit | tenure.unknown | --queue | --in | 720h | --limit | ceph
 schedule | add | nightly | --cron | 0 2 * * * | -- | true
-schedule | pause | nightly";
+schedule | pause | nightly
+actor | call | demo.account | ada | {\"deposit\":2} | --once | first | --keep | 720h
+actor | send | demo.account | ada | {\"withdraw\":9}
+actor | call | demo.account | ada | {\"deposit\":3}";
 
 /// Checks what every data folder in `tests/data` holds.
 fn check(cluster: &TestCluster) {
