@@ -28,7 +28,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 84] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 95] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -65,6 +65,17 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 84] = [
     ("RequestBody::Write::Schedule::Tick", Admin, Refused),
     ("RequestBody::Write::Limit", Operator, Refused),
     ("RequestBody::Write::Pause", Operator, Refused),
+    ("RequestBody::Write::Shards", Submitter, Refused),
+    ("RequestBody::Write::Actors", Submitter, Refused),
+    ("RequestBody::Write::Actors::Remove", Operator, Refused),
+    ("RequestBody::Write::Actors::RetryDead", Operator, Refused),
+    ("RequestBody::Write::Actors::RemoveDead", Operator, Refused),
+    ("RequestBody::Read::Shards", Observer, Refused),
+    ("RequestBody::Read::Actors", Submitter, Refused),
+    ("RequestBody::Read::Actors::Actor", Observer, Refused),
+    ("RequestBody::Read::Actors::Actors", Observer, Refused),
+    ("RequestBody::Read::Actors::Kinds", Observer, Refused),
+    ("RequestBody::Read::Version", Observer, Allowed),
     ("RequestBody::Read::Task", Observer, LookedUp),
     ("RequestBody::Read::Await", Observer, LookedUp),
     ("RequestBody::Read::Plan", Observer, LookedUp),
