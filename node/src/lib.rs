@@ -84,7 +84,7 @@
 //! * The library installs neither a `tracing` subscriber nor a `metrics` recorder. The application does that. A good
 //!   filter for the log is `info,ractor=warn,ractor_cluster=error,membership=error`.
 //!
-//! See also `docs/guide/cluster/embedding.md`, and `examples/service`, which is a service with three copies.
+//! See also `docs/guide/languages/rust.md`, and `examples/service`, which is a service with three copies.
 
 #[doc(hidden)]
 pub mod cluster;
@@ -213,7 +213,7 @@ mod guides {
     struct Durable;
     #[doc = include_str!("../../docs/guide/coordination/election.md")]
     struct Election;
-    #[doc = include_str!("../../docs/guide/cluster/embedding.md")]
+    #[doc = include_str!("../../docs/guide/languages/rust.md")]
     struct Embedding;
     #[doc = include_str!("../../docs/concepts/fences.md")]
     struct Fences;
