@@ -421,7 +421,7 @@ class Clients(Cluster):
 
         def fault(method: str, path: str) -> tuple[int, dict[str, Any]] | None:
             if "/claims" in path or path.startswith("/v1/locks"):
-                return 200, {"claim": 1, "fence": 7}
+                return 200, {"right": "lock a", "claim": 1, "fence": 7}
             return (200, {"session": "s1", "valid_for_ms": 6000}) if path.startswith("/v1/sessions") else None
 
         cluster.fault = fault

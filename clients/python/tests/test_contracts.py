@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import threading
@@ -73,7 +74,26 @@ class Futures(RealCluster):
             assert sum(thread.name == "tenure-ends" for thread in threading.enumerate()) < 30
 
 
+class Lists(RealCluster):
+    def test_tasks_are_listed_by_state_and_kind(self) -> None:
+        self.worker("--processes", "1")
+        running = self.client.submit("gate", "a")
+        self.begun("a")
+        waiting = [self.client.submit("a b&c").id for _ in range(101)]
+        assert [task["id"] for task in self.client.tasks(state="running")] == [running.id]
+        assert [task["id"] for task in self.client.tasks(state="waiting", kind="a b&c")] == waiting
+        assert len(list(self.client.tasks())) == 102
+        self.assertRaisesRegex(TimeoutError, "is still running", running.result, 0)
+        self.open_gate()
+
+
 class Locks(RealCluster):
+    def test_an_error_names_the_lock_and_its_holder(self) -> None:
+        with self.client.lock("a b") as guard:
+            held = rf"the lock `a b` is held by session {guard.session.id} \(.*:{os.getpid()}\)"
+            self.assertRaisesRegex(tenure.Held, held, self.client.lock, "a b")
+        self.assertRaisesRegex(tenure.Lost, "the lock `a b` may be lost", guard.check)
+
     def test_leaving_the_block_of_a_lost_lock_raises(self) -> None:
         with self.client.lock("stock"):
             pass

@@ -53,7 +53,7 @@ class Answers(unittest.TestCase):
             for length in range(len(answer)):
                 self.assertRaises(OSError, read, answer[:length], length)
         for endless in (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n", b"x" * 70_000):
-            self.assertRaisesRegex(OSError, "too large|no HTTP", read, endless, 0)
+            self.assertRaisesRegex(OSError, "too large|not valid HTTP", read, endless, 0)
 
     def test_a_damaged_answer_raises_no_other_error(self) -> None:
         for seed in range(5000):

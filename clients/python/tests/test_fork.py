@@ -82,7 +82,7 @@ class Forks(Cluster):
         cluster, client = self.start()
 
         def answer(method: str, path: str) -> Answer:
-            return 200, {"claim": 1, "fence": 7, "session": "s1", "valid_for_ms": 60_000}
+            return 200, {"right": "lock a", "claim": 1, "fence": 7, "session": "s1", "valid_for_ms": 60_000}
 
         def leave() -> None:
             with client, guard, self.assertRaises(tenure.Lost):

@@ -38,7 +38,7 @@ class Tokens(Cluster):
         for tail in ("\nmore", "\r\n more", "\0", "\u20ac", " b"):
             with mock.patch.dict(globals(), GIVEN=TOKEN + tail):
                 text = shown(lambda: tenure.Client("127.0.0.1:1", token=globals()["GIVEN"]))
-            assert "no token has" in text and CODE not in text, text
+            assert "invalid character" in text and CODE not in text, text
 
     def test_the_line_break_of_a_file_is_no_part_of_a_token(self) -> None:
         place = tenure.Client("127.0.0.1:1", token=f"{TOKEN}\r\n")._http.place

@@ -51,7 +51,7 @@ class _Reader:
         while status < 200:
             first, *lines = self._until(b"\r\n\r\n").split("\r\n")
             if not _STATUS.match(first):
-                raise ConnectionError("the answer is no HTTP")
+                raise ConnectionError("the answer is not valid HTTP")
             status = int(first[9:12])
         headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
         is_reusable = first.startswith("HTTP/1.1") and "close" not in headers.get("connection", "").lower()
@@ -70,7 +70,7 @@ class _Reader:
         while size := _number(self._until(b"\r\n").partition(";")[0].strip(), 16):
             body += self._take(size)
             if self._until(b"\r\n") or len(body) > BODY_MAX:
-                raise ConnectionError("the answer is too large, or has a wrong chunk")
+                raise ConnectionError("the answer is too large, or its chunked encoding is invalid")
         while self._until(b"\r\n"):
             pass  # A trailer.
         return bytes(body)
@@ -85,7 +85,7 @@ class _Reader:
     def _until(self, end: bytes) -> str:
         while (at := self._buffer.find(end)) < 0:
             if len(self._buffer) > HEAD_MAX:
-                raise ConnectionError("the answer is no HTTP")
+                raise ConnectionError("the answer is not valid HTTP")
             self._fill()
         return self._take(at + len(end))[:at].decode("latin-1")
 

@@ -74,7 +74,7 @@ def _token(text: str | None) -> Hidden | None:
     token = (text or "").strip()
     if not re.fullmatch(r"[!-~\xa1-\xff]*", token):
         hint = "give only the line that `tenure token new` has printed"
-        raise _unusable("the token has a space, a line break or another character that no token has", hint)
+        raise _unusable("the token has a space, a line break or another invalid character", hint)
     return Hidden(token) if token else None
 
 

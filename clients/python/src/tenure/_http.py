@@ -308,7 +308,7 @@ class Transport:
             own.follow_authority()
             if own.tls is None:
                 hint = "name its file with `ca` or TENURE_CA"
-                raise TenureError(f"{node} uses HTTPS, and no authority is known", code="config", hint=hint)
+                raise TenureError(f"{node} uses HTTPS, and no certificate authority is set", code="config", hint=hint)
             address = node[len("https://") :] if node.startswith("https://") else node
             return http.client.HTTPSConnection(address, timeout=span, context=own.tls), True
         return http.client.HTTPConnection(node, timeout=span), is_local

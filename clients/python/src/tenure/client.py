@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import socket
 import time
 import uuid
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta, tzinfo
 from typing import TYPE_CHECKING, Any, TypeVar, overload
+from urllib.parse import quote, urlencode
 
 from ._ends import Ends
 from ._find import find
@@ -202,6 +205,20 @@ class Client:
         """Return a handle for a task that exists."""
         return Task(self._ends, id)
 
+    def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[Any]:
+        """Yield the status of each task that has this state and kind, oldest first.
+
+        ``state`` is ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``. A status spells the
+        first two ``pending`` and ``assigned``.
+        """
+        # Nodes of earlier releases know only these spellings.
+        state = {"waiting": "pending", "running": "assigned"}.get(state or "", state)
+        query = {"state": state or "", "kind": kind or "", "after": "t0"}
+        while query["after"]:
+            page = self._http.send("GET", f"/v1/tasks?{urlencode(query, quote_via=quote)}").json()
+            yield from page["tasks"]
+            query["after"] = page.get("next")
+
     def result(self, id: str, timeout: float | None = None) -> Any:
         """Wait for a task and return its result."""
         return self.task(id).result(timeout)
@@ -239,7 +256,8 @@ class Client:
 
     def lock(self, name: str, *, wait: float = 0.0, shared: bool = False, ttl: float = 6.0) -> Guard:
         """Take a lock, and wait at most ``wait`` seconds for it. Raises :class:`Held` if it is not free by then."""
-        return self._claim(f"/v1/locks/{escape(name)}", {"shared": shared}, wait, ttl)
+        holder = f"{socket.gethostname()}:{os.getpid()}"  # Other clients see it in their errors.
+        return self._claim(f"/v1/locks/{escape(name)}", {"shared": shared, "value": holder}, wait, ttl)
 
     def elect(self, name: str, value: str = "", *, wait: float = 0.0, ttl: float = 6.0) -> Guard:
         """Become the leader of an election, and wait at most ``wait`` seconds for it. Others see ``value``."""

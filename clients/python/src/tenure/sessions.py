@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._clock import now
 from ._fork import process
+from ._forms.text import printable
 from ._http import Transport, may_pass
 from .errors import Lost, NotFound, TenureError
 
@@ -99,6 +100,8 @@ class Guard:
         self.fence: int = claim["fence"]
         self._is_leadership = path.startswith("/v1/elections/")
         self._knows_of_loss = False
+        kind, _, name = claim["right"].partition(" ")
+        self._title = printable(f"the {kind} `{name}`")
 
     def __enter__(self) -> Self:
         return self
@@ -109,7 +112,8 @@ class Guard:
         try:
             is_told = error is not None or (self._is_leadership and self._knows_of_loss)
             if not is_told and self.session._is_open() and not self._was_held():
-                raise Lost("the right may have been lost before the end of its block", code="lost", hint=LOSS_HINT)
+                message = f"{self._title} may have been lost before the end of its block"
+                raise Lost(message, code="lost", hint=LOSS_HINT)
         finally:
             self.release()
 
@@ -135,7 +139,7 @@ class Guard:
     def check(self) -> None:
         """Raise :class:`Lost` if the right may be lost."""
         if self.valid_for == 0.0:
-            raise Lost("the right or its session may have ended", code="lost")
+            raise Lost(f"{self._title} may be lost, because session {self.session.id} may have ended", code="lost")
 
     def release(self) -> None:
         """Release the right."""

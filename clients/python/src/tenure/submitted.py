@@ -91,7 +91,8 @@ class Task(Generic[R_co]):
             if view["is_final"]:
                 return result_of(view)
             if end is not None and heard >= end:
-                raise TimeoutError(f"task {self.id} is still {view['state']}")
+                state = "running" if view["state"] == "assigned" else "waiting"
+                raise TimeoutError(f"task {self.id} is still {state}")
 
 
 def call_of(

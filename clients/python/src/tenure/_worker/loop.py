@@ -66,7 +66,7 @@ class _Steps(Coroutine[Any, Any, Any]):
         self._coroutine.close()
 
     def __await__(self) -> Generator[Any, Any, Any]:
-        raise RuntimeError("only its task runs this coroutine")
+        raise RuntimeError("only the asyncio task of this coroutine may run it")
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._coroutine, name)  # Debuggers and libraries inspect the coroutine of a task.

@@ -260,7 +260,7 @@ class Runner:
 
     def _request(self, fence: int, verb: str, body: dict[str, Any]) -> None:
         if process() != self._process:
-            raise TenureError("the attempt belongs to the process before the fork", code="usage")
+            raise TenureError("a forked child cannot use the attempt of its parent process", code="usage")
         number = next(self._numbers)
         request = self._requests[number] = Future()
         if self._is_ending:

@@ -34,7 +34,7 @@ class Supervisor:
         if min(plan.children, plan.slots, plan.max_tasks or 1, plan.max_memory or 1) < 1:
             raise ValueError("the numbers of processes and slots, and their limits, must be at least 1")
         if plan.children * plan.slots > SLOTS_MAX:
-            raise ValueError(f"a worker has at most {SLOTS_MAX} slots in all of its processes")
+            raise ValueError(f"a worker may have at most {SLOTS_MAX} slots in all of its processes")
         self._plan = plan
         self._connect = connect
         self._notes = notes
