@@ -9,6 +9,8 @@ use std::fmt::{Display, Write as _};
 
 use protocol::replica::Durations;
 
+use super::catalog::Metric;
+
 /// A page that grows metric by metric.
 pub(crate) struct Page {
     text: String,
@@ -32,8 +34,15 @@ impl Page {
         is_new
     }
 
+    /// Describes a metric of the catalog, like [`Self::describe`].
+    pub(crate) fn begin(&mut self, name: &str) -> bool {
+        let metric = Metric::find(name).expect("a test finds every name in the catalog");
+        self.describe(name, metric.kind, metric.help)
+    }
+
     /// Adds a sample of the metric that was described last.
     pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+        debug_assert!(fits_catalog(name, labels), "the catalog has other labels for {name}");
         self.text.push_str(name);
         for (place, (label, content)) in labels.iter().enumerate() {
             let _ = write!(self.text, "{}{label}=\"", if place == 0 { '{' } else { ',' });
@@ -51,15 +60,15 @@ impl Page {
     }
 
     /// Adds a metric with one value.
-    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: u64) {
-        if self.describe(name, "gauge", help) {
+    pub(crate) fn gauge(&mut self, name: &str, value: u64) {
+        if self.begin(name) {
             self.sample(name, &[], value);
         }
     }
 
     /// Adds a histogram of seconds.
-    pub(crate) fn histogram(&mut self, name: &str, help: &str, durations: &Durations) {
-        if !self.describe(name, "histogram", help) {
+    pub(crate) fn histogram(&mut self, name: &str, durations: &Durations) {
+        if !self.begin(name) {
             return;
         }
         let (bucket, mut sum) = (format!("{name}_bucket"), 0);
@@ -76,6 +85,12 @@ impl Page {
     pub(crate) fn finish(self) -> String {
         self.text + &self.recorded
     }
+}
+
+/// Returns true unless the catalog has this metric with other labels.
+fn fits_catalog(name: &str, labels: &[(&str, &str)]) -> bool {
+    let names = labels.iter().map(|(label, _)| *label).filter(|label| *label != "quantile");
+    Metric::find(name).is_none_or(|metric| names.eq(metric.labels.iter().copied()))
 }
 
 fn seconds(ms: u64) -> String {
@@ -96,10 +111,12 @@ mod tests {
 
     #[test]
     fn a_recorded_metric_comes_once() {
-        let mut page = Page::new("# TYPE a gauge\na 1\n".into());
-        page.gauge("a", "A.", 2);
-        page.gauge("b", "B.", 3);
-        assert_eq!(page.finish(), "# HELP b B.\n# TYPE b gauge\nb 3\n# TYPE a gauge\na 1\n");
+        let recorded = "# TYPE tenure_epoch gauge\ntenure_epoch 1\n";
+        let mut page = Page::new(recorded.into());
+        page.gauge("tenure_epoch", 2);
+        page.gauge("tenure_voters", 3);
+        let own = "# HELP tenure_voters Number of voters.\n# TYPE tenure_voters gauge\ntenure_voters 3\n";
+        assert_eq!(page.finish(), [own, recorded].concat());
     }
 
     #[test]
@@ -107,17 +124,17 @@ mod tests {
         let mut durations = Durations { count: 4, sum_ms: 90_000_500, ..Durations::default() };
         (durations.counts[0], durations.counts[2]) = (1, 2);
         let mut page = Page::new(String::new());
-        page.histogram("t_seconds", "T.", &durations);
+        page.histogram("tenure_task_run_seconds", &durations);
         let text = page.finish();
         for line in [
-            "# TYPE t_seconds histogram",
-            "t_seconds_bucket{le=\"0.005\"} 1",
-            "t_seconds_bucket{le=\"0.025\"} 1",
-            "t_seconds_bucket{le=\"0.1\"} 3",
-            "t_seconds_bucket{le=\"86400\"} 3",
-            "t_seconds_bucket{le=\"+Inf\"} 4",
-            "t_seconds_sum 90000.5",
-            "t_seconds_count 4",
+            "# TYPE tenure_task_run_seconds histogram",
+            "tenure_task_run_seconds_bucket{le=\"0.005\"} 1",
+            "tenure_task_run_seconds_bucket{le=\"0.025\"} 1",
+            "tenure_task_run_seconds_bucket{le=\"0.1\"} 3",
+            "tenure_task_run_seconds_bucket{le=\"86400\"} 3",
+            "tenure_task_run_seconds_bucket{le=\"+Inf\"} 4",
+            "tenure_task_run_seconds_sum 90000.5",
+            "tenure_task_run_seconds_count 4",
         ] {
             assert!(text.lines().any(|found| found == line), "{line}\n{text}");
         }

@@ -18,6 +18,7 @@ use protocol::state::{LimitView, Room, StateStats};
 use sdk::error::Error;
 
 use super::actor_metrics;
+use super::catalog::Metric;
 use super::exposition::Page;
 use super::recorder::Recorder;
 use crate::cluster::node_access::{Member, Presence};
@@ -84,26 +85,26 @@ async fn own_rows<T>(all: &[T], own: impl Future<Output = Result<Vec<T>, Error>>
 
 fn add_status(page: &mut Page, status: &Status) {
     let is_master = status.role == protocol::effects::Role::Leader && status.master_fresh;
-    page.gauge("tenure_epoch", "The epoch this node is in.", status.epoch.0);
-    page.gauge("tenure_is_master", "Whether this node is master.", u64::from(is_master));
-    page.gauge("tenure_has_master", "Whether this node knows a working master.", u64::from(status.master_fresh));
-    page.gauge("tenure_commit_index", "Index of the last committed entry.", status.commit);
-    page.gauge("tenure_applied_index", "Index of the last applied entry.", status.applied);
-    page.gauge("tenure_log_base", "Index of the last entry that was removed from the log.", status.log_base);
-    page.gauge("tenure_snapshot_index", "Index of the last entry in this node's snapshot.", status.snapshot);
-    page.gauge("tenure_revision", "The newest revision applied.", status.revision);
-    page.gauge("tenure_voters", "Number of voters.", status.voters.len() as u64);
+    page.gauge("tenure_epoch", status.epoch.0);
+    page.gauge("tenure_is_master", u64::from(is_master));
+    page.gauge("tenure_has_master", u64::from(status.master_fresh));
+    page.gauge("tenure_commit_index", status.commit);
+    page.gauge("tenure_applied_index", status.applied);
+    page.gauge("tenure_log_base", status.log_base);
+    page.gauge("tenure_snapshot_index", status.snapshot);
+    page.gauge("tenure_revision", status.revision);
+    page.gauge("tenure_voters", status.voters.len() as u64);
 }
 
 fn add_members(page: &mut Page, members: &[Member]) {
-    if page.describe("tenure_members", "gauge", "Nodes by state, as seen by gossip.") {
+    if page.begin("tenure_members") {
         for presence in [Presence::Alive, Presence::Suspect, Presence::Unreachable, Presence::Left] {
             let count = members.iter().filter(|member| member.presence == presence).count();
             page.sample("tenure_members", &[("state", presence.as_str())], count);
         }
     }
     let name = "tenure_round_trip_seconds";
-    if page.describe(name, "gauge", "Round-trip time of the last probe of a node that holds the log.") {
+    if page.begin(name) {
         let holds_log = |member: &&Member| member.presence == Presence::Alive && member.part != Part::Outside;
         for member in members.iter().filter(holds_log).take(PEERS_MAX) {
             if let Some(rtt) = member.rtt {
@@ -117,7 +118,7 @@ fn add_members(page: &mut Page, members: &[Member]) {
 
 fn add_tasks(page: &mut Page, stats: &StateStats) {
     let StateStats { summary, cancelled, kinds, .. } = stats;
-    if page.describe("tenure_tasks", "gauge", "Tasks that have not ended, by kind. `other` sums up further kinds.") {
+    if page.begin("tenure_tasks") {
         let mut add = |kind: &str, pending: u64, assigned: u64| {
             page.sample("tenure_tasks", &[("kind", kind), ("state", "pending")], pending);
             page.sample("tenure_tasks", &[("kind", kind), ("state", "assigned")], assigned);
@@ -130,7 +131,7 @@ fn add_tasks(page: &mut Page, stats: &StateStats) {
         }
         add(OTHER, pending, assigned);
     }
-    if page.describe("tenure_ended_tasks", "gauge", "Ended tasks whose records still exist.") {
+    if page.begin("tenure_ended_tasks") {
         let failed = summary.failed.saturating_sub(*cancelled);
         for (state, count) in [("done", summary.done), ("failed", failed), ("cancelled", *cancelled)] {
             page.sample("tenure_ended_tasks", &[("state", state)], count);
@@ -139,16 +140,14 @@ fn add_tasks(page: &mut Page, stats: &StateStats) {
 }
 
 fn add_times(page: &mut Page, times: &TaskTimes) {
-    let help = "Time from the submission of a task to its first attempt, counted by the master.";
-    page.histogram("tenure_task_wait_seconds", help, &times.waits);
-    let help = "Time from the grant of an attempt to its end, counted by the master.";
-    page.histogram("tenure_task_run_seconds", help, &times.runs);
+    page.histogram("tenure_task_wait_seconds", &times.waits);
+    page.histogram("tenure_task_run_seconds", &times.runs);
     let name = "tenure_task_retries_total";
-    if page.describe(name, "counter", "Attempts after the first one of their task, counted by the master.") {
+    if page.begin(name) {
         page.sample(name, &[], times.retries);
     }
     let name = "tenure_task_ends_total";
-    if page.describe(name, "counter", "Tasks that ended, counted by the master.") {
+    if page.begin(name) {
         let TaskTimes { done, failed, cancelled, lost, .. } = *times;
         for (state, count) in [("done", done), ("failed", failed), ("cancelled", cancelled), ("lost", lost)] {
             page.sample(name, &[("state", state)], count);
@@ -157,24 +156,24 @@ fn add_times(page: &mut Page, times: &TaskTimes) {
 }
 
 fn add_room(page: &mut Page, room: &Room) {
-    page.gauge("tenure_backlog_bytes", "Size of the tasks that wait or run.", room.backlog);
-    page.gauge("tenure_backlog_limit_bytes", "Size of the backlog above which new tasks wait.", room.backlog_limit);
-    page.gauge("tenure_data_bytes", "Size of all tasks, keys, rights and counters.", room.taken);
-    page.gauge("tenure_quota_bytes", "Greatest size of all data.", room.quota.0);
+    page.gauge("tenure_backlog_bytes", room.backlog);
+    page.gauge("tenure_backlog_limit_bytes", room.backlog_limit);
+    page.gauge("tenure_data_bytes", room.taken);
+    page.gauge("tenure_quota_bytes", room.quota.0);
 }
 
 fn add_limits(page: &mut Page, limits: &[LimitView]) {
-    if page.describe("tenure_limit_permits", "gauge", "Permits of a limit that are in use.") {
+    if page.begin("tenure_limit_permits") {
         limits.iter().for_each(|limit| page.sample("tenure_limit_permits", &[("limit", &limit.name)], limit.taken));
     }
-    if page.describe("tenure_limit_permits_max", "gauge", "Permits that a limit gives at the same time.") {
+    if page.begin("tenure_limit_permits_max") {
         for limit in limits {
             if let Some(most) = limit.limit.and_then(|limit| limit.at_once) {
                 page.sample("tenure_limit_permits_max", &[("limit", &limit.name)], most);
             }
         }
     }
-    if page.describe("tenure_limit_waiting_tasks", "gauge", "Tasks without a permit that name a limit.") {
+    if page.begin("tenure_limit_waiting_tasks") {
         for limit in limits {
             page.sample("tenure_limit_waiting_tasks", &[("limit", &limit.name)], limit.waiting);
         }
@@ -183,31 +182,12 @@ fn add_limits(page: &mut Page, limits: &[LimitView]) {
 
 /// Describes the metrics that all crates record.
 fn describe_recorded() {
-    for (name, help) in [
-        ("tenure_elections_won_total", "Elections that this node has won."),
-        ("tenure_invariant_violations_total", "Broken promises of the cluster that this node has seen."),
-        ("tenure_link_busy_total", "Messages that were dropped because their link was busy. They are sent again."),
-        ("tenure_links_dropped_total", "Messages or links that were dropped, by reason."),
-        ("tenure_messages_malformed_total", "Messages that could not be read."),
-        ("tenure_sessions_proven_dead_total", "Sessions that ended early because their process was dead."),
-        ("tenure_store_commits_total", "Commits to the disk."),
-    ] {
-        metrics::describe_counter!(name, help);
-    }
-    for (name, help) in [
-        ("tenure_epoch", "The epoch this node is in."),
-        ("tenure_epoch_since_seconds", "Time at which this node entered its epoch, since 1970."),
-        ("tenure_is_master", "Whether this node is master."),
-        ("tenure_sessions_witnessed", "Sessions of processes on this machine that this node watches."),
-    ] {
-        metrics::describe_gauge!(name, help);
-    }
-    for (name, help) in [
-        ("tenure_store_commit_batches", "Batches of the log in one commit."),
-        ("tenure_store_commit_seconds", "Time of a commit to the disk."),
-        ("tenure_store_sync_seconds", "Time of an fsync of the journal."),
-    ] {
-        metrics::describe_histogram!(name, help);
+    for &Metric { name, kind, help, .. } in Metric::all() {
+        match kind {
+            "counter" => metrics::describe_counter!(name, help),
+            "gauge" => metrics::describe_gauge!(name, help),
+            _ => metrics::describe_histogram!(name, help),
+        }
     }
 }
 

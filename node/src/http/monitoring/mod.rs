@@ -1,17 +1,22 @@
-//! Monitoring: metrics, health checks and the page for browsers.
+//! Monitoring: metrics, health checks, problems, the last hour, and the page for browsers.
 
 mod actor_metrics;
+pub mod catalog;
 pub(crate) mod exposition;
 pub(crate) mod health;
+pub(crate) mod history;
 pub mod metrics;
 mod overview;
 pub(crate) mod page;
+mod problems;
 mod recorder;
 
 use super::server::routes::Routes;
 
 pub(super) fn routes(routes: &mut Routes) {
     health::routes(routes);
+    history::routes(routes);
+    problems::routes(routes);
     metrics::routes(routes);
     overview::routes(routes);
     page::routes(routes);

@@ -1,0 +1,147 @@
+//! The catalog of all metrics. It is the source of the descriptions in `/metrics` and in `docs/reference/metrics.md`.
+
+/// The description of a metric.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Metric {
+    /// The name.
+    pub name: &'static str,
+    /// The type, as Prometheus spells it.
+    pub kind: &'static str,
+    /// The names of the labels, without those of buckets and quantiles.
+    pub labels: &'static [&'static str],
+    /// The meaning, on one line.
+    pub help: &'static str,
+}
+
+impl Metric {
+    /// Returns all metrics.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        SUBJECTS.into_iter().flat_map(|(_, metrics)| metrics)
+    }
+
+    pub(super) fn find(name: &str) -> Option<&'static Self> {
+        Self::all().find(|metric| metric.name == name)
+    }
+
+    const fn by(self, labels: &'static [&'static str]) -> Self {
+        Self { labels, ..self }
+    }
+}
+
+const fn gauge(name: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind: "gauge", labels: &[], help }
+}
+
+const fn counter(name: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind: "counter", labels: &[], help }
+}
+
+const fn histogram(name: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind: "histogram", labels: &[], help }
+}
+
+const fn summary(name: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind: "summary", labels: &[], help }
+}
+
+/// All metrics, under the titles of their subjects.
+pub const SUBJECTS: [(&str, &[Metric]); 7] = [
+    ("Cluster", CLUSTER),
+    ("Tasks", TASKS),
+    ("Quota", QUOTA),
+    ("Actors and shards", ACTORS),
+    ("Sessions", SESSIONS),
+    ("Log and disk", STORAGE),
+    ("Network", NETWORK),
+];
+
+const CLUSTER: &[Metric] = &[
+    gauge("tenure_has_master", "1 if this node knows a working master, otherwise 0."),
+    gauge("tenure_is_master", "1 if this node is the master, otherwise 0."),
+    gauge("tenure_epoch", "The epoch of this node. It grows with every election."),
+    gauge("tenure_epoch_since_seconds", "Unix time at which this node entered its epoch."),
+    counter("tenure_elections_won_total", "Elections that this node has won."),
+    gauge("tenure_voters", "Number of voters."),
+    gauge("tenure_members", "Nodes that this node sees as `alive`, `suspect`, `unreachable` or `left`.").by(&["state"]),
+    counter("tenure_invariant_violations_total", "Broken promises of the cluster that this node has seen.")
+        .by(&["rule"]),
+];
+
+const TASKS: &[Metric] = &[
+    gauge(
+        "tenure_tasks",
+        "Tasks that are waiting (`pending`) or running (`assigned`). Waiting tasks include those that a start time, \
+         another task or a limit holds back. The kind `other` sums up further kinds.",
+    )
+    .by(&["kind", "state"]),
+    gauge("tenure_ended_tasks", "Ended tasks whose records still exist: `done`, `failed` or `cancelled`.")
+        .by(&["state"]),
+    counter(
+        "tenure_task_ends_total",
+        "Tasks that ended `done`, `failed`, `cancelled` or `lost`, counted by the master.",
+    )
+    .by(&["state"]),
+    counter("tenure_task_retries_total", "Attempts after the first one of their task, counted by the master."),
+    histogram(
+        "tenure_task_wait_seconds",
+        "Time from the submission of a task to its first attempt, counted by the master. It includes the time for \
+         which a start time, another task or a limit holds the task back.",
+    ),
+    histogram("tenure_task_run_seconds", "Time from the grant of an attempt to its end, counted by the master."),
+    gauge("tenure_limit_permits", "Permits of a limit that are in use.").by(&["limit"]),
+    gauge("tenure_limit_permits_max", "Tasks that a limit allows at once. Absent if it has only a rate.")
+        .by(&["limit"]),
+    gauge("tenure_limit_waiting_tasks", "Tasks that name a limit and have no permit of it.").by(&["limit"]),
+];
+
+const QUOTA: &[Metric] = &[
+    gauge("tenure_data_bytes", "Size of all data that counts against the quota, such as tasks and keys."),
+    gauge("tenure_quota_bytes", "The quota: the maximum size of all data."),
+    gauge("tenure_backlog_bytes", "Size of the backlog: the tasks that are waiting or running."),
+    gauge("tenure_backlog_limit_bytes", "Size of the backlog above which new submissions must wait."),
+];
+
+const ACTORS: &[Metric] = &[
+    gauge("tenure_actors", "Durable actors with a stored state.").by(&["kind"]),
+    gauge("tenure_actor_hosts", "Nodes that offer to host a kind of actor.").by(&["kind"]),
+    gauge("tenure_actor_waiting_messages", "Messages in the mailboxes of durable actors.").by(&["kind"]),
+    gauge("tenure_actor_timers", "Timers of durable actors.").by(&["kind"]),
+    gauge("tenure_actor_dead_letters", "Messages that were set aside after several failures.").by(&["kind"]),
+    gauge("tenure_singleton_hosts", "Nodes that offer to run a singleton.").by(&["singleton"]),
+    gauge("tenure_singleton_waiting_messages", "Messages that are stored for a singleton.").by(&["singleton"]),
+    gauge("tenure_shards", "Shards of a set that has members.").by(&["set"]),
+    gauge("tenure_shard_members", "Members of a set of shards.").by(&["set"]),
+    gauge("tenure_shards_held", "Shards that have a holder.").by(&["set"]),
+    gauge("tenure_shards_revoked", "Shards that their holders must release, and have not released yet.").by(&["set"]),
+];
+
+const SESSIONS: &[Metric] = &[
+    gauge("tenure_sessions_witnessed", "Sessions of processes on this machine that this node watches."),
+    counter("tenure_sessions_proven_dead_total", "Sessions that ended early because their process was dead."),
+];
+
+const STORAGE: &[Metric] = &[
+    gauge("tenure_commit_index", "Index of the last committed entry of the log."),
+    gauge("tenure_applied_index", "Index of the last entry that this node has applied."),
+    gauge("tenure_snapshot_index", "Index of the last entry in this node's snapshot."),
+    gauge("tenure_log_base", "Index of the last entry that was removed from the log."),
+    gauge("tenure_revision", "The newest revision that this node has applied. It grows with every change."),
+    counter("tenure_store_commits_total", "Commits to the disk."),
+    histogram("tenure_store_commit_seconds", "Duration of a commit to the disk, with its fsync."),
+    histogram("tenure_store_sync_seconds", "Duration of an fsync of the journal."),
+    summary("tenure_store_commit_batches", "Batches of log entries in one commit to the disk."),
+];
+
+const NETWORK: &[Metric] = &[
+    gauge("tenure_round_trip_seconds", "Round-trip time of the last probe of a node that holds the log.")
+        .by(&["peer", "peer_id"]),
+    counter("tenure_link_busy_total", "Messages that were dropped because their link was busy. They are sent again."),
+    counter(
+        "tenure_links_dropped_total",
+        "Messages or connections that were dropped: `control_full` (a full queue), `stale` (a replaced link), \
+         `foreign` (a wrong node or cluster), `malformed`, or `stranger` (no valid handshake).",
+    )
+    .by(&["why"]),
+    counter("tenure_messages_malformed_total", "Messages from other nodes that could not be decoded."),
+];
