@@ -67,7 +67,7 @@ pub enum Code {
     TooLarge,
     /// The values are invalid. A retry would fail, too.
     Invalid,
-    /// No live node has a handler for this kind of task.
+    /// No live node has a handler for this kind of task, or hosts this kind of actor.
     UnknownKind,
     /// There is no such task, key or route.
     NotFound,
@@ -376,7 +376,7 @@ impl Code {
             Self::MalformedJson => ("malformed-json", 400, 2, "Invalid JSON"),
             Self::TooLarge => ("too-large", 413, 2, "Larger than allowed"),
             Self::Invalid => ("invalid", 422, 2, "Invalid values"),
-            Self::UnknownKind => ("unknown-kind", 422, 2, "No node runs this kind of task"),
+            Self::UnknownKind => ("unknown-kind", 422, 2, "No node runs this kind of task or actor"),
             Self::NotFound => ("not-found", 404, 5, "Not found"),
             Self::NoSession => ("no-session", 404, 5, "No such session"),
             Self::MethodNotAllowed => ("method-not-allowed", 405, 2, "Method not allowed"),
@@ -409,8 +409,9 @@ impl Code {
     }
 }
 
-/// All codes, for [`Code::parse`].
-pub(crate) const CODES: [Code; 33] = [
+/// All codes.
+#[doc(hidden)]
+pub const CODES: [Code; 33] = [
     Code::Usage,
     Code::MalformedJson,
     Code::TooLarge,

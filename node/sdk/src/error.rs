@@ -15,6 +15,8 @@ use protocol::state::{ActorFailure, Refused, Room, Submitted, UnexpectedAnswer};
 use protocol::text::{MAX_REFUSAL, abridged};
 use protocol::{Fence, NodeId, Revision, SessionId};
 
+use crate::wording::reworded;
+
 /// The reason why a call to the cluster failed.
 ///
 /// ```no_run
@@ -74,13 +76,13 @@ pub enum Error {
     #[error("the task has ended already")]
     Ended,
     /// The right is not free, or other clients wait for it.
-    #[error("the right is not free: its newest fence is {fence}")]
+    #[error("the lock or other right is not free: {}", newest_holder(*fence))]
     Held {
         /// The fence of the newest grant; zero if the right has no holder.
         fence: Fence,
     },
     /// The right is not held under this claim: it was not granted yet, or it has ended.
-    #[error("the right is not held: its newest fence is {current}")]
+    #[error("this client does not hold the lock or other right: {}", newest_holder(*current))]
     NotHeld {
         /// The fence of the newest grant; zero if the right has no holder.
         current: Fence,
@@ -276,8 +278,8 @@ impl From<Refused> for Error {
             Refused::NoSession(session) => Self::NoSession(session),
             Refused::Busy => Self::Busy,
             Refused::TooLarge { len, limit } => Self::TooLarge { len, limit },
-            Refused::Invalid(why) => Self::Invalid(abridged(&why, MAX_REFUSAL).into_owned()),
-            Refused::Quota(why) => Self::Quota(abridged(&why, MAX_REFUSAL).into_owned()),
+            Refused::Invalid(why) => Self::Invalid(reworded(&why)),
+            Refused::Quota(why) => Self::Quota(reworded(&why)),
             Refused::Ended => Self::Ended,
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },
@@ -334,6 +336,14 @@ impl From<Error> for Diagnostic {
             Error::TooLarge { limit, .. } if limit >= MAX_CLAIM_VALUE as u64 => {
                 diagnostic.hint("store it elsewhere and pass a reference")
             }
+            // Some refusals have a remedy of their own, after a semicolon.
+            Error::Quota(why) if !why.contains(';') => {
+                diagnostic.hint("remove what is no longer needed, or wait until it expires; then try again")
+            }
+            Error::Denied(_) => diagnostic.hint("use a token that allows this; `tenure token new` creates one"),
+            Error::Held { .. } => {
+                diagnostic.hint("wait longer, or try again later; `tenure right ls` shows the holders")
+            }
             Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
             Error::NoSession(_) => diagnostic.hint("its keys and rights ended with it; open a new session"),
             Error::NoHost(_) => {
@@ -350,11 +360,15 @@ impl From<Error> for Diagnostic {
     }
 }
 
+fn newest_holder(fence: Fence) -> String {
+    if fence.0 == 0 { "no holder is known".into() } else { format!("its newest holder has fence {fence}") }
+}
+
 /// Returns the limits of calls, for users. [`full`] describes a cluster without room for further tasks.
 fn limits_of_calls() -> String {
     let (calls, writes, replies) = (grouped(CALLS_MAX as u64), WAITING_MAX >> 20, MAX_REPLY_BYTES >> 20);
     format!(
-        "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that find no room; the master takes \
+        "a client process may have {calls} calls, and {PUT_OFF_MAX} submissions that wait for capacity; the master takes \
          {writes} MiB of waiting writes, and stores {replies} MiB of replies until their clients have them"
     )
 }
@@ -370,7 +384,7 @@ pub(crate) fn full(room: &Room, waiting: u64) -> Option<Diagnostic> {
     let message = format!("the cluster is full: {waiting} tasks wait and take {taken} of {limit} MiB");
     Some(Diagnostic::new(Code::Busy, message).hint(
         "try again when some of them have ended; more workers help, `tenure task purge` removes waiting tasks, and \
-         `tenure quota` makes room for more",
+         `tenure quota SIZE` raises the limit",
     ))
 }
 
@@ -438,6 +452,14 @@ mod tests {
         );
         let unknown = Error::SessionExpired { maybe_applied: true };
         assert_eq!(format!("{unknown:?}"), "the session has expired; the call may have been executed nevertheless");
+    }
+
+    #[test]
+    fn a_refusal_has_one_next_step() {
+        let has_hint = |error: Error| Diagnostic::from(error).hint.is_some();
+        assert!(has_hint(Error::Quota("there are too many tokens".into())));
+        assert!(has_hint(Error::Denied("this needs the role operator".into())));
+        assert!(!has_hint(Error::Quota("the kind is draining; resume it".into())));
     }
 
     #[test]

@@ -16,3 +16,4 @@ pub mod os;
 pub mod remote;
 pub mod start;
 pub mod tasks;
+mod wording;

@@ -111,7 +111,7 @@ impl Client {
         let nodes = api::parse::addresses(nodes);
         let nodes = tokio::task::spawn_blocking(move || resolve(&nodes))
             .await
-            .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "looking up names failed")))
+            .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "cannot resolve the host names of the nodes")))
             .map_err(StartError::new)?;
         let settings = RemoteSettings { cluster, nodes, profile, keyring, insecure };
         let remote = Arc::new(Remote::connect(settings).await.map_err(start::node_runtime)?);

@@ -61,9 +61,15 @@ fn store(error: &StoreError) -> Diagnostic {
 /// The data folder was written by another version of this program.
 fn other_version(diagnostic: Diagnostic, is_earlier: bool) -> Diagnostic {
     let (cause, hint) = if is_earlier {
-        ("an earlier version of this program wrote it", "use that version")
+        (
+            "an earlier version of this program wrote it",
+            "start the node with the release that last used this data folder",
+        )
     } else {
-        ("a later version of this program wrote it; nothing was changed", "use that version or a later one")
+        (
+            "a later version of this program wrote it; nothing was changed",
+            "start the node with the release that last used this data folder, or a later one",
+        )
     };
     diagnostic.cause(cause).hint(hint)
 }

@@ -249,19 +249,19 @@ async fn buy(cluster: &str, pair: &KeyPair, token: &JoinToken, name: &str) -> Re
                 Ok(grant) => return Ok(grant),
                 Err(CredentialsError::Refused(why)) => {
                     return Err(Diagnostic::new(Code::Config, format!("the cluster refuses this worker: {why}"))
-                        .hint("run `tenure join-token new` on a member for another token"));
+                        .hint("run `tenure join-token new` on a node of the cluster for another token"));
                 }
                 Err(CredentialsError::NoAnswer(why)) => last = why,
             }
         }
         tokio::time::sleep(PAUSE).await;
     }
-    let error = Diagnostic::new(Code::Unreachable, format!("no member has admitted this worker within {TIMEOUT:?}"));
+    let error = Diagnostic::new(Code::Unreachable, format!("no node has admitted this worker within {TIMEOUT:?}"));
     if newcomer.doubts_clocks() {
         let now = utc(unix_time());
         return Err(error
-            .cause(format!("the certificate of a member is not valid by the clock of this machine, which shows {now}"))
-            .hint("set the clock: it may differ from those of the members by an hour at most; the token is not used"));
+            .cause(format!("the certificate of a node is not valid by the clock of this machine, which shows {now}"))
+            .hint("set the clock: it may differ from those of the nodes by an hour at most; the token is not used"));
     }
     Err(error
         .cause(last)
@@ -289,7 +289,7 @@ fn read_token(path: &Path) -> Result<JoinToken, Diagnostic> {
     let line = line.map_err(|error| wrong(error.to_string()))?;
     let token = line.parse::<JoinToken>().map_err(|error| wrong(error.to_string()))?;
     if token.addresses().is_empty() {
-        return Err(wrong("it names no member".to_owned()));
+        return Err(wrong("it contains no address of a node".to_owned()));
     }
     if let Some((at, why)) = token.addresses().iter().find_map(|at| Some((at, address::check(at).err()?))) {
         return Err(wrong(format!("the address `{}` cannot be used: {why}", at.escape_debug())));

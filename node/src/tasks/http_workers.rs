@@ -324,7 +324,7 @@ impl Relayed {
 
 fn unknown(id: &str) -> Diagnostic {
     Diagnostic::new(Code::NotFound, format!("this node has no worker `{}`", id.escape_debug()))
-        .hint("it was silent for too long, or the node has restarted; register again with POST /v1/workers")
+        .hint("it did not poll in time, or the node has restarted; register again with POST /v1/workers")
 }
 
 /// The number of the attempt from which on the loss of its worker counts as a failure.

@@ -221,19 +221,20 @@ impl ZooKeeperPort {
     fn checked_config(&self) -> Result<Config, Diagnostic> {
         let Config { min_timeout: min, max_timeout: max, max_request, max_reply, needs_sasl, .. } = self.config;
         if min < TIMEOUT_MIN || min > max || max > MAX_TTL {
-            return Err(wrong(format!("session timeouts from {min:?} to {max:?} are not possible"))
+            return Err(wrong(format!("session timeouts from {min:?} to {max:?} are invalid"))
                 .hint("choose times from 100ms to 24h, the shorter one for --zookeeper-min-session"));
         }
         if !(SIZE_MIN..=MAX_TREE_VALUE).contains(&max_request) {
-            return Err(wrong(format!("a limit of {max_request} bytes for requests is not possible"))
+            return Err(wrong(format!("a limit of {max_request} bytes for requests is out of range"))
                 .hint("choose a size from 1KiB to 8MiB with --zookeeper-max-request"));
         }
         if !(SIZE_MIN..=REPLY_MAX).contains(&max_reply) {
-            return Err(wrong(format!("a limit of {max_reply} bytes for replies is not possible"))
+            return Err(wrong(format!("a limit of {max_reply} bytes for replies is out of range"))
                 .hint("choose a size from 1KiB to 256MiB with --zookeeper-max-reply"));
         }
         if needs_sasl && self.users.is_none() {
-            return Err(wrong("no client could log in by SASL".into()).hint("name the users with --zookeeper-jaas"));
+            return Err(wrong("SASL is required, but no users are configured".into())
+                .hint("name the users with --zookeeper-jaas"));
         }
         let stored = |text: &String| {
             Identity::parse(text).map(Identity::stored).ok_or_else(|| {

@@ -46,7 +46,7 @@ impl Connector {
         match uri.scheme_str() {
             Some("unix") => Ok(Box::new(UnixStream::connect(paths::meant(decoded(&host)?)?).await?)),
             Some("https") => {
-                let https = self.trust.as_ref().ok_or(NO_AUTHORITY)?.client()?;
+                let https = self.trust.as_ref().ok_or(super::trust::NO_AUTHORITY)?.client()?;
                 let stream = self.tcp.call(uri).await?.into_inner();
                 let handshake = https.connect(host.trim_start_matches('[').trim_end_matches(']'), stream);
                 let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
@@ -116,8 +116,6 @@ fn decoded(digits: &str) -> Result<String, BoxError> {
 
 /// The beginning of an address that is reached with HTTPS.
 pub(super) const HTTPS: &str = "https://";
-
-const NO_AUTHORITY: &str = "it is to use HTTPS, and no authority is known: name its file with --ca";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 

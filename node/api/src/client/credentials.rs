@@ -133,7 +133,7 @@ impl fmt::Debug for Credentials {
 }
 
 fn unusable(place: &str, why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Config, format!("the authority in {place} cannot be used: {why}"))
+    Diagnostic::new(Code::Config, format!("the certificate authority in {place} cannot be used: {why}"))
         .hint("`tenure secret authority` prints the authority of a cluster")
 }
 

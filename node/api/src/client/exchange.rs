@@ -150,7 +150,9 @@ impl Cluster {
             return Ok(Cow::Borrowed(request));
         }
         if request.method != Method::GET {
-            return Err(Diagnostic::new(Code::Usage, "--stale is only for verbs that read").hint("leave out --stale"));
+            return Err(
+                Diagnostic::new(Code::Usage, "--stale is only for commands that read").hint("leave out --stale")
+            );
         }
         Ok(Cow::Owned(request.clone().parameter("stale", "")))
     }

@@ -186,6 +186,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn https_without_an_authority_says_how_to_name_one() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let node = format!("https://{}", listener.local_addr().unwrap());
+        let error = Cluster::new([node]).get::<Value>("/v1/status").await.unwrap_err();
+        assert!(error.hint.unwrap().contains("--context"));
+    }
+
+    #[tokio::test]
     async fn a_write_that_may_have_arrived_is_not_sent_again() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let node = listener.local_addr().unwrap().to_string();

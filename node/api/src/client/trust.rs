@@ -47,6 +47,9 @@ pub(super) fn read(path: &Path) -> Result<HttpsClient, String> {
 /// Returns a remedy if a connection has failed because this client did not accept the certificate of the node.
 pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
     let mut causes = std::iter::successors(Some(error), |&error| error.source());
+    if causes.clone().any(|cause| cause.to_string() == NO_AUTHORITY) {
+        return Some("add --context NAME, or --ca with a file that has the output of `tenure secret authority`");
+    }
     let rejection = causes.find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())?;
     Some(match rejection {
         Rejection::Authority => {
@@ -61,3 +64,6 @@ pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
         _ => "`tenure doctor` on the machine of the node checks its certificate",
     })
 }
+
+/// The error of a client that trusts no authority at all.
+pub(super) const NO_AUTHORITY: &str = "the address needs HTTPS, but no authority is known to verify its certificate";

@@ -12,7 +12,7 @@ endpoints! {
     /// Check that the process works.
     LIVE: Endpoint<(), HealthQuery, Raw> = GET "/livez", "checkAlive", public { .with(checks) };
 
-    /// Check that the node has its seat and the data.
+    /// Check that the node is ready: it has joined, caught up and knows a master.
     READY: Endpoint<(), HealthQuery, Raw> = GET "/readyz", "checkReady", public { .with(checks) };
 
     /// Read the metrics.
@@ -20,7 +20,7 @@ endpoints! {
         .other(200, "text/plain", "Metrics in the format of Prometheus.")
     };
 
-    /// Read this description.
+    /// Read the OpenAPI description of all endpoints.
     DESCRIPTION: Endpoint<(), (), Raw> = GET "/openapi.json", "getDescription", public {
         .other(200, "application/json", "Success.")
     };

@@ -18,7 +18,7 @@ use crate::types::{Budget, Encoding, ExplainedTask, Schema, TaskOptions, TaskPro
 endpoints! {
     group "tasks";
 
-    /// Record a task.
+    /// Submit a task.
     SUBMIT: Endpoint<(), Body<NewTask>, Recorded> = POST "/v1/tasks", "submitTask" {
         .header("Idempotency-Key", "The once key of the task.")
         .with(traceparent)
@@ -26,7 +26,7 @@ endpoints! {
         .status(200, "An earlier request has recorded the task with this once key.")
     };
 
-    /// Record several tasks, all or none.
+    /// Submit several tasks, all or none.
     SUBMIT_BATCH: Endpoint<(), Body<NewTasks>, RecordedTasks> = POST "/v1/tasks:batch", "submitTasks" {
         .with(traceparent)
         .status(201, "The tasks are recorded.")
@@ -84,7 +84,8 @@ query! {
         newest: bool,
         /// The maximum number of items.
         limit: Option<u32>,
-        /// Only tasks in these states, separated by commas.
+        /// Only tasks in these states, separated by commas: `waiting` (or `pending`), `running` (or `assigned`),
+        /// `done`, `failed`, `cancelled`, `lost`.
         state: Option<String>,
         /// Only tasks of this kind.
         kind: Option<String>,

@@ -60,7 +60,7 @@ endpoints! {
     /// Take no more attempts.
     DRAIN: Endpoint<Name, (), ChangedWorker> = POST "/v1/workers/{id}/drain", "drainWorker", repeatable;
 
-    /// Leave, and hand all attempts back.
+    /// Unregister a worker, and hand all its attempts back.
     REMOVE: Endpoint<Name, (), ChangedWorker> = DELETE "/v1/workers/{id}", "removeWorker";
 }
 
@@ -279,7 +279,7 @@ pub struct PreviousAttempt {
 
 words! {
     /// The way in which an attempt ended without a result. All words but the first and the last one are those of a
-    /// [`ReleaseCause`](super::ReleaseCause).
+    /// `ReleaseCause`.
     PreviousEnd {
         /// The attempt has failed.
         Failed = "failed",

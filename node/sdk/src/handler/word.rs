@@ -34,8 +34,9 @@ impl Serialize for Word {
 
 impl<'de> Deserialize<'de> for Word {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let form = Form::deserialize(deserializer)
-            .map_err(|_| D::Error::custom("a word must be a string, or {\"base64\": \"…\"} if it is not UTF-8"))?;
+        let form = Form::deserialize(deserializer).map_err(|_| {
+            D::Error::custom("an argument or variable must be a string, or {\"base64\": \"…\"} if it is not UTF-8")
+        })?;
         match form {
             Form::Text(text) => Ok(Self(text.into())),
             Form::Bytes { base64 } => {

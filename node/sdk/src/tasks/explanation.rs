@@ -8,8 +8,8 @@ use std::time::Duration;
 use api::types::{Budget, Explanation, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
-    Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView,
-    OutsideView, PauseView, PlanView, Query, Rate, ReleaseCause, StoppingAttempt, TaskState, TaskView,
+    Description, Failing, HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, Need, NodeView, PauseView,
+    PlanView, Query, Rate, ReleaseCause, StoppingAttempt, TaskState, TaskView,
 };
 use protocol::version::Version;
 use protocol::{ClusterTime, NodeId, TaskId};
@@ -84,7 +84,7 @@ impl Facts {
             None
         };
         if matches!(view.state, TaskState::Pending { .. }) {
-            separate(outside::all(client).await?, &mut nodes, &mut pauses);
+            outside::separate(outside::all(client).await?, &mut nodes, &mut pauses);
         }
         let names = nodes.iter().map(|node| (node.node, node.offer.label.clone())).collect();
         let now = client.status().await?.time;
@@ -212,7 +212,7 @@ impl Facts {
         for LimitView { name, limit, taken, started, renewed, .. } in limits {
             let (name, Some(Limit { at_once, rate })) = (name.escape_debug(), limit) else { continue };
             if let Some(at_once) = at_once.filter(|at_once| *taken >= u64::from(*at_once)) {
-                reasons.push(reason(ReasonCode::Limit, format!("limit `{name}`: {taken} of {at_once} run")));
+                reasons.push(reason(ReasonCode::Limit, format!("limit `{name}`: {taken} of {at_once} running")));
             }
             if let Some(Rate { starts, per }) = rate.filter(|rate| *started >= u64::from(rate.starts)) {
                 let mut text = format!("limit `{name}`: {started} of {starts} starts in {per:?} are used");
@@ -378,20 +378,6 @@ impl Facts {
 
     fn name(&self, node: NodeId) -> String {
         self.names.get(&node).filter(|name| !name.is_empty()).cloned().unwrap_or_else(|| short(node))
-    }
-}
-
-/// Lists the outside workers beside the nodes, whose views include them.
-fn separate(workers: Vec<OutsideView>, nodes: &mut Vec<NodeView>, pauses: &mut PauseView) {
-    for OutsideView { worker, outside, is_drained } in workers {
-        if let Some(node) = nodes.iter_mut().find(|node| node.node == outside.via) {
-            let slots = if pauses.workers.contains(&worker.node) { 0 } else { worker.offer.slots };
-            node.offer.slots = node.offer.slots.saturating_sub(slots);
-            node.assigned = node.assigned.saturating_sub(worker.assigned);
-            node.offer.kinds.retain(|kind| !worker.offer.kinds.contains(kind));
-        }
-        pauses.workers.extend(is_drained.then_some(worker.node));
-        nodes.push(worker);
     }
 }
 

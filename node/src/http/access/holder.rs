@@ -239,7 +239,7 @@ pub(crate) fn unauthorized(why: &str) -> Diagnostic {
 }
 
 fn too_many() -> Diagnostic {
-    Diagnostic::new(Code::Busy, "this node has got too many invalid tokens in this second")
+    Diagnostic::new(Code::Busy, "this node has received too many invalid tokens in this second")
         .hint("try again in a second")
 }
 

@@ -46,7 +46,7 @@ async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJ
     let addresses = members.map(|member| member.link.to_string()).take(ADDRESSES_MAX).collect();
     let token = state.node.join_token(addresses).ok_or_else(|| {
         Diagnostic::new(Code::Conflict, "this node cannot issue certificates for workers")
-            .hint("ask a member that has the secret, and no certificate of your own authority")
+            .hint("use a node that has the secret and no certificate from `tenure node --tls-cert`")
     })?;
     let client = state.client(&headers);
     state.answer(client.require(Version::V3)).await?;

@@ -125,8 +125,8 @@ impl HttpState {
             return Ok(());
         }
         Err(Diagnostic::new(Code::Foreign, "this HTTP server can be reached from outside the machine")
-            .cause(format!("a {secret} would not be encrypted on its way"))
-            .hint("ask a member that serves HTTP at a loopback address, or that speaks HTTPS"))
+            .cause(format!("a {secret} would be sent without encryption"))
+            .hint("use a node that serves HTTP at a loopback address, or that speaks HTTPS"))
     }
 }
 

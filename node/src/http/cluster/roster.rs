@@ -48,7 +48,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(roster::TRANSFER, transfer);
     routes.add(roster::FOUND, found);
     routes.refuse_verbs("/v1/nodes/{node}/{verb}", |_, verb| {
-        Diagnostic::new(Code::NotFound, format!("no verb `{}`", verb.escape_debug()))
+        Diagnostic::new(Code::NotFound, format!("unknown action `{}`", verb.escape_debug()))
     });
 }
 

@@ -123,7 +123,7 @@ fn unready(check: Check) -> Option<Unready> {
 
 /// Returns the counts of the state that this node has applied. The master is not asked, so the status works without a
 /// quorum.
-async fn summary(state: &HttpState) -> Option<Summary> {
+pub(crate) async fn summary(state: &HttpState) -> Option<Summary> {
     let client = state.node.client().timeout(TIMEOUT);
     match client.read_stale(Query::Summary).await {
         Ok(StateAnswer::Summary(summary)) => Some(summary),
@@ -264,7 +264,7 @@ impl From<Presence> for types::Presence {
 
 pub(crate) fn not_running() -> Diagnostic {
     Diagnostic::new(Code::NoQuorum, "this node is stopping, or its control plane does not answer")
-        .hint("ask another node")
+        .hint("send the request to another node")
 }
 
 /// Time limit for the roster. The master asks the voters before it answers.

@@ -1,5 +1,7 @@
 //! Coordination: sessions, and the locks and other rights that they hold.
 
+mod counters;
+mod refusals;
 pub(crate) mod right_watch;
 pub(crate) mod rights;
 pub(crate) mod sessions;
@@ -10,5 +12,6 @@ use super::server::routes::Routes;
 pub(super) fn routes(routes: &mut Routes) {
     sessions::routes(routes);
     rights::routes(routes);
+    counters::routes(routes);
     shards::routes(routes);
 }

@@ -33,6 +33,7 @@ use sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, forget as f
 use sdk::coordination::watch::{changed_page, page};
 use sdk::error::Error;
 
+use super::refusals::explained;
 use super::right_watch::{self, Form};
 use crate::http::HttpState;
 use crate::http::server::body;
@@ -69,12 +70,12 @@ async fn claim(state: HttpState, headers: HeaderMap, right: RightId, body: Body<
     let request = ClaimRequest { right: right.clone(), session, mode, value, timeout };
     let client = state.client(&headers);
     let (handle, claim_state) = if new.stay {
-        let (handle, fence) = state.answer(ClaimHandle::enter(&client, request)).await?;
+        let (handle, fence) = explained(&state, &client, &right, ClaimHandle::enter(&client, request).await).await?;
         // A waiting claim is answered at once. A granted one needs another query for the round or the item.
         let grant = if fence.is_some() { handle.granted().await.ok() } else { None };
         (handle, grant.map_or(ClaimState::Waiting, ClaimState::Held))
     } else {
-        let (handle, grant) = state.answer(ClaimHandle::take(&client, request)).await?;
+        let (handle, grant) = explained(&state, &client, &right, ClaimHandle::take(&client, request).await).await?;
         (handle, ClaimState::Held(grant))
     };
     let answer = Claim { session: Some(session.to_string()), ..claim_answer(&right, handle.keep(), claim_state) };
@@ -194,12 +195,14 @@ async fn give_back(
     query: OwnerQuery,
 ) -> Answer<Claim> {
     let (session, claim) = (owner(query)?, claim_id(&id)?);
-    state.answer(release(&state.client(&headers), right.clone(), (session, claim))).await?;
+    let client = state.client(&headers);
+    explained(&state, &client, &right, release(&client, right.clone(), (session, claim)).await).await?;
     Ok(claim_answer(&right, claim, ClaimState::Gone))
 }
 
 async fn forget(state: HttpState, headers: HeaderMap, right: RightId, (): ()) -> Answer<Changed> {
-    let revision = state.answer(forget_all(&state.client(&headers), &right)).await?;
+    let client = state.client(&headers);
+    let revision = explained(&state, &client, &right, forget_all(&client, &right).await).await?;
     Ok(changed_at(Some(&right), revision))
 }
 
@@ -235,8 +238,9 @@ async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()
 }
 
 async fn change(state: &HttpState, headers: &HeaderMap, operation: RightOperation) -> Answer<Changed> {
-    let right = operation.right();
-    let revision = written(state.answer(state.client(headers).write(Operation::Right(operation))).await?)?;
+    let (client, right) = (state.client(headers), operation.right());
+    let result = client.write(Operation::Right(operation)).await;
+    let revision = written(explained(state, &client, &right, result).await?)?;
     Ok(changed_at(Some(&right), revision))
 }
 

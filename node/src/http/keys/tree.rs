@@ -116,7 +116,7 @@ fn step(step: TreeTransactionStep) -> Result<TreeStep, Diagnostic> {
         (None, None, None, None, Some(key)) => TreeStep::Check { key, version },
         _ => {
             return Err(malformed(
-                "a step has exactly one of `create`, `set`, `set_access`, `delete` and `check`".into(),
+                "a step must have exactly one of `create`, `set`, `set_access`, `delete` and `check`".into(),
             ));
         }
     })
@@ -160,7 +160,7 @@ fn life(session: Option<&str>, is_container: bool, idle_ms: Option<u64>) -> Resu
         (Some(session), false, None) => sessions::parse(session).map(Life::Session),
         (None, true, None) => Ok(Life::Container),
         (None, false, Some(idle_ms)) => Ok(Life::Idle(Duration::from_millis(idle_ms))),
-        _ => Err(malformed("a key has at most one of `session`, `container` and `idle_ms`".into())),
+        _ => Err(malformed("a key may have only one of `session`, `container` and `idle_ms`".into())),
     }
 }
 

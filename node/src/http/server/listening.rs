@@ -81,7 +81,7 @@ impl Bounds {
 
     /// Returns the cause of the limit, and the way to raise it if there is one.
     fn cause(&self) -> String {
-        if self.connections < CONNECTIONS_MAX { open_files::advice() } else { "no node serves more".into() }
+        if self.connections < CONNECTIONS_MAX { open_files::advice() } else { "this limit cannot be raised".into() }
     }
 }
 

@@ -17,7 +17,7 @@ pub(crate) async fn answer(request: Request, next: impl Next) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!(%method, path = uri.path(), "the handler of a request has panicked");
-        Diagnostic::new(Code::Internal, "the node has met a bug while it answered this request")
+        Diagnostic::new(Code::Internal, "the node hit a bug while it handled this request")
             .hint("its log has the details; please report them")
             .maybe_applied(!method.is_safe())
             .into_response()

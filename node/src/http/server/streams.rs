@@ -46,7 +46,7 @@ impl Streams {
     }
 
     fn refusal(&self) -> Diagnostic {
-        let cause = if self.max < STREAMS_MAX { open_files::advice() } else { "no node serves more".into() };
+        let cause = if self.max < STREAMS_MAX { open_files::advice() } else { "this limit cannot be raised".into() };
         Diagnostic::new(Code::Busy, format!("this node serves at most {} streams, and all are in use", self.max))
             .hint(format!("use another node, or poll with `wait=30s`; {cause}"))
     }

@@ -82,8 +82,8 @@ async fn chosen(state: &HttpState, client: &Client, body: Body<WantedDeadTasks>)
         return Ok(Chosen { tasks, next: None, before: None, choice: Choice::Named });
     }
     if !has_conditions && !all {
-        return Err(Diagnostic::new(Code::Usage, "there is no condition, so all dead tasks would be meant")
-            .hint("name tasks; or if you want all, say so, as in `tenure task dead replay --all` (`\"all\": true`)"));
+        return Err(Diagnostic::new(Code::Usage, "there is no condition, so the request would affect all dead tasks")
+            .hint("name the tasks, or select all of them, as in `tenure task dead replay --all` (`\"all\": true`)"));
     }
     let wanted = DeadTasks { kind, since: since_ms.map(Duration::from_millis), after, before, lost };
     // The answer must be there before the client gives up.

@@ -19,7 +19,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(kinds::RESUME, resume);
     routes.refuse_verbs("/v1/kinds/{kind}/{verb}", |kind, verb| {
         let why = format!("no such path: /v1/kinds/{}/{}", kind.escape_debug(), verb.escape_debug());
-        Diagnostic::new(Code::NotFound, why).hint("use pause, drain or resume")
+        Diagnostic::new(Code::NotFound, why).hint("end the path with `pause`, `drain` or `resume`")
     });
 }
 

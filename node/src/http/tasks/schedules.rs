@@ -35,7 +35,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(schedules::RESUME, resume);
     routes.refuse_verbs("/v1/schedules/{name}/{verb}", |name, verb| {
         let why = format!("no such path: /v1/schedules/{}/{}", name.escape_debug(), verb.escape_debug());
-        Diagnostic::new(Code::NotFound, why).hint("use run, pause or resume")
+        Diagnostic::new(Code::NotFound, why).hint("end the path with `run`, `pause` or `resume`")
     });
 }
 
@@ -48,7 +48,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     let (timing, overlap, missed) = (timing(&new)?, overlap(new.overlap)?, missed(new.missed)?);
     let TaskPlan { start, deadline, after, limits, .. } = plan(&new.task)?.unwrap_or_default();
     if start.is_some() || deadline.is_some() || !after.is_empty() || new.task.once_key.is_some() {
-        let why = "the task of a schedule has no once key, start, deadline or `after` of its own";
+        let why = "the task of a schedule cannot have a once key, a start, a deadline or `after`";
         return Err(Diagnostic::new(Code::Invalid, why));
     }
     let task = state.spec(new.task).await?;
@@ -127,7 +127,10 @@ fn timing(new: &NewSchedule) -> Result<Timing, Diagnostic> {
             Ok(Timing::Cron { expression: cron.clone(), zone })
         }
         (None, Some(every_ms)) if new.zone.is_none() => Ok(Timing::Every(Duration::from_millis(every_ms))),
-        _ => Err(Diagnostic::new(Code::Invalid, "a schedule has either `cron`, perhaps with a `zone`, or `every_ms`")),
+        _ => Err(Diagnostic::new(
+            Code::Invalid,
+            "a schedule needs either `cron`, optionally with a `zone`, or `every_ms`",
+        )),
     }
 }
 

@@ -72,7 +72,7 @@ async fn submit_batch(
 ) -> Answer<Reply<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
     if tasks.is_empty() {
-        let why = format!("a batch has 1 to {} tasks, not 0", shapes::TASKS_MAX);
+        let why = format!("a batch must have 1 to {} tasks, not 0", shapes::TASKS_MAX);
         return Err(Diagnostic::new(Code::Invalid, why));
     }
     let (mut specs, mut plans) = (Vec::with_capacity(tasks.len()), BTreeMap::new());
@@ -234,7 +234,7 @@ async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTas
             Code::Usage,
             format!("there is no condition, so all {which} tasks would be removed"),
         )
-        .hint("if you want that, say so, as in `tenure task purge --all` (`\"all\": true`)"));
+        .hint("add a condition, or select all of them, as in `tenure task purge --all` (`\"all\": true`)"));
     }
     admission::allow_purging(kind.as_deref())?;
     let client = state.client(&headers);
@@ -371,9 +371,11 @@ fn stage(state: &TaskState) -> Result<TaskStage, Diagnostic> {
         TaskState::Failed => TaskStage::Failed,
         TaskState::Cancelled => TaskStage::Cancelled,
         TaskState::Lost => TaskStage::Lost,
+        TaskState::Other(word) if word == "waiting" => TaskStage::Pending,
+        TaskState::Other(word) if word == "running" => TaskStage::Assigned,
         TaskState::Other(unknown) => {
             return Err(Diagnostic::new(Code::Usage, format!("unknown state `{}`", unknown.escape_debug()))
-                .hint(format!("the states are {}", TaskState::WORDS.join(", "))));
+                .hint("the states are waiting (or pending), running (or assigned), done, failed, cancelled, lost"));
         }
     })
 }
@@ -383,11 +385,13 @@ pub(crate) fn task_id(text: &str) -> Result<TaskId, Diagnostic> {
 }
 
 pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
-    if diagnostic.code != Code::NotFound {
-        return diagnostic;
+    match diagnostic.code {
+        Code::NotFound => Diagnostic { message: format!("no task {id}"), ..diagnostic }
+            .hint("it was never recorded, or its record has expired"),
+        Code::Ended => Diagnostic { message: format!("{id} has ended already"), ..diagnostic }
+            .hint(format!("`tenure task get {id}` shows how it ended")),
+        _ => diagnostic,
     }
-    Diagnostic { message: format!("no task {id}"), ..diagnostic }
-        .hint("it was never recorded, or its record has expired")
 }
 
 /// A request that takes longer than this has waited for the end of its task.

@@ -95,7 +95,7 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
     let ResumedWorker { worker: id, moves, held, last_fence } = resumed;
     if moves == 0 || id.len() != ID_BYTES {
         return Err(Error::Invalid(
-            "a worker resumes with the id of its registration, and counts `moves` from 1".into(),
+            "`resume` needs the id of the worker's registration, and `moves` of at least 1".into(),
         ));
     }
     let worker = worker_id(&id, admission::token());

@@ -66,7 +66,7 @@ async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTas
     let held: Option<Vec<Fence>> = held.map(fences);
     let key = body::idempotency_key(&headers);
     if key.as_ref().is_some_and(|key| key.len() > KEY_MAX) {
-        return Err(invalid(format!("the Idempotency-Key of a poll has at most {KEY_MAX} bytes")));
+        return Err(invalid(format!("the Idempotency-Key of a poll may have at most {KEY_MAX} bytes")));
     }
     let waiting = fences(waiting);
     let poll = Poll { held: held.as_deref(), waiting: &waiting, key: key.as_deref(), max: max.unwrap_or(1) as usize };
@@ -213,7 +213,7 @@ async fn log(state: HttpState, _: HeaderMap, id: Name, body: Body<NewOutput>) ->
     workers.touch(&id, admission::token())?;
     let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
     if offset.is_some_and(|offset| offset > OFFSET_MAX) {
-        return Err(invalid(format!("`offset` is at most {OFFSET_MAX}")));
+        return Err(invalid(format!("`offset` must be at most {OFFSET_MAX}")));
     }
     workers.held(&id, Fence(fence)).ok_or_else(|| not_held("output", fence))?.log(offset, &output);
     Ok(ChangedWorker { schema: Schema, worker: id })

@@ -150,3 +150,9 @@ async fn a_node_serves_a_bounded_number_of_streams_and_says_so() {
         tokio::task::yield_now().await;
     }
 }
+
+#[tokio::test]
+async fn a_conflict_names_its_key() {
+    let answer = fixture().raw(asks("PUT /v1/kv/a", "If-Match: 7\r\n")).await;
+    assert!(answer.contains("the key `a` is at revision 0"), "{answer}");
+}

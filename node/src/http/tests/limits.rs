@@ -25,7 +25,7 @@ async fn a_limit_is_set_holds_tasks_back_and_is_removed() {
     let explained = fixture.get("/v1/tasks/t2/explain").await;
     let reasons: Vec<&str> =
         explained["reasons"].as_array().unwrap().iter().map(|reason| reason["text"].as_str().unwrap()).collect();
-    assert!(reasons.contains(&"limit `ceph`: 1 of 1 run"), "{reasons:?}");
+    assert!(reasons.contains(&"limit `ceph`: 1 of 1 running"), "{reasons:?}");
     fixture.toy.finish(worker, TaskId(1), Outcome::done("1"));
     fixture.toy.finish(worker, TaskId(2), Outcome::done("2"));
     assert_eq!(fixture.get("/v1/tasks/t2").await["output"], "2");

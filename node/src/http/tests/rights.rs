@@ -61,6 +61,28 @@ async fn a_lock_is_held_by_one_session_and_handed_on_in_order() {
 }
 
 #[tokio::test]
+async fn an_error_names_the_right_and_its_holder() {
+    let fixture = fixture();
+    let (one, two) = (fixture.session().await, fixture.session().await);
+    let refusal = async |path: &str| fixture.post(path, json!({ "session": two })).await.unwrap_err().message;
+    let mut grant = fixture.claim("/v1/locks/a", json!({ "session": one, "value": "web\n1" })).await;
+    let holder = format!("session {one} (web\\n1), with fence {}", grant["fence"]);
+    assert_eq!(refusal("/v1/locks/a").await, format!("the lock `a` is held by {holder}"));
+    assert_eq!(refusal("/v1/queues/a").await, "the queue `a` has no free item");
+
+    grant["session"] = two.clone().into();
+    let fenced = fixture.once(Request::new(Method::DELETE, path("/v1/locks/a", "", &grant))).await.unwrap_err();
+    assert!(fenced.message.contains("the lock `a`") && fenced.message.ends_with(&holder), "{fenced:?}");
+
+    fixture.claim("/v1/elections/b", json!({ "session": one, "value": "x".repeat(1000) })).await;
+    assert!(refusal("/v1/elections/b").await.len() < 200, "a long value is cut");
+
+    fixture.claim("/v1/semaphores/c", json!({ "session": one, "limit": 2 })).await;
+    let other = fixture.post("/v1/semaphores/c", json!({ "session": two, "limit": 3 })).await.unwrap_err();
+    assert_eq!(other.message, "the semaphore `c` is in use with 2 permits; use the same number");
+}
+
+#[tokio::test]
 async fn a_claim_is_where_it_is_however_long_the_answer_takes() {
     let fixture = fixture();
     let session = fixture.session().await;

@@ -22,6 +22,16 @@ async fn a_submitted_task_can_be_read_waited_for_and_listed() {
 }
 
 #[tokio::test]
+async fn a_list_takes_the_states_waiting_and_running() {
+    let fixture = fixture();
+    fixture.toy.add_worker("tenure.echo");
+    let id = fixture.echo().await;
+    let waiting = &fixture.get("/v1/tasks?state=waiting").await["tasks"][0];
+    assert_eq!((&waiting["id"], &waiting["state"]), (&json!(id), &json!("pending")));
+    assert_eq!(fixture.get("/v1/tasks?state=running").await["tasks"], json!([]));
+}
+
+#[tokio::test]
 async fn the_cursor_pages_through_all_tasks() {
     let fixture = fixture();
     for _ in 0..5 {

@@ -200,7 +200,7 @@ impl Builder {
         let folder = self.folder().filter(|folder| joining::is_worker(folder));
         match (&self.secret, folder, &self.join_token) {
             (Some(_), _, Some(_)) => {
-                Err(Diagnostic::new(Code::Config, "a node joins with the secret of the cluster or with a join token")
+                Err(Diagnostic::new(Code::Config, "a node cannot have both the secret of the cluster and a join token")
                     .hint("leave out --secret, or --join-token"))
             }
             (Some(_), Some(folder), None) => {

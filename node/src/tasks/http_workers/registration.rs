@@ -80,9 +80,11 @@ impl HttpWorkers {
         let mut table = self.lock();
         self.check(&table, &offer, gets_session)?;
         if table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves)) {
-            return Err(
-                Diagnostic::new(Code::Busy, "the worker has moved here before").hint("raise `moves` with every try")
-            );
+            return Err(Diagnostic::new(
+                Code::Busy,
+                "the worker has already resumed at this node with this or a higher `moves`",
+            )
+            .hint("increase `moves` with every retry"));
         }
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
         let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
@@ -249,10 +251,11 @@ impl SignOfLife {
         match answer.as_deref() {
             Ok(Ok(_)) => Ok(self.ttl),
             Ok(Err(Refused::SessionExpired)) | Err(_) => Err(unknown(id)),
-            Ok(Err(Refused::Busy)) => {
-                Err(Diagnostic::new(Code::Busy, "this node shuts down, or still ends an earlier stay of the worker")
-                    .hint("try again, here or at another node, and raise `moves` with every try"))
-            }
+            Ok(Err(Refused::Busy)) => Err(Diagnostic::new(
+                Code::Busy,
+                "this node is shutting down, or is still closing an earlier registration of the worker",
+            )
+            .hint("try again, here or at another node, and increase `moves` with every retry")),
             Ok(Err(why)) => Err(Error::from(why.clone()).into()),
         }
     }

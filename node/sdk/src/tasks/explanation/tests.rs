@@ -177,7 +177,7 @@ fn a_task_waits_for_its_limits() {
     facts.limits = Some(wait.clone());
     let key = "t5 runs for `customer-17`, and only one task at a time does";
     let mailer = "limit `mailer`: 100 of 100 starts in 60s are used; more follow in 12.0s";
-    check(&facts, &[("limit", key), ("limit", "limit `ceph`: 5 of 5 run"), ("limit", mailer)]);
+    check(&facts, &[("limit", key), ("limit", "limit `ceph`: 5 of 5 running"), ("limit", mailer)]);
     let mut limits = wait.limits;
     limits.truncate(1);
     limits[0].taken = 4;

@@ -162,7 +162,7 @@ fn value(value: Bytes) -> Result<Bytes, Diagnostic> {
 }
 
 /// Returns a key as it appears in lists and events.
-fn document(key: &str, value: &Value, has_value: bool) -> Key {
+pub(super) fn document(key: &str, value: &Value, has_value: bool) -> Key {
     let (text, encoding) = if has_value { encoded(&value.value) } else { (None, None) };
     Key {
         schema: None,
@@ -225,7 +225,14 @@ fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
 }
 
 fn about(key: &str, diagnostic: Diagnostic) -> Diagnostic {
-    if diagnostic.code == Code::NotFound { missing(key) } else { diagnostic }
+    match diagnostic.code {
+        Code::NotFound => missing(key),
+        Code::Conflict => {
+            let message = diagnostic.message.replacen("the key", &format!("the key `{}`", key.escape_debug()), 1);
+            Diagnostic { message, ..diagnostic }
+        }
+        _ => diagnostic,
+    }
 }
 
 fn missing(key: &str) -> Diagnostic {

@@ -72,7 +72,7 @@ fn condition(when: TransactionCondition) -> Result<Condition, Diagnostic> {
 
 fn no_condition() -> Diagnostic {
     malformed(
-        "a condition has `session`, or `held` and `fence`, or `key` and one of `revision`, `absent`, `present`, `value`"
+        "a condition must have `session`, or `held` and `fence`, or `key` and one of `revision`, `absent`, `present`, `value`"
             .into(),
     )
 }
@@ -93,7 +93,7 @@ fn step(step: TransactionStep) -> Result<KeyOperation, Diagnostic> {
             let ttl = step.ttl_ms.map(Duration::from_millis);
             Ok(KeyOperation::Put(Put { expect, owner, ttl, sequence: step.seq, ..Put::new(key, value) }))
         }
-        _ => Err(malformed("a step has exactly one of `get`, `put` and `delete`".into())),
+        _ => Err(malformed("a step must have exactly one of `get`, `put` and `delete`".into())),
     }
 }
 

@@ -39,7 +39,7 @@ impl<'de> Visitor<'de> for Short {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<bool, E> {
         if text.len() > MAX_COMMAND {
-            return Err(E::custom(format!("a text of {} bytes is too long for its place", text.len())));
+            return Err(E::custom(format!("a string of {} bytes is too long for its field", text.len())));
         }
         Ok(CONTENT.contains(&text))
     }

@@ -121,7 +121,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         let Shape::List(count, shape) = self.shape else {
             // The parser would take the entries for the fields of the object, in their order.
-            let why = "the request has a list in the place of an object";
+            let why = "the request has an array where an object is expected";
             return list.next_element::<IgnoredAny>()?.map_or(Ok(()), |_| self.tally.refuse(Code::Invalid, why.into()));
         };
         let mut number = 0;
@@ -202,6 +202,6 @@ mod tests {
     #[test]
     fn another_spelling_hides_no_list() {
         assert_eq!(refusal(r#"{"x": 1e999, "r\u006fws": [{}, {}, {}]}"#), "the request has more than 2 rows");
-        assert!(refusal("[[{}, {}, {}]]").contains("a list in the place of an object"));
+        assert!(refusal("[[{}, {}, {}]]").contains("an array where an object is expected"));
     }
 }

@@ -1,0 +1,62 @@
+//! The wording of the cluster's refusals for users.
+//!
+//! The text of a refusal is stored in the replicated state, so all releases must produce the same one. A clearer
+//! wording therefore goes here.
+
+use protocol::text::{MAX_REFUSAL, abridged};
+
+/// Returns a refusal as users read it.
+pub(crate) fn reworded(stored: &str) -> String {
+    let better = |(old, new): &(&str, &str)| {
+        let Some((head, tail)) = old.split_once("{}") else { return (stored == *old).then(|| (*new).to_owned()) };
+        Some(new.replace("{}", stored.strip_prefix(head)?.strip_suffix(tail)?))
+    };
+    abridged(WORDINGS.iter().find_map(better).as_deref().unwrap_or(stored), MAX_REFUSAL).into_owned()
+}
+
+/// Whole stored texts with their replacements. `{}` stands for a part that is kept.
+const WORDINGS: &[(&str, &str)] = &[
+    (
+        "the semaphore has {} permits for all who use it now",
+        "the semaphore is in use with {} permits; use the same number",
+    ),
+    (
+        "the barrier is for {} parties for all who use it now",
+        "the barrier is in use with {} parties; use the same number",
+    ),
+    (
+        "a claim takes at least one permit, and at most all",
+        "a claim must take from one to all permits of the semaphore",
+    ),
+    ("a right of this kind is not held like this", "the mode of the claim is invalid for this kind of right"),
+    ("an item of a queue has no outcome", "an item of a queue cannot have an outcome; settle it without a value"),
+    ("the run that hosts the session is over", "the process that hosts the session has ended"),
+    ("a session owns {} together at most", "a session may own at most {} in total"),
+    ("a session lives between {} without a renewal", "the time to live of a session must be between {}"),
+    ("a key with a time to live lives between {}", "the time to live of a key must be between {}"),
+    (
+        "the cluster is full: all that is kept may take {} together",
+        "the cluster is full: its data has reached the quota of {}",
+    ),
+    ("a time of a task is {}", "the timeout and the backoff of a task may be {}"),
+    (
+        "a task has each option once, and a tenant has a name",
+        "an option of the task is repeated, or its tenant is empty",
+    ),
+    ("a kind of task has a name", "the kind of task must not be empty"),
+    ("a task shall wait for {}", "a task would wait for {}"),
+    ("the time of a rate is between {}", "the period of a rate must be between {}"),
+    ("a schedule has an interval between {}", "the interval of a schedule must be between {}"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_text_is_reworded_and_its_values_stay() {
+        assert_eq!(reworded("the time of a rate is between 1 and 2"), "the period of a rate must be between 1 and 2");
+        let quotation = "there is already a token `a kind of task has a name`";
+        assert_eq!(reworded(quotation), quotation);
+    }
+}
